@@ -1,10 +1,11 @@
 //! Everything that `pushonce-submit` and the CLI use beyond the public API. Not for applications.
 
-pub use crate::dead_letter::request::OriginalBody;
+pub use crate::inbox::storage::request::OriginalBody;
 pub use crate::key_rule::{CONTINUED_KEY, TENANT};
-pub use crate::layer::attempt::ServiceFailed;
+pub use crate::layer::{ServiceDown, ServiceFailed};
 #[cfg(feature = "oidc")]
 pub use crate::oidc::PushAuth;
+pub use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES};
 pub use crate::pubsub::dead_letter;
 #[cfg(not(feature = "oidc"))]
 pub use crate::push_auth::PushAuth;
@@ -18,10 +19,8 @@ pub mod extract {
 }
 
 pub mod letters {
-    pub use crate::dead_letter::grant::{GRANT_HEADER, issue as issue_grant};
-    pub use crate::dead_letter::index::Marker;
-    pub use crate::dead_letter::lock::with_lock;
-    pub use crate::dead_letter::parse::entry as parse;
-    pub use crate::dead_letter::record::{read_head, receive, space};
-    pub use crate::dead_letter::reset::Readiness;
+    pub use crate::inbox::storage::grant::{GRANT_HEADER, issue_grant};
+    pub use crate::inbox::storage::lock::with_lock;
+    pub use crate::inbox::storage::marker::Marker;
+    pub use crate::inbox::topic::receive::{entry as parse, receive};
 }

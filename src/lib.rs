@@ -32,7 +32,8 @@
 //! - [`store::connect`] and [`store::from_env`] return the [`Store`] of a connection URL. Each kind of store but memory
 //!   is behind a feature.
 //! - `pushonce_sql::CommitExt` completes a key in the transaction of its effect.
-//! - [`Store::inspect`] and [`Store::reset`] are for operators, as is [`dead_letter`]. [`measure`] names the metrics.
+//! - [`Store::inspect`] and [`Store::reset`] are for operators, and [`inbox`] lists and replays what has failed.
+//!   [`measure`] names the metrics.
 //! - [`sizing`] checks whether the times of a deployment fit together.
 //! - The crate `pushonce_testing` tests a handler without Google, and `pushonce_submit` submits tasks.
 //!
@@ -73,6 +74,7 @@ mod follow;
 mod form;
 #[cfg(feature = "oidc")]
 mod http_client;
+pub mod inbox;
 mod key_rule;
 pub mod layer;
 mod listed;

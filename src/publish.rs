@@ -8,6 +8,13 @@ use bytes::Bytes;
 
 use pushonce_core::store::{BoxError, BoxFuture};
 
+/// The most attributes of a message: <https://cloud.google.com/pubsub/quotas#resource_limits>.
+#[doc(hidden)]
+pub const MAX_ATTRIBUTES: usize = 100;
+/// The longest value of an attribute, from the same page.
+#[doc(hidden)]
+pub const MAX_VALUE_BYTES: usize = 1024;
+
 /// Publishes messages. Makes one attempt for each call, because a retry can publish a second message with a
 /// second id. The caller decides whether to retry.
 pub trait Publisher: fmt::Debug + Send + Sync + 'static {

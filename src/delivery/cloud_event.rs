@@ -8,11 +8,12 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 
 use crate::delivery::attributes::Attributes;
+use crate::delivery::error::Refused;
 use crate::delivery::json::{Fields, known, object, quoted, text};
+use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
-use crate::delivery::{Message, Refused};
-use crate::pubsub::unwrapped::utf8;
-use crate::pubsub::wrapped::{self, instant};
+use crate::delivery::unwrapped::utf8;
+use crate::delivery::wrapped::{self, instant};
 
 /// The event type of Eventarc's Pub/Sub trigger. The data of such an event is Pub/Sub's envelope.
 const PUBLISHED: &str = "google.cloud.pubsub.topic.v1.messagePublished";

@@ -5,10 +5,13 @@ mod cloud_event;
 mod error;
 mod field;
 pub(crate) mod json;
+mod message;
 pub(crate) mod payload;
 pub(crate) mod plain;
 pub(crate) mod pointer;
 mod trace;
+pub(crate) mod unwrapped;
+mod wrapped;
 
 pub use self::cloud_event::CloudEvent;
 pub use self::error::{BadData, Refused};
@@ -27,10 +30,9 @@ use http::request::Parts;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::canonical;
-use crate::delivery::attributes::Attributes;
 use crate::delivery::json::{Fields, object};
+use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
-use crate::pubsub::{unwrapped, wrapped};
 use pushonce_core::lease::Note;
 
 /// Decoding this many bytes again is cheaper than keeping them while the handler runs.
@@ -88,36 +90,8 @@ pub(crate) enum Origin {
     /// An authenticated request without an id, such as a handshake. It runs unguarded unless the rule finds a key.
     #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
     Unidentified,
-    /// A stored request that an operator runs again, with the key that it had.
-    Replay { key: Option<String> },
-}
-
-/// The message of a delivery from any sender.
-#[derive(Clone)]
-pub(crate) struct Message {
-    pub(crate) id: Option<Arc<str>>,
-    /// Not parsed yet.
-    pub(crate) publish_time: Option<Bytes>,
-    pub(crate) ordering_key: Option<Arc<str>>,
-    pub(crate) attributes: Attributes,
-    pub(crate) payload: Payload,
-    pub(crate) subscription: Option<Arc<str>>,
-    pub(crate) attempt: Option<u32>,
-}
-
-impl Message {
-    /// A message that has only data.
-    pub(crate) fn bare(data: Bytes) -> Self {
-        Self {
-            id: None,
-            publish_time: None,
-            ordering_key: None,
-            attributes: Attributes::default(),
-            payload: Payload::Raw(data),
-            subscription: None,
-            attempt: None,
-        }
-    }
+    /// A stored request that an operator runs again, and when it first arrived.
+    Replay { received_at: DateTime<Utc> },
 }
 
 impl Delivery {
@@ -178,13 +152,6 @@ impl Delivery {
         self
     }
 
-    /// The same event with these headers as attributes.
-    #[cfg(feature = "webhooks")]
-    pub(crate) fn with_attributes(self, request: &crate::sender::Request<'_>, names: &[&str]) -> Self {
-        let values = names.iter().filter_map(|name| Some((name, request.header(name)?)));
-        values.fold(self, |event, (name, value)| event.with_attribute(name, value))
-    }
-
     /// The same event with all headers that are not about the request itself as attributes.
     pub(crate) fn with_headers(mut self, headers: &HeaderMap) -> Result<Self, Refused> {
         Arc::make_mut(&mut self.0).message.attributes = unwrapped::attributes(headers)?;
@@ -230,9 +197,17 @@ impl Delivery {
         self.0.origin.as_deref()
     }
 
-    /// Whether `pushonce replay` has started this delivery. Everything else is as in the original one.
+    /// Whether `pushonce replay` has started this delivery. It is the original one, without its credentials.
     pub fn is_replay(&self) -> bool {
         matches!(self.origin(), Some(Origin::Replay { .. }))
+    }
+
+    /// For a replay, when its event first arrived. The header `pushonce-received-at` has the same in RFC 3339.
+    pub fn received_at(&self) -> Option<DateTime<Utc>> {
+        match self.origin() {
+            Some(Origin::Replay { received_at }) => Some(*received_at),
+            _ => None,
+        }
     }
 
     /// The format of the push.

@@ -5,10 +5,10 @@ use http::HeaderMap;
 use serde_json::value::RawValue;
 
 use crate::delivery::json::{Fields, object, text};
+use crate::delivery::unwrapped;
 use crate::delivery::{Delivery, Refused, cloud_event};
 use crate::form::starts_like_json;
 use crate::key_rule::KeyRule;
-use crate::pubsub::unwrapped;
 
 const ENVELOPE_MEMBERS: [&str; 3] = ["message", "subscription", "deliveryAttempt"];
 const MESSAGE_MEMBERS: [&str; 8] = [

@@ -180,6 +180,17 @@ impl KeyRule {
         fields.collect()
     }
 
+    /// The attributes that the rule reads. `None` if a closure may read any.
+    pub(crate) fn attributes(&self) -> Option<Vec<Arc<str>>> {
+        let names = self.parts.iter().map(|part| match part {
+            Part::Attribute(name) => Some(vec![name.clone()]),
+            Part::Either(rules) => Some([rules.0.attributes()?, rules.1.attributes()?].concat()),
+            Part::Closure(_) => None,
+            _ => Some(Vec::new()),
+        });
+        Some(names.collect::<Option<Vec<_>>>()?.concat())
+    }
+
     /// The scope, if one was set.
     pub(crate) fn scope_name(&self) -> Option<&str> {
         self.scope.as_deref()

@@ -5,15 +5,18 @@ use std::time::Duration;
 
 use http::{Extensions, Method, StatusCode};
 
-use super::options::Options;
+use super::options::{Options, PayloadCheck};
 use crate::PushAuth;
 use crate::body::Limits;
 use crate::delivery::Field;
+use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::{KeyRule, KeyRuleError};
 use crate::publish::InvalidTopic;
 use crate::sender::Patience;
 use crate::sizing::{Finding, InvalidSizing, Sizing};
 use pushonce_core::__private::env::Env;
+use pushonce_core::__private::event_name;
+use pushonce_core::chain::chain;
 use pushonce_core::disabled::{Misplaced, disabled};
 use pushonce_core::key::{Consumer, InvalidKey, Key};
 use pushonce_core::lease::{Entry, Lease};
@@ -21,6 +24,18 @@ use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::random;
 use pushonce_core::store::record::Verb;
 use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TTL, InvalidSetting, Settings};
+
+/// The longest error that is stored with a request, in characters.
+const MAX_ERROR_CHARS: usize = 500;
+
+/// What a route's senders need from it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// An ack or a nack. Their requests can be stored and replayed.
+    Events,
+    /// The handler's response, which is stored for duplicates. Clients own their retries, so requests never are.
+    Api,
+}
 
 /// Validated [`Options`] and what is derived from them. Only [`Config::validate`] creates one.
 #[derive(Debug)]
@@ -33,6 +48,8 @@ pub(super) struct Config {
     pub(super) is_disabled: bool,
     /// What the key rules read from the request.
     pub(super) fields: Vec<Field>,
+    pub(super) field_policy: FieldPolicy,
+    pub(super) mode: Mode,
     pub(super) sizing_warnings: Vec<Finding>,
 }
 
@@ -58,8 +75,16 @@ impl Config {
         };
         let rules = std::iter::once(&options.key).chain(&options.serialize);
         rules.clone().try_for_each(KeyRule::check).map_err(InvalidLayer::Key)?;
-        let fields = rules.flat_map(KeyRule::fields).collect();
-        let config = Self { options, consumer, auth, is_disabled, fields, sizing_warnings };
+        let fields: Vec<_> = rules.flat_map(KeyRule::fields).collect();
+        let field_policy = FieldPolicy::new(&options.stored_fields, &options.omitted_fields, &fields)
+            .map_err(InvalidLayer::DeadLetters)?;
+        let mode = if options.sender.as_ref().is_some_and(|sender| sender.wants_answers()) {
+            Mode::Api
+        } else {
+            Mode::Events
+        };
+        let config =
+            Self { options, consumer, auth, is_disabled, fields, field_policy, mode, sizing_warnings };
         config.check_options()?;
         config.check_dead_letters().map_err(InvalidLayer::DeadLetters)?;
         Ok(config)
@@ -85,14 +110,40 @@ impl Config {
         self.warnings.log_once(&self.consumer, warning);
     }
 
-    /// Whether duplicates get the first response of the handler.
-    pub(super) fn replays_responses(&self) -> bool {
-        self.sender.as_ref().is_some_and(|sender| sender.wants_answers())
+    pub(super) fn compares_payloads(&self) -> bool {
+        self.check != PayloadCheck::Off || self.mode == Mode::Api
     }
 
-    /// Whether a rejected message goes into the store. The client of an API owns its retries, so its request never does.
+    /// Whether a rejected message goes into the store.
     pub(super) fn stores_dead_letters(&self) -> bool {
-        (self.dead_letters.is_none() || self.allows_replay) && !self.replays_responses() && !self.is_disabled
+        (self.dead_letters.is_none() || self.allows_replay) && self.mode == Mode::Events && !self.is_disabled
+    }
+
+    /// Whether each request is stored before its run.
+    pub(super) fn stores_requests(&self) -> bool {
+        self.keeps_requests && !self.is_disabled
+    }
+
+    pub(super) fn is_keyed_by_id(&self, task_id: Option<&str>) -> bool {
+        task_id.is_none() && self.key.is_message_id()
+    }
+
+    /// Tells whether the key rule has changed since a request was stored. `None` for a closure.
+    pub(super) fn rule_tag(&self) -> Option<String> {
+        self.key
+            .attributes()
+            .map(|_| event_name(&format!("{:?} {}", self.key.scope_name(), self.key.shown())))
+    }
+
+    pub(super) fn error_to_store(&self, error: &(dyn std::error::Error + 'static)) -> String {
+        self.text_to_store(&chain(error))
+    }
+
+    pub(super) fn text_to_store(&self, error: &str) -> String {
+        match self.stores_errors {
+            true => error.chars().take(MAX_ERROR_CHARS).collect(),
+            false => "no error is stored: see the log".to_owned(),
+        }
     }
 
     /// The verdict with the status that the sender understands.
@@ -159,7 +210,7 @@ impl Config {
 
     fn check_dead_letters(&self) -> Result<(), &'static str> {
         match self.max_failures {
-            _ if self.allows_replay && self.replays_responses() => Err(
+            _ if self.allows_replay && self.mode == Mode::Api => Err(
                 "this sender's clients retry by themselves, so its requests are neither kept nor replayed: remove \
                  `keep_requests`, `max_failures` and `allow_replay`",
             ),
@@ -175,7 +226,7 @@ impl Config {
         if let Some(wait) = self.serialize_wait {
             Settings { wait, ..self.settings }.checked().map_err(InvalidLayer::Setting)?;
         }
-        if self.response_limit.is_some() && self.replays_responses() {
+        if self.response_limit.is_some() && self.mode == Mode::Api {
             return Err(InvalidLayer::Sender(
                 "this sender needs the whole response: remove `response_limit`",
             ));
@@ -207,7 +258,7 @@ impl Config {
             ));
         }
         if let Some(status) = self.duplicate_status {
-            if self.replays_responses() {
+            if self.mode == Mode::Api {
                 return Err(InvalidLayer::Sender(
                     "this sender's duplicates get the first response: remove the duplicate status",
                 ));

@@ -56,34 +56,29 @@
 //! `docs/answers.md` has a table with the response for each [`Outcome`](crate::Outcome). The header `pushonce-outcome` names
 //! the outcome. If the handler returns any 2xx, the layer returns 200, because Pub/Sub acks only some of them.
 
-pub(crate) mod attempt;
+mod admit;
 mod config;
-mod consumer_collision;
-mod dispatch;
-mod give_up;
-mod grant;
-mod handler;
-mod idempotent;
-mod isolation;
-mod keeper;
 mod lookup_limit;
 mod options;
-mod path_collision;
+mod pipeline;
+mod read;
 mod rejection;
-mod replay;
 mod report;
-mod republish;
-mod request;
-mod response;
+mod respond;
+mod run;
 mod service;
 mod span;
+mod stored_response;
 mod task_tracking;
 pub(crate) mod warnings;
 
+#[doc(hidden)]
+pub use self::admit::gate::ServiceDown;
 pub use self::config::InvalidLayer;
-pub use self::idempotent::IdempotentLayer;
-pub use self::options::PayloadCheck;
-pub use self::replay::Retryable;
+pub use self::options::{IdempotentLayer, PayloadCheck};
 pub use self::report::Report;
+#[doc(hidden)]
+pub use self::run::attempt::ServiceFailed;
 pub use self::service::{IdempotentService, ResponseFuture};
+pub use self::stored_response::Retryable;
 pub use crate::follow::{End, Follow, Wanted};

@@ -2,15 +2,15 @@
 
 use http::StatusCode;
 
-use super::grant::ReplayError;
-use super::isolation::UnownedKey;
 use crate::body::Unread;
 use crate::delivery::{Delivery, Refused, Shape};
+use crate::inbox::replay::{HISTORY_GONE, LOST};
 use crate::key_rule::{EVENT_ID, KeyRule, KeyRuleError};
 use crate::sender::NotAccepted;
+use pushonce_core::key::Key;
 use pushonce_core::lease::RunError;
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
-use pushonce_core::store::BoxError;
+use pushonce_core::store::{BoxError, StoreError};
 
 /// Why a push is handled without a run.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +38,21 @@ pub(super) enum Rejection {
     #[error("the task could not be asked whether the work is still wanted")]
     TaskUnavailable(#[source] BoxError),
     #[error(transparent)]
-    Replay(#[from] ReplayError),
+    Replay(#[from] ReplayRefusal),
+    #[error("the service is down")]
+    ServiceDown,
+    #[error("the handler is not ready")]
+    NotReady,
+    #[error("the event was done before")]
+    Done,
+    #[error("an operator has discarded the event")]
+    Discarded,
+}
+
+impl From<StoreError> for Rejection {
+    fn from(error: StoreError) -> Self {
+        RunError::Store(error).into()
+    }
 }
 
 impl Rejection {
@@ -59,7 +73,10 @@ impl Rejection {
             Self::Run(error) => return outcome_of(error),
             Self::Conflict | Self::Unowned(_) => (Outcome::Conflict, StatusCode::CONFLICT),
             Self::Unwanted { .. } => (Outcome::Skipped, StatusCode::NO_CONTENT),
-            Self::TaskUnavailable(_) => (Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE),
+            Self::TaskUnavailable(_) | Self::ServiceDown | Self::NotReady => {
+                (Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE)
+            }
+            Self::Done | Self::Discarded => (Outcome::Duplicate, StatusCode::NO_CONTENT),
         };
         Verdict::new(outcome, status)
     }
@@ -106,5 +123,47 @@ impl Unkeyed {
             }
         };
         Self { what, hint }
+    }
+}
+
+/// A live record that doesn't say whose it is. This error is for the log, not for the caller.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the record of `{0}` names no caller or tenant, so it may be another's: look at it with `pushonce keys get`. \
+     It blocks this key until its ttl is over, or until `pushonce keys reset --drop-steps` drops its result or steps"
+)]
+pub(super) struct UnownedKey(pub(super) Key);
+
+/// Why a replay doesn't run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReplayRefusal {
+    #[error(
+        "this route doesn't accept replays: add `.allow_replay()` to its layer, or `allow-replay` in the proxy"
+    )]
+    NotAllowed,
+    #[error("too many replays have an invalid grant")]
+    RateLimited,
+    #[error(
+        "the replay's grant is unknown, used or expired: do the CLI and the service use the same store and release?"
+    )]
+    InvalidGrant,
+    #[error("the dead letter belongs to another route: if only its path has changed, use --path")]
+    OtherRoute,
+    #[error("its dead letter was discarded or redriven")]
+    Closed,
+    #[error("{HISTORY_GONE}")]
+    HistoryGone,
+    #[error("{LOST}")]
+    Lost,
+}
+
+impl ReplayRefusal {
+    fn outcome(&self) -> (Outcome, StatusCode) {
+        match self {
+            Self::NotAllowed | Self::OtherRoute => (Outcome::Refused, StatusCode::FORBIDDEN),
+            Self::RateLimited => (Outcome::Unavailable, StatusCode::TOO_MANY_REQUESTS),
+            Self::InvalidGrant => (Outcome::Unauthorized, StatusCode::UNAUTHORIZED),
+            Self::Closed | Self::HistoryGone | Self::Lost => (Outcome::Conflict, StatusCode::CONFLICT),
+        }
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::rejection::Rejection;
-use super::response::Reply;
 use crate::delivery::Delivery;
 use crate::follow::{End, Follow, Wanted};
 use pushonce_core::lease::{Entry, Inspected, RunError, Skip, Status};
@@ -65,15 +64,19 @@ pub(super) async fn reopen(follow: &(dyn Follow + 'static), delivery: &Delivery)
     with_timeout(|| Box::pin(reopen)).await.map_err(Rejection::TaskUnavailable)
 }
 
-/// Records in the message's task how the work ended, before the response goes out.
-pub(super) async fn record_end(follow: &Arc<dyn Follow>, id: &str, reply: Reply) -> Reply {
-    let Some(end) = reply.end.clone() else { return reply };
-    let Err(error) = with_timeout(|| follow.ended(id, end.clone())).await else { return reply };
-    if !reply.recorded {
-        // The message is acked, so no redelivery will update the task.
+/// Records in the message's task how the work ended. Unless `is_recorded`, no redelivery will do that after an error, so
+/// it is retried in the background.
+pub(super) async fn record_end(
+    follow: &Arc<dyn Follow>,
+    id: &str,
+    end: End,
+    is_recorded: bool,
+) -> Result<(), BoxError> {
+    let Err(error) = with_timeout(|| follow.ended(id, end.clone())).await else { return Ok(()) };
+    if !is_recorded {
         task::go_on(retry_ended(follow.clone(), id.to_owned(), end));
     }
-    reply.task_not_updated(NotUpdated(error).into())
+    Err(NotUpdated(error).into())
 }
 
 /// Retries until the task is updated or the process ends.

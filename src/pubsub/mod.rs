@@ -20,8 +20,6 @@
 
 #[doc(hidden)]
 pub mod dead_letter;
-pub(crate) mod unwrapped;
-pub(crate) mod wrapped;
 
 // These types are sender-neutral, but this is their public path.
 pub use crate::ack::{Ack, Failure};

@@ -36,7 +36,7 @@ impl Sender for GitHub {
     fn read(&self, request: &Request<'_>) -> Result<Content, NotAccepted> {
         let given = request.header("x-hub-signature-256").and_then(|header| header.strip_prefix("sha256="));
         let given = given.ok_or_else(unsigned)?;
-        self.0.prove(|key| has_signed(key, &[request.body], [given], hex))?;
+        self.0.prove(request, |key| has_signed(key, &[request.body], [given], hex))?;
         if request.header("x-github-event") == Some("ping") {
             return Ok(Content::Answer(Response::default()));
         }
@@ -50,8 +50,8 @@ impl Sender for GitHub {
             }
             _ => request.body.clone(),
         };
-        Ok(Delivery::new(request.header("x-github-delivery"), body)
-            .with_attributes(request, &ATTRIBUTES)
+        Ok(request
+            .add_attributes(Delivery::new(request.header("x-github-delivery"), body), &ATTRIBUTES)
             .into())
     }
 
@@ -60,7 +60,7 @@ impl Sender for GitHub {
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
-        let (id, signature) = (request.id, signature(self.0.signing_key()?, &[request.body]));
+        let (id, signature) = (request.id, signature(self.0.signing_key(request.secret)?, &[request.body]));
         request.default_header("x-github-delivery", id)?;
         request.set_header("x-hub-signature-256", &format!("sha256={}", hex(signature.as_ref())))
     }

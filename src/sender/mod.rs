@@ -124,6 +124,7 @@ pub use self::shopify::Shopify;
 pub use self::signed_webhook::{Algorithm, Encoding, SignedWebhook};
 #[doc(hidden)]
 pub use self::signing::Signing;
+pub(crate) use self::signing::encode_parameter;
 #[cfg(feature = "webhooks")]
 pub use self::slack::Slack;
 #[cfg(feature = "sns")]

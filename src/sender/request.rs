@@ -29,9 +29,13 @@ pub struct Request<'a> {
     credentials: Mutex<Credentials>,
 }
 
-/// Where a sender has looked for its secret. A dead letter leaves these out.
+/// Where a sender has looked for its secret. A stored request leaves these out.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Credentials(pub(crate) Vec<Field>);
+pub(crate) struct Credentials {
+    pub(crate) fields: Vec<Field>,
+    /// The tag of the secret that has signed the request.
+    pub(crate) secret: Option<u16>,
+}
 
 impl<'a> Request<'a> {
     pub(crate) fn new(head: &'a Parts, body: &'a Bytes, now: SystemTime) -> Self {
@@ -39,12 +43,24 @@ impl<'a> Request<'a> {
     }
 
     pub(super) fn mark_credential(&self, field: Field) {
-        self.credentials.lock().unwrap_or_else(PoisonError::into_inner).0.push(field);
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner).fields.push(field);
+    }
+
+    #[cfg(feature = "webhooks")]
+    pub(super) fn mark_secret(&self, tag: u16) {
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner).secret = Some(tag);
+    }
+
+    /// The event with these headers as attributes.
+    #[cfg(feature = "webhooks")]
+    pub(super) fn add_attributes(&self, event: crate::Delivery, names: &[&str]) -> crate::Delivery {
+        let values = names.iter().filter_map(|name| Some((name, self.header(name)?)));
+        values.fold(event, |event, (name, value)| event.with_attribute(name, value))
     }
 
     pub(crate) fn into_credentials(self) -> Option<Credentials> {
         Some(self.credentials.into_inner().unwrap_or_else(PoisonError::into_inner))
-            .filter(|found| !found.0.is_empty())
+            .filter(|found| !found.fields.is_empty() || found.secret.is_some())
     }
 
     /// The value of a header. `None` if it is absent or blank, if it is not UTF-8, or if there are two different

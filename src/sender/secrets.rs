@@ -6,8 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac::{Context, HMAC_SHA256, Key, Tag};
 
-use super::NotAccepted;
+use sha2::{Digest as _, Sha256};
+
 use super::signing::NO_SHARED_SECRET;
+use super::{NotAccepted, Request};
 use crate::setting::{clean, spellings};
 
 /// How old or how new a signature may be.
@@ -22,9 +24,9 @@ pub struct Secrets {
     texts: Vec<String>,
 }
 
-/// The keys that were made of the secrets, or what is wrong with a secret.
+/// The keys that were made of the secrets, each with its [`tag`], or what is wrong with a secret.
 #[derive(Debug, Clone)]
-pub(super) struct Keys<K>(Result<Vec<K>, &'static str>);
+pub(super) struct Keys<K>(Result<Vec<(u16, K)>, &'static str>);
 
 impl<K> Keys<K> {
     pub(super) fn new(secrets: &Secrets, key: impl Fn(&str) -> Result<K, &'static str>) -> Self {
@@ -34,7 +36,7 @@ impl<K> Keys<K> {
     fn parse(
         secrets: &Secrets,
         key: impl Fn(&str) -> Result<K, &'static str>,
-    ) -> Result<Vec<K>, &'static str> {
+    ) -> Result<Vec<(u16, K)>, &'static str> {
         // An empty secret would accept forged requests.
         if secrets.texts.is_empty() || secrets.texts.iter().any(|text| clean(text).is_empty()) {
             return Err("a webhook's secret is empty");
@@ -46,20 +48,24 @@ impl<K> Keys<K> {
                     "a webhook's secret contains a line break or a NUL: give each secret by itself, as UTF-8",
                 );
             }
-            keys.push(key(clean(text))?);
-            keys.extend(spellings(text).into_iter().skip(1).filter_map(|text| key(text).ok()));
+            keys.push((tag(clean(text)), key(clean(text))?));
+            keys.extend(
+                spellings(text).into_iter().skip(1).filter_map(|text| Some((tag(text), key(text).ok()?))),
+            );
         }
         Ok(keys)
     }
 
     /// The key of the first secret.
     pub(super) fn newest(&self) -> Option<&K> {
-        self.0.as_ref().ok()?.first()
+        self.0.as_ref().ok()?.first().map(|(_, key)| key)
     }
 
-    pub(super) fn signing_key(&self) -> Result<&K, &'static str> {
+    /// The key with this tag if the route still has it, or else the newest.
+    pub(super) fn signing_key(&self, wanted: Option<u16>) -> Result<&K, &'static str> {
         self.check()?;
-        self.newest().ok_or(NO_SHARED_SECRET)
+        let tagged = self.0.iter().flatten().find(|(tag, _)| Some(*tag) == wanted);
+        tagged.map(|(_, key)| key).or(self.newest()).ok_or(NO_SHARED_SECRET)
     }
 
     pub(super) fn check(&self) -> Result<(), &'static str> {
@@ -67,10 +73,21 @@ impl<K> Keys<K> {
     }
 
     /// Rejects the request unless one of the keys has signed it.
-    pub(super) fn prove(&self, has_signed: impl Fn(&K) -> bool) -> Result<(), NotAccepted> {
-        let is_proven = self.0.as_ref().is_ok_and(|keys| keys.iter().any(has_signed));
-        if is_proven { Ok(()) } else { Err(unsigned()) }
+    pub(super) fn prove(
+        &self,
+        request: &Request<'_>,
+        has_signed: impl Fn(&K) -> bool,
+    ) -> Result<(), NotAccepted> {
+        let (tag, _) = self.0.iter().flatten().find(|(_, key)| has_signed(key)).ok_or_else(unsigned)?;
+        request.mark_secret(*tag);
+        Ok(())
     }
+}
+
+/// Tells a route's secrets apart in a stored request. With 16 bits, a reader of the store can't confirm a guess.
+fn tag(secret: &str) -> u16 {
+    let digest = Sha256::new().chain_update("pushonce secret tag\n").chain_update(secret).finalize();
+    u16::from_be_bytes([digest[0], digest[1]])
 }
 
 impl From<Secrets> for Keys<Key> {

@@ -38,7 +38,7 @@ impl Sender for SendGrid {
         let signature = header("x-twilio-email-event-webhook-signature")?;
         let signature = BASE64_STANDARD.decode(signature).map_err(|_| unsigned())?;
         let signed = [time.as_bytes(), request.body].concat();
-        self.0.prove(|key| key.verify(&signed, &signature).is_ok())?;
+        self.0.prove(request, |key| key.verify(&signed, &signature).is_ok())?;
         let events = request.elements();
         let events = events.ok_or(NotAccepted::Malformed("the body is not a JSON array of events".into()))?;
         let event = |event: bytes::Bytes| {

@@ -32,7 +32,7 @@ impl Sender for Shopify {
         let header = |name: &str| request.header(name).or_else(|| request.header(name.strip_prefix("x-")?));
         let given = header("x-shopify-hmac-sha256").ok_or_else(unsigned)?;
         let encode = |signature: &[u8]| BASE64_STANDARD.encode(signature);
-        self.0.prove(|key| has_signed(key, &[request.body], [given], encode))?;
+        self.0.prove(request, |key| has_signed(key, &[request.body], [given], encode))?;
         let event = Delivery::new(header("x-shopify-webhook-id"), request.body.clone());
         let attributes = ATTRIBUTES.into_iter().filter_map(|name| Some((name, header(name)?)));
         Ok(attributes.fold(event, |event, (name, value)| event.with_attribute(name, value)).into())
@@ -43,7 +43,7 @@ impl Sender for Shopify {
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
-        let (id, signature) = (request.id, signature(self.0.signing_key()?, &[request.body]));
+        let (id, signature) = (request.id, signature(self.0.signing_key(request.secret)?, &[request.body]));
         // Shopify's Events send the same headers without `x-`.
         let prefix = if request.header("shopify-webhook-id").is_some() { "" } else { "x-" };
         request.default_header(&format!("{prefix}shopify-webhook-id"), id)?;

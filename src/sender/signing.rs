@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use axum::extract::OriginalUri;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
@@ -18,6 +19,8 @@ pub struct Signing<'a> {
     pub now: SystemTime,
     /// The event's id, for a sender that has it in a header which the request lacks.
     pub id: &'a str,
+    /// Which secret to use, if the sender still has it.
+    pub secret: Option<u16>,
 }
 
 #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks have a time and an id"))]
@@ -45,11 +48,36 @@ impl Signing<'_> {
     }
 
     pub(super) fn add_query(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
-        let separator = if self.head.uri.query().is_some() { '&' } else { '?' };
-        let uri = format!("{}{separator}{name}={}", self.head.uri, utf8_percent_encode(value, RESERVED));
-        self.head.uri = uri.parse().map_err(|_| "the name of the query parameter is invalid")?;
+        self.rewrite_uri(|uri| {
+            format!("{uri}{}{name}={}", if uri.contains('?') { '&' } else { '?' }, encode_parameter(value))
+        })
+    }
+
+    /// Fills in a parameter that a stored path lacks.
+    #[cfg(feature = "webhooks")]
+    pub(super) fn set_path_parameter(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
+        let placeholder = format!("%7B{name}%7D");
+        if !self.head.uri.path().contains(&placeholder) {
+            return Err(
+                "only a header or the query can be signed for you: put the value into the path yourself",
+            );
+        }
+        self.rewrite_uri(|uri| uri.replace(&placeholder, &encode_parameter(value).replace("%3A", ":")))
+    }
+
+    fn rewrite_uri(&mut self, rewrite: impl Fn(&str) -> String) -> Result<(), &'static str> {
+        let original = self.head.extensions.get_mut().map(|OriginalUri(uri)| uri);
+        for uri in original.into_iter().chain([&mut self.head.uri]) {
+            *uri = rewrite(&uri.to_string())
+                .parse()
+                .map_err(|_| "the name of the query parameter is invalid")?;
+        }
         Ok(())
     }
+}
+
+pub(crate) fn encode_parameter(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 impl fmt::Debug for Signing<'_> {

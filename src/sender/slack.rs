@@ -40,7 +40,7 @@ impl Sender for Slack {
         let given = given.ok_or_else(unsigned)?;
         let parts: [&[u8]; 4] = [b"v0:", time.as_bytes(), b":", request.body];
         check_time(request.now, time)?;
-        self.0.prove(|key| has_signed(key, &parts, [given], hex))?;
+        self.0.prove(request, |key| has_signed(key, &parts, [given], hex))?;
         if is_form {
             return Ok(Delivery::new(None::<&str>, request.body.clone())
                 .with_origin(Origin::Unidentified)
@@ -75,7 +75,8 @@ impl Sender for Slack {
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
         let time = request.since_epoch().as_secs().to_string();
-        let signature = signature(self.0.signing_key()?, &[b"v0:", time.as_bytes(), b":", request.body]);
+        let signature =
+            signature(self.0.signing_key(request.secret)?, &[b"v0:", time.as_bytes(), b":", request.body]);
         request.set_header("x-slack-request-timestamp", &time)?;
         request.set_header("x-slack-signature", &format!("v0={}", hex(signature.as_ref())))
     }

@@ -132,7 +132,8 @@ impl Sender for StandardWebhooks {
         let (id, time, signatures) = (header(id)?, header(time)?, header(signatures)?);
         let parts: [&[u8]; 5] = [id.as_bytes(), b".", time.as_bytes(), b".", request.body];
         check_time(request.now, time)?;
-        let verified = self.keys.prove(|key| key.has_signed(&parts, signatures, self.endpoint_id.as_deref()));
+        let verified =
+            self.keys.prove(request, |key| key.has_signed(&parts, signatures, self.endpoint_id.as_deref()));
         if verified.is_err() && self.endpoint_id.is_none() && signatures.contains("v2a,") {
             return Err(NotAccepted::Unproven(NO_ENDPOINT_ID.into()));
         }
@@ -150,7 +151,9 @@ impl Sender for StandardWebhooks {
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
-        let Proof::Shared(key) = self.keys.signing_key()? else { return Err("a public key can't sign") };
+        let Proof::Shared(key) = self.keys.signing_key(request.secret)? else {
+            return Err("a public key can't sign");
+        };
         let prefix = if request.header("svix-id").is_some() { "svix" } else { "webhook" };
         let (id, time) = (request.id, request.since_epoch().as_secs().to_string());
         let signature = signature(key, &[id.as_bytes(), b".", time.as_bytes(), b".", request.body]);

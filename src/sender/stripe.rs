@@ -48,7 +48,7 @@ impl Sender for Stripe {
         let time = values("t=").next().ok_or_else(unsigned)?;
         let parts: [&[u8]; 3] = [time.as_bytes(), b".", request.body];
         check_time(request.now, time)?;
-        self.0.prove(|key| has_signed(key, &parts, values("v1="), hex))?;
+        self.0.prove(request, |key| has_signed(key, &parts, values("v1="), hex))?;
         Ok(Delivery::new(request.json("/id"), request.body.clone()).into())
     }
 
@@ -62,7 +62,8 @@ impl Sender for Stripe {
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
         let time = request.since_epoch().as_secs().to_string();
-        let signature = signature(self.0.signing_key()?, &[time.as_bytes(), b".", request.body]);
+        let signature =
+            signature(self.0.signing_key(request.secret)?, &[time.as_bytes(), b".", request.body]);
         request.set_header("stripe-signature", &format!("t={time},v1={}", hex(signature.as_ref())))
     }
 

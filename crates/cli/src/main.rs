@@ -42,6 +42,9 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+/// With the commit, where `build.rs` could find it.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("PUSHONCE_COMMIT"));
+
 /// With it `pushonce proxy` needs a sixth less CPU time for a message.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -51,7 +54,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Exit codes: 0 success; 1 a failed check, or something is held or not found; 2 an error (invalid arguments, unreadable input, a failing
 /// store).
 #[derive(Debug, Parser)]
-#[command(name = "pushonce", version, about, max_term_width = 100)]
+#[command(name = "pushonce", version = VERSION, about, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

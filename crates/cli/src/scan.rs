@@ -7,7 +7,7 @@ use pushonce::store::{Filter, Page, Stored};
 use pushonce::{Consumer, Key, Store};
 use serde_json::json;
 
-use crate::output::{chain, line, print_error};
+use crate::output::{chain, print_error};
 use crate::store::retry;
 use crate::{BoxError, progress};
 
@@ -28,27 +28,36 @@ impl Scan {
         self.scan
     }
 
+    /// Takes the number of records read so far.
+    pub(crate) fn show_progress(&self) -> impl FnMut(u64) + Send + use<> {
+        let (bar, prints) = (progress::start(None, "scanned"), self.progress);
+        move |count| {
+            bar.set_position(count);
+            if prints {
+                // The output of the result reports a closed stdout.
+                let _ = writeln!(io::stdout(), "{}", json!({ "scanned": count }));
+            }
+        }
+    }
+
     /// Visits each record with its key as `consumer:text`. An unreadable one is reported and left out.
     pub(crate) async fn run(
         &self,
         store: &Store,
         mut visit: impl FnMut(&str, &Stored) -> Result<(), BoxError>,
     ) -> Result<(), BoxError> {
-        let (bar, mut page) = (progress::start(None, "scanned"), Page { after: None, limit: PAGE_SIZE });
+        let (mut show, mut count, mut page) =
+            (self.show_progress(), 0, Page { after: None, limit: PAGE_SIZE });
         loop {
             let listing = retry(async || store.list(&Filter::default(), &page).await).await?;
             for found in &listing.found {
                 match &found.stored {
                     Ok(stored) => visit(&found.key, stored)?,
-                    Err(error) => bar.suspend(|| {
-                        print_error(&*BoxError::from(format!("{}: {}", found.key, chain(error))));
-                    }),
+                    Err(error) => print_error(&*BoxError::from(format!("{}: {}", found.key, chain(error)))),
                 }
             }
-            bar.inc(listing.found.len() as u64);
-            if self.progress {
-                io::stdout().write_all(line(&json!({ "scanned": bar.position() }))?.as_bytes())?;
-            }
+            count += listing.found.len() as u64;
+            show(count);
             let Some(next) = listing.next else { return Ok(()) };
             page.after = Some(next);
         }

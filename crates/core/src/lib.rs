@@ -57,8 +57,10 @@ pub mod __private {
     #[cfg(feature = "testing")]
     pub use crate::background::isolate_background;
     pub use crate::lease::{
-        Blob, DEAD_LETTER_TTL, Diagnosis, FailedStep, Retain, Tracking, VALUE_LIMIT, crash_of, reopen,
+        Blob, ClaimOptions, DEAD_LETTER_TTL, Diagnosis, EventTag, FailedStep, Retain, Success, TrackedEvent,
+        Tracking, VALUE_LIMIT, Windows, crash_of, dismiss, event_name, reopen, short_digest,
     };
     pub use crate::verbs::legacy::LegacyOptions;
+    pub use crate::verbs::{Acquired, NotAcquired, acquire};
     pub use crate::{env, store::startup};
 }

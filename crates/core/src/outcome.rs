@@ -23,7 +23,8 @@ pub enum Outcome {
     Ran,
     /// The key was already recorded, so the handler did not run. Acked.
     Duplicate,
-    /// A duplicate whose payload differs from the recorded one, if payloads are checked. Acked.
+    /// A duplicate whose payload differs from the recorded one, if payloads are checked. Acked if the route only
+    /// alerts and the key is done, and nacked otherwise.
     Conflict,
     /// The handler succeeded, but that could not be recorded, so it may run again. Acked. Look at the log.
     Uncertain,

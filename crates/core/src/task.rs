@@ -17,7 +17,6 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{Instrument as _, Span};
 
 use crate::background::{Background, background};
-use crate::lease::Tracking;
 
 /// Runs a future to its end, even if its caller disconnects. A shutdown waits for it.
 pub fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
@@ -85,12 +84,7 @@ where
     let (watch, caller) = oneshot::channel();
     Outliving {
         begun: false,
-        work: Some(Box::pin(work(Caller {
-            watch,
-            is_admitted: false,
-            canonical_digest: None,
-            tracking: None,
-        }))),
+        work: Some(Box::pin(work(Caller { watch }))),
         caller,
         span: Span::current(),
         _counted: background().tasks.token(),
@@ -101,30 +95,9 @@ where
 #[derive(Debug)]
 pub struct Caller {
     watch: oneshot::Sender<Infallible>,
-    pub(crate) is_admitted: bool,
-    pub(crate) canonical_digest: Option<Box<[u8; 32]>>,
-    pub(crate) tracking: Option<Tracking>,
 }
 
 impl Caller {
-    /// Sets the digest of the payload's canonical form, by which a retry in another spelling is recognized.
-    #[doc(hidden)]
-    pub fn set_canonical_digest(&mut self, digest: [u8; 32]) {
-        self.canonical_digest = Some(Box::new(digest));
-    }
-
-    /// Notes that the store has admitted this caller's work, so that its claim doesn't queue again.
-    #[doc(hidden)]
-    pub fn set_admitted(&mut self) {
-        self.is_admitted = true;
-    }
-
-    /// Makes the run record its attempt with the key.
-    #[doc(hidden)]
-    pub fn track(&mut self, tracking: Tracking) {
-        self.tracking = Some(tracking);
-    }
-
     /// Ends when the caller has gone.
     pub async fn gone(&mut self) {
         self.watch.closed().await;
@@ -156,7 +129,7 @@ impl<T: Send + 'static> Future for Outliving<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        // Taken out while it is polled, so thin progress that panics is never polled again.
+        // Taken out while it is polled, so work that panics is never polled again.
         let Some(mut work) = self.work.take() else { return Poll::Pending };
         self.begun = true;
         let polled = work.as_mut().poll(context);

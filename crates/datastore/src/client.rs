@@ -15,6 +15,9 @@ use super::target::{Api, Call, DEFAULT_DATABASE, ErrorKind, Target};
 use super::{Space, pb};
 use pushonce_core::store::StoreError;
 
+/// The emulator returns a whole page in one message, and a page of stored requests exceeds gRPC's default of 4 MiB.
+const MAX_PAGE_BYTES: usize = 128 * 1024 * 1024;
+
 pub(super) const API: Api = Api {
     name: "Datastore",
     emulator: "DATASTORE_EMULATOR_HOST",
@@ -105,7 +108,11 @@ impl Client {
             ..pb::RunQueryRequest::default()
         };
         let send = |channel, request| async move {
-            DatastoreClient::new(channel).run_query(request).await.map(Response::into_inner)
+            DatastoreClient::new(channel)
+                .max_decoding_message_size(MAX_PAGE_BYTES)
+                .run_query(request)
+                .await
+                .map(Response::into_inner)
         };
         let response = self.connector.call(Call::Query, request, send).await?;
         let batch = response.and_then(|response| response.batch);

@@ -3,6 +3,7 @@
 mod costs;
 mod docs;
 mod fuzzed;
+mod ledger;
 mod model;
 mod msrv;
 mod properties;

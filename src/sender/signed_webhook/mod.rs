@@ -191,7 +191,7 @@ impl SignedWebhook {
         let prefix = self.prefix.as_str();
         let Some(algorithm) = self.algorithm.hmac() else {
             let given = || values.iter().filter_map(|value| value.strip_prefix(prefix));
-            return self.secrets.prove(|secret| given().any(|given| is_same(given, secret)));
+            return self.secrets.prove(request, |secret| given().any(|given| is_same(given, secret)));
         };
         let time = self.time.as_ref().and_then(|time| time.place.value(request));
         if let Some(Timestamp { unit, .. }) = &self.time {
@@ -206,7 +206,7 @@ impl SignedWebhook {
         let given: Vec<_> = given
             .filter_map(|given| Some(self.encoding.normalize(given.trim().strip_prefix(prefix)?)))
             .collect();
-        let verified = self.secrets.prove(|secret| {
+        let verified = self.secrets.prove(request, |secret| {
             let key = Key::new(algorithm, secret.as_bytes());
             has_signed(&key, &pieces, given.iter().map(String::as_str), |tag| self.encoding.encode(tag))
         });

@@ -14,7 +14,7 @@ use crate::sender::{Request, Signing};
 
 impl SignedWebhook {
     pub(super) fn add_signature(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
-        let secret = self.secrets.signing_key()?;
+        let secret = self.secrets.signing_key(request.secret)?;
         let place = self.signatures.first().ok_or("a signed webhook needs `signature`")?;
         for part in &self.id {
             if let IdPart::Value(place) = part
@@ -59,6 +59,7 @@ impl Place {
         match self {
             Self::Field(Field::Header(name)) => request.set_header(name, value),
             Self::Field(Field::Query(name)) => request.add_query(name, value),
+            Self::Field(Field::Path(name)) => request.set_path_parameter(name, value),
             Self::HeaderPart(Field::Header(name), part) => {
                 let others = request.header(name).unwrap_or_default().split(';');
                 let others =

@@ -63,7 +63,7 @@ fn the_documented_sizing_is_the_default() {
 
 #[test]
 fn the_page_lists_exactly_the_setters_of_the_layer() {
-    let code = source("src/layer/idempotent.rs");
+    let code = source("src/layer/options.rs");
     let functions = code.split("pub fn ").skip(1).filter_map(|rest| rest.split(['(', '<']).next());
     let setters = functions.filter(|name| !["new", "without_env", "check"].contains(name));
     assert_eq!(documented("Layer options"), setters.map(str::to_owned).collect());

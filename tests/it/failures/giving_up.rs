@@ -29,7 +29,7 @@ async fn a_rejected_message_is_stored_and_acked() {
     assert_eq!((letter.source, letter.reason.as_deref()), (Source::Handler, Some("no such order")));
     assert_eq!((letter.consumer.as_deref(), letter.key.as_deref()), (Some("orders"), Some("m")));
     assert_eq!((letter.data.as_deref(), letter.route()), (Some(&b"\xffdata"[..]), Some(("POST", "/"))));
-    assert_eq!(world.markers().await, 1);
+    assert_eq!(world.listed().await, 1);
     assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
 }
 
@@ -83,7 +83,7 @@ async fn a_message_without_a_key_is_stored_once() {
     for _ in 0..2 {
         assert_eq!(send(&app, posted("{}")).await.result(), (200, "dead-lettered"));
     }
-    assert_eq!((world.letter().await.key, world.markers().await), (None, 1));
+    assert_eq!((world.letter().await.key, world.listed().await), (None, 1));
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ async fn a_request_is_stored_before_its_run_and_deleted_after_its_success() {
                 (0, 0, 0)
             );
         }
-        assert!(world.record(("orders", "m")).await.unwrap().unknown.is_empty());
+        assert!(world.record(("orders", "m")).await.unwrap().unknown.keys().eq(["windows"]));
     }
 }
 
@@ -48,20 +48,21 @@ async fn the_senders_retry_closes_the_failure() {
     let (world, shop) = (World::new(), Shop::default());
     let app = app(shop.route(), world.layer().keep_requests());
     assert_eq!(push(&app, "m").await.result(), (500, "failed"));
-    assert_eq!((world.letters().await.len(), world.markers().await), (1, 1));
+    assert_eq!((world.letters().await.len(), world.listed().await), (1, 1));
     shop.fix();
     assert_eq!(push(&app, "m").await.result(), (200, "ran"));
     assert_eq!(world.live_records().await, 1);
 }
 
 #[tokio::test]
-async fn the_latest_failed_request_of_a_key_is_kept() {
+async fn each_failed_event_of_a_key_is_kept() {
     let world = World::new();
     let app = app(Shop::default().route(), world.layer().key("/id").keep_requests());
     for (id, data) in [("1", r#"{"id":"po-1"}"#), ("2", r#"{"id":"po-1","fixed":true}"#)] {
         message(&app, &with_data(id, data)).await;
-        assert_eq!(world.letter().await.data.unwrap(), data);
+        assert!(world.letters().await.iter().any(|letter| letter.data.as_ref().unwrap() == data));
     }
+    assert_eq!(world.listed().await, 2);
 }
 
 #[tokio::test]
@@ -94,7 +95,7 @@ async fn a_request_that_finds_its_entity_busy_can_be_replayed() {
     };
     let first = event("first");
     tokio::join!(message(&app, &first), second);
-    assert_eq!(world.markers().await, 1);
+    assert_eq!(world.listed().await, 1);
     assert_eq!(world.replay(&app).await.result(), (200, "ran"));
 }
 
@@ -107,8 +108,9 @@ async fn a_copy_that_stored_the_request_but_lost_the_claim_deletes_nothing() {
             layer => app(post(async || Failure::dead_letter("no")), layer),
         };
         let (slow, fast) = (route(&world), route(&world.other_instance()));
-        // The response to its first write, which stores the request, is late.
+        // The response to its first write, which stores the request, is late. Its claim arrives late.
         world.chaos.next(On::Swap, Fault::Stall(Duration::from_secs(1)));
+        world.chaos.next(On::Swap, Fault::Late(Duration::from_secs(1)));
         let overtakes = async {
             while world.letters().await.is_empty() {
                 tokio::task::yield_now().await;

@@ -15,6 +15,7 @@ use axum::Router;
 use axum::routing::{MethodRouter, any};
 use pushonce::__private::letters::{GRANT_HEADER, Marker, issue_grant};
 use pushonce::dead_letter::{DeadLetterEntry, DeadLetters};
+use pushonce::inbox::Inbox;
 use pushonce::store::{Attempt, Backend as _, Filter, Page};
 use pushonce::{Ack, Delivery, Lease};
 
@@ -69,6 +70,11 @@ impl World {
     async fn letter(&self) -> DeadLetterEntry {
         let [letter] = <[_; 1]>::try_from(self.letters().await).unwrap();
         letter
+    }
+
+    /// The number of open failures in the default listing.
+    async fn listed(&self) -> usize {
+        Inbox::new(&self.store).failures().await.unwrap().found.len()
     }
 
     async fn markers(&self) -> usize {

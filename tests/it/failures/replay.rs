@@ -7,7 +7,7 @@ use axum::Router;
 use pushonce::__private::letters::{GRANT_HEADER, issue_grant};
 use pushonce::sender::{Stripe, header};
 use pushonce::store::Force;
-use pushonce::{IdempotentLayer, IntoKey as _, path_param};
+use pushonce::{Consumer, IdempotentLayer, IntoKey as _, Key, path_param};
 use pushonce_testing::ManualClock;
 
 use super::{DAY, Shop};
@@ -115,10 +115,12 @@ async fn a_dead_letter_whose_key_is_done_never_runs() {
     let clock = ManualClock::new();
     let world = World::on(Arc::new(clock.clone()));
     let (shop, app) = failed(&world).await;
+    let id = world.letter().await.id;
     // A success that knows nothing of the dead letter, such as an older release's.
     pushonce::lock(("orders", "m"), &world.store).run(async { Ok(()) }).await.unwrap();
     clock.advance(7 * DAY + DAY / 2);
-    assert_eq!(world.replay(&app).await.result(), (204, "duplicate"));
+    let grant = issue_grant(&world.store, &id, false).await.unwrap().unwrap();
+    assert_eq!(with_grant(&app, "POST /", &grant).await.result(), (204, "duplicate"));
     assert_eq!((shop.runs(), world.live_records().await), (1, 1));
 }
 
@@ -128,8 +130,10 @@ async fn a_grant_is_secret_single_use_and_short_lived() {
     let world = World::on(Arc::new(clock.clone()));
     let (shop, app) = failed(&world).await;
     let (used, expired) = (world.grant(false).await, world.grant(false).await);
-    let letter = serde_json::to_value(world.letter().await).unwrap();
-    let id = letter["id"].as_str().unwrap();
+    let id = world.letter().await.id;
+    let record = world.record(Key::new(Consumer::reserved("inbox"), &id).unwrap()).await.unwrap();
+    let letter: serde_json::Value = serde_json::from_slice(&record.data).unwrap();
+    let id = &*format!("inbox.{id}");
     let read_from_the_store = format!("{id}.{}", letter["grants"][0]["hash"].as_str().unwrap());
     assert_eq!(with_grant(&app, "POST /", &used).await.outcome(), "failed");
     for grant in [&*used, &read_from_the_store, id, &format!("{id}."), "", "x.y"] {
@@ -180,7 +184,7 @@ async fn nothing_of_the_replay_request_reaches_the_handler() {
     assert_eq!(send(&app, http("POST /t/acme?a=2", &headers, "forged")).await.outcome(), "failed");
     let (head, delivery) = shop.last();
     assert_eq!((head.uri.to_string(), &delivery.body()[..]), ("/?a=1".to_owned(), &b"original"[..]));
-    assert_eq!(head.headers.keys().collect::<Vec<_>>(), ["x-id", "content-type"]);
+    assert_eq!(head.headers.keys().collect::<Vec<_>>(), ["x-id", "pushonce-received-at", "content-type"]);
     assert_eq!((&head.headers["x-id"], shop.runs()), (&"1".parse().unwrap(), 2));
 }
 

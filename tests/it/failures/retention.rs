@@ -44,10 +44,11 @@ async fn a_late_replay_resumes_even_after_a_large_step() {
         );
         push(&app, "m").await;
         pass(29).await;
-        assert_eq!(world.markers().await, 1);
+        assert_eq!(world.listed().await, 1);
         assert_eq!(world.replay(&app).await.result(), (200, "ran"));
         assert_eq!(charges.count(), 1);
-        pass(9).await;
+        // The key outlives any request that a duplicate can store.
+        pass(40).await;
         assert_eq!(world.record(("orders", "m")).await, None);
     }
 }

@@ -199,7 +199,7 @@ fn request(
     let request = Request::post(path).header("content-type", "application/json").header("traceparent", trace);
     let (mut head, body) = request.body(Bytes::from(event.to_string()))?.into_parts();
     if let Some((sender, id)) = signer {
-        sender.sign(&mut Signing { head: &mut head, body: &body, now, id })?;
+        sender.sign(&mut Signing { head: &mut head, body: &body, now, id, secret: None })?;
     }
     Ok(Request::from_parts(head, body.into()))
 }

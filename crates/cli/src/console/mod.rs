@@ -175,7 +175,7 @@ impl ConsoleState {
     fn may_run(&self, arguments: &[String]) -> Result<bool, (StatusCode, String)> {
         // The operator's credentials must reach no other server.
         let mut options = arguments.iter().take_while(|argument| *argument != "--");
-        if options.any(|option| ["--url", "--store"].iter().any(|name| option.starts_with(name))) {
+        if options.any(|option| ["--url", "--store", "--path"].iter().any(|name| option.starts_with(name))) {
             return Err((
                 StatusCode::FORBIDDEN,
                 "the page can't choose the store or the service\n".to_owned(),

@@ -30,8 +30,10 @@ With --json, `show` prints one document (null if the dead letter does not exist)
 a value are omitted:
   id, state           `dl-` and 32 digits; kept, redriven, discarded
   source              attempts (Pub/Sub used up its delivery attempts), handler (it rejected the message),
-                      failures (the route's maximum), unfinished (a kept request that has not succeeded)
+                      failures (the route's maximum), unfinished (a kept request that has not succeeded),
+                      duplicate (acked because another event with its key was rejected)
   route               the method and path of the stored request, which `pushonce replay` needs
+  omitted             what that request lacks: header:NAME, query:NAME, path:NAME
   reason              why the handler rejected the message
   consumer, key       the handler's name, and the key that is recorded as rejected
   source_message_id, message_id, subscription, attempts, published_at, received_at
@@ -56,7 +58,7 @@ enum Command {
     /// Before it publishes a message, it resets the rejected key and sets the task to processing. It skips messages
     /// that were redriven before. It stops at an error that would affect the rest too, such as a missing topic.
     Redrive(redrive::Redrive),
-    /// Deletes a dead letter's data, which rules out a redrive
+    /// Deletes a dead letter's data, which rules out a replay or a redrive
     Discard {
         /// The dead letter's id
         id: String,

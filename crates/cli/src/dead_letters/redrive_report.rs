@@ -39,6 +39,7 @@ pub(super) fn is_fatal(error: &RedriveError) -> bool {
             | RedriveError::Held { .. }
             | RedriveError::Unproven { .. }
             | RedriveError::HistoryGone { .. }
+            | RedriveError::Superseded { .. }
             | RedriveError::Done { .. }
     )
 }

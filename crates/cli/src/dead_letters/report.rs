@@ -16,13 +16,15 @@ pub(super) struct LetterReport {
     /// The method and the path, if `replay` can run it.
     #[serde(skip_serializing_if = "Option::is_none")]
     route: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    omitted: Vec<String>,
 }
 
 impl LetterReport {
     pub(super) fn of(entry: DeadLetterEntry) -> Self {
         let (whole, route) =
             (entry.has_data(), entry.route().map(|(method, path)| format!("{method} {path}")));
-        Self { entry: entry.without_payload(), whole, route }
+        Self { omitted: entry.omitted().to_vec(), entry: entry.without_payload(), whole, route }
     }
 
     pub(super) fn details(&self) -> String {
@@ -37,6 +39,7 @@ impl LetterReport {
             ("consumer", entry.consumer.clone()),
             ("key", entry.key.clone()),
             ("route", self.route.clone()),
+            ("not stored", Some(self.omitted.join(", ")).filter(|names| !names.is_empty())),
             ("subscription", entry.subscription.clone()),
             ("attempts", entry.attempts.map(|attempts| attempts.to_string())),
             ("source message", entry.source_message_id.clone()),

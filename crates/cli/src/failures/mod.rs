@@ -3,14 +3,14 @@
 pub(crate) mod failure;
 mod group;
 mod pattern;
-pub(crate) mod reader;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, Utc};
 use clap::Args;
-use pushonce::Store;
+use pushonce::inbox::Inbox;
 
 use self::failure::Failure;
 use crate::list::print_rows;
+use crate::output::print_error;
 use crate::scan::Scan;
 use crate::store::StoreArgs;
 use crate::{BoxError, Output, duration};
@@ -57,22 +57,20 @@ pub(crate) struct FailureFilter {
 
 impl Failures {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
-        let failures = self.filter.find(&self.store.open()?, self.consumer.as_deref()).await?;
+        let failures = self.filter.find(&Inbox::new(self.store.open()?), self.consumer.as_deref()).await?;
         print_rows(self.store.json, &group::group(failures), self.filter.nothing_found())
     }
 }
 
 impl FailureFilter {
     /// The open failures that match, newest first.
-    pub(crate) async fn find(&self, store: &Store, consumer: Option<&str>) -> Result<Vec<Failure>, BoxError> {
-        let mut markers = match self.scan.is_wanted() {
-            true => reader::scan_for_markers(store, &self.scan).await?,
-            false => reader::read_index(store).await?,
+    pub(crate) async fn find(&self, inbox: &Inbox, consumer: Option<&str>) -> Result<Vec<Failure>, BoxError> {
+        let listed = match self.scan.is_wanted() {
+            true => inbox.scan(self.scan.show_progress()).await?,
+            false => inbox.failures().await?,
         };
-        markers.retain(|marker| {
-            marker.key().zip(consumer).is_none_or(|(key, name)| key.consumer().as_str() == name)
-        });
-        let mut failures = reader::read_failures(store, &markers).await?;
+        listed.unreadable.iter().for_each(|error| print_error(error));
+        let mut failures: Vec<_> = listed.found.into_iter().map(Failure::from).collect();
         failures.retain(|failure| {
             self.matches(failure) && consumer.is_none_or(|name| failure.consumer.as_deref() == Some(name))
         });
@@ -82,9 +80,7 @@ impl FailureFilter {
     pub(crate) fn nothing_found(&self) -> &'static str {
         match self.scan.is_wanted() {
             true => "No open failure matches.\n",
-            false => {
-                "No open failure matches. --scan also finds crashed runs and the records of older releases.\n"
-            }
+            false => "No open failure matches. --scan also finds crashed runs without a stored request.\n",
         }
     }
 

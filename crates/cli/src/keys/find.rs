@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use futures_util::future::try_join_all;
-use pushonce::__private::letters::Marker;
+use pushonce::inbox::Inbox;
 use pushonce::store::{Filter, Inspected, Page, Stored};
 use pushonce::{Consumer, Key, KeyInLogs, Store};
 
 use super::report::KeyReport;
-use crate::failures::reader::{Case, read_index};
 use crate::key_text::{display, full_readings, readings};
 use crate::list::print_rows;
 use crate::scan::{Scan, parse_key};
@@ -77,12 +76,13 @@ impl Find {
     async fn search_without_scan(&self, store: &Store) -> Result<(Hits, Hits), BoxError> {
         let (filter, first_page) = (Filter::default(), Page { after: None, limit: SAMPLE_SIZE });
         let sample = retry(async || store.list(&filter, &first_page).await).await?;
-        let failed: Vec<_> = read_index(store).await?.iter().filter_map(Marker::key).collect();
+        let inbox = Inbox::new(store);
+        let failed = inbox.indexed_keys().await?;
         let sampled: Vec<_> = sample.found.iter().filter_map(|found| parse_key(&found.key)).collect();
         let consumers: BTreeSet<&Consumer> = failed.iter().chain(&sampled).map(Key::consumer).collect();
         let mut exact: Vec<_> =
             consumers.into_iter().flat_map(|consumer| readings(consumer, &self.text)).collect();
-        exact.extend(Case::read(store, &Marker::of_letter(self.text.trim())).await?.key);
+        exact.extend(inbox.show(self.text.trim()).await?.and_then(|letter| letter.named_key()));
         let similar =
             failed.iter().chain(&sampled).filter(|key| self.matches(key)).take(self.limit).cloned().collect();
         Ok((read_all(store, exact).await?, read_all(store, similar).await?))

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum as _};
 use pushonce::Store;
+use pushonce::inbox::Inbox;
 use pushonce::store::record::State;
 use pushonce::store::{Filter, Found, Inspected, Page, Status};
 
@@ -71,7 +72,7 @@ impl List {
         store: &Store,
         kind: Option<Kind>,
     ) -> Result<Output, BoxError> {
-        let mut failures = self.failures.find(store, self.consumer()).await?;
+        let mut failures = self.failures.find(&Inbox::new(store), self.consumer()).await?;
         failures.retain(|failure| {
             let has_prefix = |prefix| failure.key.as_ref().is_some_and(|key| key.starts_with(prefix));
             kind.is_none_or(|kind| kind == failure.kind) && self.prefix.as_deref().is_none_or(has_prefix)

@@ -7,13 +7,12 @@ mod purge;
 mod report;
 
 use clap::{Args, Subcommand};
-use pushonce::__private::letters::Marker;
+use pushonce::inbox::Inbox;
 use pushonce::store::{Force, Reset};
 use pushonce::{IntoKey as _, Key, Store};
 use serde_json::json;
 
 use self::report::KeyReport;
-use crate::failures::reader::Case;
 use crate::key_text::readings;
 use crate::list::Limit;
 use crate::output::{escape, format_duration, render};
@@ -50,7 +49,7 @@ With --json, `get` prints one document (null if the key has no record), and `lis
 `list --state failed` prints consumer, key, display, step, error, runs, since, last_at, is_running, and
   kind            failing (its sender may retry), stuck (no result), dead-lettered, lost (at most once)
   pattern         the error, with * for ids and numbers
-  dead_letter     null, or id, state, source, can_replay, subscription
+  dead_letter     null, or id, state, source, can_replay, subscription, needs_from_start, received_at, omitted
 `reset` prints reset (freed, free, held, overtaken), consumer, key, left_seconds, steps, or null if the key has no record. `purge` prints purged.
 
 Exit codes: 0 success; 1 the key has no record, or is held (`reset`); 2 an error.";
@@ -107,9 +106,9 @@ struct ResetArgs {
     /// Frees even a held key; two runs may then overlap
     #[arg(long)]
     force: bool,
-    /// Also repeats the finished steps
-    #[arg(long)]
-    from_start: bool,
+    /// Also drops the recorded steps, so that the next run repeats them
+    #[arg(long, alias = "from-start")]
+    drop_steps: bool,
 }
 
 impl Keys {
@@ -138,7 +137,8 @@ impl Keys {
             steps => steps.unwrap_or_default(),
         };
         let mut report = KeyReport::of(key.consumer().as_str(), key.text(), &found).with_steps(&steps);
-        report = report.with_failure(Case::read(&store, &Marker::of_key(key)).await?.failure());
+        report = report
+            .with_failure(Inbox::new(&store).failures_of(key).await?.into_iter().next().map(Into::into));
         if args.values {
             report = report.with_values(&found, steps);
         }
@@ -157,15 +157,15 @@ impl Keys {
         let force = if args.force { Force::Yes } else { Force::No };
         let (store, key) = args.named.resolve(&self.store).await?;
         let key = &key;
-        let done = match args.from_start {
-            true => store.restart(key, force).await?,
-            false => store.reset(key, force).await?,
+        let done = match args.drop_steps {
+            true => Inbox::new(&store).restart(key, force).await?,
+            false => Inbox::new(&store).reset(key, force).await?,
         };
         let (word, left, text) = match done {
             Reset::Freed => {
                 ("freed", None, "is free: its work runs again with the next delivery. If its message was acked, publish it again".to_owned())
             }
-            Reset::Free => ("free", None, "was free already: nothing was done".to_owned()),
+            Reset::Free => ("free", None, "was free already".to_owned()),
             Reset::Held { left } => {
                 let left_words = format_duration(left);
                 ("held", Some(left), format!("is held for another {left_words}: wait, or use --force"))
@@ -194,7 +194,7 @@ impl Keys {
             steps => {
                 let steps = escape(&steps.join(", "));
                 format!(
-                    "It keeps these steps, which will not run again: {steps}. To repeat them, use --from-start.\n"
+                    "It keeps these steps, which will not run again: {steps}. To repeat them, use --drop-steps.\n"
                 )
             }
         };

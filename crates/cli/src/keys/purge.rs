@@ -1,5 +1,6 @@
 //! `pushonce keys purge`.
 
+use pushonce::inbox::Inbox;
 use serde_json::json;
 
 use crate::list::Limit;
@@ -13,6 +14,8 @@ const BATCH: usize = 1000;
 
 pub(super) async fn purge(args: &StoreArgs, limit: &Limit) -> Result<Output, BoxError> {
     let store = args.open()?;
+    // A listing deletes the requests that are done.
+    Inbox::new(&store).failures().await?;
     let limit = limit.get();
     let mut purged = 0;
     let progress = progress::start(None, "deleted");

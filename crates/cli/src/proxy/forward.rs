@@ -77,9 +77,9 @@ impl Forward {
     fn prepare(&self, request: &mut Request, run: &Run) {
         original_body::restore(request);
         let peer = request.extensions().get().map(|Peer(address)| *address);
-        let is_replay = request.extensions().get().is_some_and(Delivery::is_replay);
+        let replayed = request.extensions().get().and_then(Delivery::received_at);
         headers::prepare(request, peer);
-        run.describe(request.headers_mut(), is_replay);
+        run.describe(request.headers_mut(), replayed);
         if self.has_tasks && !self.replays_responses {
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }

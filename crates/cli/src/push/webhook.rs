@@ -89,8 +89,13 @@ pub(super) fn sign(
     for (name, value) in defaults {
         head.headers.entry(*name).or_insert(HeaderValue::from_static(value));
     }
-    let signed =
-        sender.sender.sign(&mut Signing { head: &mut head, body: &body, now: SystemTime::now(), id });
+    let signed = sender.sender.sign(&mut Signing {
+        head: &mut head,
+        body: &body,
+        now: SystemTime::now(),
+        id,
+        secret: None,
+    });
     signed.map_err(|why| format!("can't sign as {}: {why}", sender.name))?;
     Ok(Request::from_parts(head, body))
 }

@@ -1,34 +1,34 @@
 //! `pushonce replay`: runs stored requests again through their routes.
 
-mod one;
+mod report;
 pub(crate) mod service;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
+use http::uri::PathAndQuery;
 use pushonce::__private::letters::Marker;
-use pushonce::Store;
+use pushonce::inbox::{EventState, Inbox, ReplayOutcome as Outcome};
+use pushonce::{Key, Store};
 use tokio::time::{Instant, sleep_until};
 
-use self::one::{Outcome, Replayer};
-use self::service::ServiceArgs;
+use self::report::{Report, describe};
+use self::service::{Client, ServiceArgs, SuppliedArgs};
 use crate::failures::FailureFilter;
 use crate::key_text::full_readings;
 use crate::keys::first_recorded;
-use crate::output::{escape, line, unless_closed};
+use crate::output::{line, unless_closed};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output, progress};
-
-const MAX_IN_FLIGHT: usize = 8;
 
 /// Runs stored requests again, under their original keys and after their finished steps
 ///
 /// The route must allow replays, and the CLI needs write access to the store. It is safe to interrupt, to run twice,
-/// and to race with the sender's retry. A dead letter stays until a run of its key succeeds.
+/// and to race with the sender's retry. A request stays stored until it is done.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Replay {
@@ -50,7 +50,15 @@ pub(crate) struct Replay {
     /// Maximum replays per second
     #[arg(long, value_name = "N", default_value = "10", value_parser = parse_rate)]
     rate: f64,
-    /// Also replays keys whose history is gone, so that all of their steps run; recorded steps are still skipped
+    /// Maximum replays in flight; 1 keeps the order of arrival
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
+    concurrency: u16,
+    /// The route's path, if it has moved
+    #[arg(long, value_name = "PATH", value_parser = parse_path)]
+    path: Option<String>,
+    #[command(flatten)]
+    supplied: SuppliedArgs,
+    /// Also replays events whose key's history is gone or belongs to later work, so that all of their steps run; recorded steps are still skipped
     #[arg(long)]
     from_start: bool,
     /// Only prints what would happen
@@ -62,8 +70,8 @@ const HELP: &str = "\
 Example:
   pushonce replay --all --consumer payments --error 'no such template' --url https://shop-abc123.a.run.app
 
-With --json it prints one object per line: id, consumer, key, display, detail, and outcome (succeeded, already-done,
-would-replay, failed, refused).
+With --json it prints one object per line: id, consumer, key, display, detail, omitted (what the request had
+and now lacks), and outcome (succeeded, already-done, would-replay, failed, refused).
 
 Exit codes: 0 success; 1 a replay failed or was refused; 2 an error.";
 
@@ -75,6 +83,24 @@ fn parse_rate(text: &str) -> Result<f64, &'static str> {
         .ok_or("expected a number such as 10 or 0.5")
 }
 
+fn parse_path(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.trim().parse::<PathAndQuery>().is_ok_and(|path| path.query().is_none())
+        && text.trim().starts_with('/');
+    is_valid
+        .then(|| text.trim().to_owned())
+        .ok_or("expected a path such as /hooks/stripe; a query goes into --set-query")
+}
+
+/// A stored request, or a key that has none.
+#[derive(Default)]
+struct Target {
+    id: String,
+    key: Option<Key>,
+    is_stored: bool,
+    /// The stored path, if the selection has read it.
+    path: Option<String>,
+}
+
 impl Replay {
     pub(crate) fn is_read_only(&self) -> bool {
         self.dry_run
@@ -83,24 +109,24 @@ impl Replay {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
         let service = if self.dry_run { None } else { Some(self.service.connect()?) };
-        let (markers, without_request) = self.select(&store).await?;
-        let replayer = Replayer { store: &store, service, from_start: self.from_start };
+        let inbox = if self.dry_run { Inbox::new(&store).without_sweeping() } else { Inbox::new(&store) };
+        self.supplied.apply(inbox.replay("")).map(drop)?;
+        let (targets, without_request) = self.select(&store, &inbox).await?;
+        let paths: BTreeSet<_> = targets.iter().filter_map(|target| target.path.as_ref()).collect();
+        if self.path.is_some() && paths.len() > 1 {
+            return Err("these requests came on different paths, and --path would merge them: add a filter, or name their ids".into());
+        }
         let pause = if self.dry_run { Duration::ZERO } else { Duration::from_secs_f64(1.0 / self.rate) };
-        let paced = stream::unfold((markers.iter(), Instant::now()), async |(mut rest, due)| {
-            let marker = rest.next()?;
+        let paced = stream::unfold((targets.iter(), Instant::now()), async |(mut rest, due)| {
+            let target = rest.next()?;
             sleep_until(due).await;
-            Some((marker, (rest, due.max(Instant::now() - pause / 2) + pause)))
+            Some((target, (rest, due.max(Instant::now() - pause / 2) + pause)))
         });
-        let mut reports = pin!(paced.map(|marker| replayer.replay(marker)).buffer_unordered(MAX_IN_FLIGHT));
-        let (bar, mut counts) = (progress::start(Some(markers.len()), "replayed"), BTreeMap::new());
+        let reports = paced.map(|target| self.replay(&inbox, service.clone(), target));
+        let mut reports = pin!(reports.buffer_unordered(self.concurrency.into()));
+        let (bar, mut counts) = (progress::start(Some(targets.len()), "replayed"), BTreeMap::new());
         while let Some(report) = reports.next().await.transpose()? {
-            let detail =
-                report.detail.as_ref().map(|detail| format!(": {}", escape(detail))).unwrap_or_default();
-            let text = if self.store.json {
-                line(&report)?
-            } else {
-                format!("{}: {}{detail}\n", report.display, report.outcome.name())
-            };
+            let text = if self.store.json { line(&report)? } else { report.text() };
             *counts.entry(report.outcome).or_insert(0_usize) += 1;
             bar.inc(1);
             if bar.suspend(|| unless_closed(io::stdout().write_all(text.as_bytes())))?.is_break() {
@@ -112,43 +138,93 @@ impl Replay {
         Ok(Output { text, refused })
     }
 
+    /// `service` is `None` in a dry run.
+    async fn replay(
+        &self,
+        inbox: &Inbox,
+        service: Option<Client>,
+        target: &Target,
+    ) -> Result<Report, BoxError> {
+        let (id, key) = (&target.id, target.key.as_ref());
+        let mut replay = self.supplied.apply(inbox.replay(id))?;
+        if self.from_start {
+            replay = replay.from_start();
+        }
+        if let Some(path) = &self.path {
+            replay = replay.path(path.parse()?);
+        }
+        let replayed = match service {
+            Some(service) => replay.send(service).await?,
+            None => replay.dry_run().await?,
+        };
+        // Without a request, only the key can tell what has happened.
+        let Some(key) = key.filter(|_| replayed.key.is_none()) else {
+            return Ok(Report::of(id, key, replayed));
+        };
+        Ok(match inbox.key_state(key).await? {
+            _ if target.is_stored => Report::new(id, Some(key), Outcome::AlreadyDone, None),
+            Some(EventState::Done) => Report::new(id, Some(key), Outcome::AlreadyDone, None),
+            Some(_) => {
+                let why = "its request is not stored: wait for the sender's retry, and see `keep-requests`";
+                Report::new(id, Some(key), Outcome::Refused, Some(why.to_owned()))
+            }
+            None => Report::of(id, Some(key), replayed),
+        })
+    }
+
     /// Also returns how many matching failures have no stored request.
-    async fn select(&self, store: &Store) -> Result<(Vec<Marker>, usize), BoxError> {
+    async fn select(&self, store: &Store, inbox: &Inbox) -> Result<(Vec<Target>, usize), BoxError> {
         if self.all {
-            let mut failures = self.filter.find(store, self.consumer.as_deref()).await?;
-            failures.sort_by_key(|failure| failure.since);
-            let letters = failures.iter().filter_map(|failure| {
-                failure
-                    .dead_letter
-                    .as_ref()
-                    .filter(|letter| letter.can_replay)
-                    .map(|letter| (failure, letter))
+            let failures = self.filter.find(inbox, self.consumer.as_deref()).await?;
+            let mut replayable: Vec<_> = failures.iter().filter(|failure| failure.can_replay()).collect();
+            replayable.sort_by_key(|failure| failure.dead_letter.as_ref().map(|letter| letter.received_at));
+            let targets = replayable.into_iter().filter_map(|failure| {
+                let (letter, key) =
+                    (failure.dead_letter.as_ref()?, failure.consumer.as_ref().zip(failure.key.as_ref()));
+                let key = key.and_then(|key| pushonce::IntoKey::into_key(key).ok());
+                Some(Target { id: letter.id.clone(), key, is_stored: true, path: letter.path.clone() })
             });
-            let markers: Vec<_> = letters.map(|(failure, letter)| failure.marker(&letter.id)).collect();
-            let without_request = failures.len() - markers.len();
-            return Ok((markers, without_request));
+            let targets: Vec<_> = targets.collect();
+            let without_request = failures.len() - targets.len();
+            return Ok((targets, without_request));
         }
         if self.consumer.is_some() || self.filter != FailureFilter::default() {
             return Err("filters need --all instead of keys".into());
         }
-        let mut markers = Vec::new();
+        let mut keys = Vec::new();
         for target in &self.targets {
-            markers.push(match first_recorded(store, full_readings(target)).await? {
-                Some(key) => Marker::of_key(&key),
-                None if target.trim().starts_with("dl-") => Marker::of_letter(target.trim()),
-                None => {
+            keys.push(first_recorded(store, full_readings(target)).await?);
+        }
+        let named: Vec<_> = keys.iter().flatten().cloned().collect();
+        let requests = if named.is_empty() { Vec::new() } else { inbox.requests_of(&named).await? };
+        let mut targets = Vec::new();
+        for (text, key) in self.targets.iter().zip(keys) {
+            let Some(key) = key else {
+                if !text.trim().starts_with("dl-") {
                     return Err(
-                        format!("{target:?} is neither CONSUMER:KEY nor the id of a dead letter").into()
+                        format!("{text:?} is neither CONSUMER:KEY nor the id of a dead letter").into()
                     );
                 }
-            });
+                targets.push(Target { id: text.trim().to_owned(), ..Target::default() });
+                continue;
+            };
+            let before = targets.len();
+            targets.extend(requests.iter().filter(|request| request.named_key().as_ref() == Some(&key)).map(
+                |request| {
+                    let path = request.route().map(|(_, path)| path.to_owned());
+                    Target { id: request.id.clone(), key: Some(key.clone()), is_stored: true, path }
+                },
+            ));
+            if targets.len() == before {
+                targets.push(Target { id: Marker::of_key(&key).id, key: Some(key), ..Target::default() });
+            }
         }
-        Ok((markers, 0))
+        Ok((targets, 0))
     }
 
     fn summarize(&self, counts: &BTreeMap<Outcome, usize>, without_request: usize) -> String {
         let counts: Vec<_> =
-            counts.iter().map(|(outcome, count)| format!("{count} {}", outcome.name())).collect();
+            counts.iter().map(|(outcome, count)| format!("{count} {}", describe(*outcome))).collect();
         let total = match counts.is_empty() {
             true if without_request == 0 => return self.filter.nothing_found().to_owned(),
             true => String::new(),
@@ -159,8 +235,6 @@ impl Replay {
                 "{without_request} more have no stored request, and need their sender's retry or a redrive.\n"
             )
         });
-        let unseen = (self.all && !self.filter.scan.is_wanted())
-            .then(|| "--scan also finds the requests of crashed runs.\n".to_owned());
-        [Some(total), skipped, unseen].into_iter().flatten().collect()
+        total + &skipped.unwrap_or_default()
     }
 }

@@ -1,24 +1,24 @@
 //! The service that replays are sent to, and the credentials that reach it.
 
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::body::{Body, to_bytes};
 use clap::Args;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use pushonce::__private::letters::GRANT_HEADER;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Request, Response};
 use pushonce::__private::setting::clean;
-use pushonce_core::outcome::HEADER;
+use pushonce::inbox::Replay;
+use pushonce::store::BoxFuture;
 use reqwest::Url;
 use tokio::process::Command;
 
 use crate::BoxError;
 use crate::headers::parse_header;
-use crate::output::chain;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest request that Cloud Run allows.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-const MAX_REASON_BYTES: usize = 500;
 
 #[derive(Clone, Default, Args)]
 pub(crate) struct ServiceArgs {
@@ -45,16 +45,43 @@ impl std::fmt::Debug for ServiceArgs {
     }
 }
 
-pub(super) struct Service {
-    base: Url,
-    client: reqwest::Client,
+/// What the handler gets beside the stored request.
+#[derive(Default, Args)]
+pub(super) struct SuppliedArgs {
+    /// A header for the handler, such as one that was not stored, as 'NAME: VALUE'; repeatable
+    #[arg(long, value_name = "HEADER")]
+    set_header: Vec<String>,
+    /// A query parameter for the handler, as NAME=VALUE without percent-encoding; repeatable
+    #[arg(long, value_name = "PARAMETER")]
+    set_query: Vec<String>,
 }
 
-pub(super) struct Response {
-    pub(super) status: StatusCode,
-    /// `None` unless the layer has responded.
-    pub(super) outcome: Option<String>,
-    pub(super) reason: String,
+impl std::fmt::Debug for SuppliedArgs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SuppliedArgs(..)")
+    }
+}
+
+impl SuppliedArgs {
+    pub(super) fn apply(&self, mut replay: Replay) -> Result<Replay, BoxError> {
+        for header in &self.set_header {
+            let (name, value) = parse_header(header).map_err(|_| "--set-header: expected 'NAME: VALUE'")?;
+            replay = replay.set_header(&name, &value);
+        }
+        for parameter in &self.set_query {
+            let parts = parameter.split_once('=').filter(|(name, _)| !name.trim().is_empty());
+            let (name, value) = parts.ok_or("--set-query: expected NAME=VALUE")?;
+            replay = replay.set_query(name.trim(), value);
+        }
+        Ok(replay)
+    }
+}
+
+/// Sends the requests of replays to the service.
+#[derive(Clone)]
+pub(super) struct Client {
+    base: Url,
+    client: reqwest::Client,
 }
 
 impl ServiceArgs {
@@ -63,7 +90,7 @@ impl ServiceArgs {
         self.connect().map(drop)
     }
 
-    pub(super) fn connect(&self) -> Result<Service, BoxError> {
+    pub(super) fn connect(&self) -> Result<Client, BoxError> {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let url = self.url.as_deref().map(clean).filter(|url| !url.is_empty());
         let url = url.ok_or(
@@ -81,7 +108,7 @@ impl ServiceArgs {
         // A redirect would carry the credentials elsewhere.
         let client =
             reqwest::Client::builder().default_headers(headers).redirect(reqwest::redirect::Policy::none());
-        Ok(Service {
+        Ok(Client {
             base,
             client: client.connect_timeout(CONNECT_TIMEOUT).timeout(RESPONSE_TIMEOUT).build()?,
         })
@@ -95,20 +122,27 @@ impl ServiceArgs {
     }
 }
 
-impl Service {
-    pub(super) async fn send(&self, (method, path): (&str, &str), grant: &str) -> Result<Response, BoxError> {
+impl tower_service::Service<Request<Body>> for Client {
+    type Response = Response<reqwest::Body>;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (mut url, prefix) = (self.base.clone(), self.base.path().trim_end_matches('/'));
+        let ((head, body), client) = (request.into_parts(), self.client.clone());
+        let path = head.uri.path();
         // People paste the route's own URL.
         url.set_path(&format!("{}{path}", prefix.strip_suffix(path.trim_end_matches('/')).unwrap_or(prefix)));
-        // Google's front end returns 411 for a POST without a length.
-        let request = self.client.request(method.parse::<Method>()?, url).header(CONTENT_LENGTH, 0);
-        let failed =
-            |error: reqwest::Error| format!("the service doesn't respond: {}", chain(&error.without_url()));
-        let mut response = request.header(GRANT_HEADER, grant).send().await.map_err(failed)?;
-        let outcome =
-            response.headers().get(HEADER).and_then(|outcome| outcome.to_str().ok()).map(str::to_owned);
-        let start = response.chunk().await.ok().flatten().unwrap_or_default();
-        let reason = String::from_utf8_lossy(&start[..start.len().min(MAX_REASON_BYTES)]).trim().to_owned();
-        Ok(Response { status: response.status(), outcome, reason })
+        Box::pin(async move {
+            let request = client
+                .request(head.method, url)
+                .headers(head.headers)
+                .body(to_bytes(body, usize::MAX).await?);
+            Ok(request.send().await.map_err(reqwest::Error::without_url)?.into())
+        })
     }
 }

@@ -19,10 +19,16 @@ pub use self::parts::split;
 const SHOWN_LIMIT: usize = 128 * 1024;
 /// Key texts below this length, in characters, are often parts of other words.
 const SHORT: usize = 8;
-/// The consumer of the markers that a failure writes.
-pub(crate) const FAILURE_INDEX: &str = "pushonce-failures";
-/// Replaces the hash in their stored names. They sort after all others, so a range scan finds them without an index.
-pub(crate) const INDEX_NAMES: &str = "zzzz";
+
+/// What replaces the hash in the stored names of requests and of failure markers. They sort after all others, so a range
+/// scan finds them without an index.
+pub(crate) fn range_of(consumer: &str) -> Option<&'static str> {
+    match consumer {
+        "pushonce-inbox" => Some("zzzy"),
+        "pushonce-failures" => Some("zzzz"),
+        _ => None,
+    }
+}
 
 /// Names what is done once: a [`Consumer`], and any text that is not blank.
 ///
@@ -106,8 +112,7 @@ impl Key {
     /// distinct keys have distinct names. `limit` must be at least 160.
     pub fn stored_name(&self, limit: usize) -> String {
         let digest = self.digest();
-        let is_indexed = self.consumer.as_str() == FAILURE_INDEX;
-        let mut name = if is_indexed { INDEX_NAMES.to_owned() } else { hex(&digest[..2]) };
+        let mut name = range_of(self.consumer.as_str()).map_or_else(|| hex(&digest[..2]), str::to_owned);
         let plain = name.len() + 2 + self.consumer.as_str().len() + self.text.len() <= limit
             && !self.text.chars().any(char::is_control);
         let mark = if plain { '=' } else { '#' };

@@ -3,9 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
+use crate::store::members::Member;
 
-/// The member of [`Record::unknown`] that has the [`AttemptLog`].
-const MEMBER: &str = "attempts";
 const MAX_ATTEMPTS: usize = 5;
 
 /// One run of a key. A key that succeeds on its first run records none.
@@ -79,13 +78,12 @@ pub(super) struct AttemptLog {
 }
 
 impl AttemptLog {
-    /// An unreadable log counts as none, because it must never block a key.
     pub(super) fn read(record: &Record) -> Option<Self> {
-        Self::deserialize(record.unknown.get(MEMBER)?).ok()
+        record.get(Member::Attempts)
     }
 
     pub(super) fn clear(record: &mut Record) {
-        record.unknown.remove(MEMBER);
+        record.remove(Member::Attempts);
     }
 
     /// Adds the attempt, unless the record has it already.
@@ -117,7 +115,7 @@ impl AttemptLog {
     }
 
     fn write(&self, record: &mut Record) {
-        record.unknown.extend(serde_json::to_value(self).ok().map(|log| (MEMBER.to_owned(), log)));
+        record.set(Member::Attempts, self);
     }
 }
 

@@ -70,7 +70,7 @@ impl Blob {
             else {
                 return Err(StoreError::Corrupt {
                     what: format!(
-                        "chunk {index} of the large value {} is missing: to run without it, reset the key with `--from-start`",
+                        "chunk {index} of the large value {} is missing: to run without it, reset the key with `--drop-steps`",
                         self.id
                     ),
                 });
@@ -85,7 +85,7 @@ impl Blob {
         Ok(self.entry(owner, index)?.amend(First::Unread, decide).await?.value)
     }
 
-    /// Blanks the chunks.
+    /// Blanks the chunks. It may be repeated.
     pub async fn erase(self, owner: &Entry) -> Result<(), StoreError> {
         for index in self.indexes() {
             let blank = |stored: Option<&Stored>, stamp| {

@@ -58,7 +58,8 @@ impl Claim {
     }
 
     pub(crate) fn track(&mut self, tracking: Tracking) {
-        self.attempt = Some(OpenAttempt { tracking, began: micros(self.since.wall()), failure: None });
+        let began = micros(self.since.wall());
+        self.attempt = Some(OpenAttempt { tracking, began, failure: None, dead_letter: None });
     }
 
     /// Gives back a claim whose work never began. If that takes long, it continues in the background.
@@ -171,14 +172,16 @@ impl Attempt {
             let stamp = Entry::stamp_at(since.wall());
             let mut next = match machine::claim_payload(
                 &self.ask,
-                contender.canonical_digest.as_deref(),
+                contender.options.canonical_digest.as_deref(),
                 self.standing.as_deref(),
                 stamp,
             ) {
                 Ok(next) => next,
                 Err(taken) => return Ok(Err(taken)),
             };
-            if let Some(tracking) = contender.tracking.filter(|_| self.ask.verb != Verb::Mutex) {
+            if let Some(tracking) =
+                contender.options.tracking.as_ref().filter(|_| self.ask.verb != Verb::Mutex)
+            {
                 tracking.amend_claim(&mut next, self.standing.as_deref(), &self.ask, stamp);
             }
             if tries >= MAX_ATTEMPTS {

@@ -7,14 +7,29 @@ use crate::background::background;
 use crate::random::{self, Id};
 use crate::store::Stored;
 use crate::store::record::Verb;
-use crate::task::Caller;
+
+/// What a layer adds to a claim.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct ClaimOptions {
+    /// Whether the store has admitted this work already, so that its claim doesn't queue again.
+    pub is_admitted: bool,
+    /// The digest of the payload's canonical form, by which a retry in another spelling is recognized.
+    pub canonical_digest: Option<Box<[u8; 32]>>,
+    /// Makes the run record its attempt with the key.
+    pub tracking: Option<Tracking>,
+    /// Leaves a free key unclaimed if it may have stored requests, so that the layer can look at those first. An undo
+    /// is no substitute, because it would restart the ttl of the key's steps.
+    pub defers: bool,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Contender {
     /// Whether it belongs to work that admission control has already let in.
     pub(crate) is_admitted: bool,
-    pub(super) canonical_digest: Option<Box<[u8; 32]>>,
-    pub(super) tracking: Option<Tracking>,
+    pub(super) options: ClaimOptions,
+    /// The record that [`ClaimOptions::defers`] has left unclaimed.
+    pub(crate) deferred: Option<Box<Stored>>,
     /// The id under which it reserves a mutex.
     reservation: Option<Id>,
     /// The first holder that it has met.
@@ -24,13 +39,21 @@ pub(crate) struct Contender {
 }
 
 impl Contender {
-    pub(crate) fn new(caller: &Caller, is_admitted: bool) -> Self {
-        let (canonical_digest, tracking) = (caller.canonical_digest.clone(), caller.tracking);
-        Self { is_admitted, canonical_digest, tracking, ..Self::default() }
+    pub(crate) fn new(options: &ClaimOptions, is_admitted: bool) -> Self {
+        Self { is_admitted, options: options.clone(), ..Self::default() }
     }
 
     /// Looks at the current record. Returns how long to wait if the key is free, but not for this run.
     pub(super) fn must_yield(&mut self, entry: &Entry, stored: &Stored) -> Option<Duration> {
+        self.find_other_turn(entry, stored).or_else(|| {
+            let defers =
+                self.options.defers && stored.record.may_have_requests() && Status::of(stored).is_free();
+            self.deferred = defers.then(|| Box::new(stored.clone()));
+            defers.then_some(Duration::ZERO)
+        })
+    }
+
+    fn find_other_turn(&mut self, entry: &Entry, stored: &Stored) -> Option<Duration> {
         self.overtaken_by = None;
         let holder = stored.record.holder?;
         match Status::of(stored) {

@@ -65,7 +65,7 @@ fn describe(receipt: Option<&Receipt>, conflict: bool) -> String {
     match receipt {
         None if conflict => {
             "the key has steps of an unfinished run with another payload: let that message finish, \
-                             or reset the key with `--from-start`"
+                             or reset the key with `--drop-steps`"
                 .to_owned()
         }
         _ => format!("already done{}", by(receipt)),

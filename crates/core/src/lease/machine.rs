@@ -11,12 +11,10 @@ use super::attempts::AttemptLog;
 use super::status::{Status, is_started};
 use crate::key::hex;
 use crate::store::Stored;
-use crate::store::record::{CANONICAL_DIGEST, Ended, Id, Progress, Receipt, Record, State, Verb};
+use crate::store::members::Member;
+use crate::store::record::{Ended, Id, Progress, Receipt, Record, State, Verb};
 use crate::time::duration_micros;
 use crate::timeouts::{RESERVATION_TIMEOUT, RETENTION_MARGIN};
-
-/// The member of a record that names a holder, and the waiter whose turn follows it.
-const NEXT_TURN: &str = "next_turn";
 
 /// What a claim asks for.
 #[derive(Debug, Clone)]
@@ -107,11 +105,11 @@ pub(super) fn claim_payload(
     stamp: Stamp,
 ) -> Result<Box<Record>, Taken> {
     // Bound to the raw digest, because release 0.1.0 replaces only that one when it claims for another payload.
-    let bound = |raw: [u8; 32]| Some(Value::from(hex(&Sha256::digest([raw, *canonical?].concat()))));
+    let bound = |raw: [u8; 32]| Some(hex(&Sha256::digest([raw, *canonical?].concat())));
     let conflict = standing.is_some_and(|Stored { record, .. }| {
         record.digest.zip(ask.digest).is_some_and(|(stored, asked)| {
             stored != asked
-                && bound(stored).is_none_or(|bound| record.unknown.get(CANONICAL_DIGEST) != Some(&bound))
+                && bound(stored).is_none_or(|bound| record.get(Member::CanonicalDigest) != Some(bound))
         })
     });
     let mut next = take_if_free(ask, standing, conflict, stamp)?;
@@ -120,9 +118,9 @@ pub(super) fn claim_payload(
         return Err(Taken::Done { receipt: None, conflict });
     }
     match ask.digest.and_then(bound) {
-        Some(bound) => next.unknown.insert(CANONICAL_DIGEST.to_owned(), bound),
-        None => next.unknown.remove(CANONICAL_DIGEST),
-    };
+        Some(bound) => next.set(Member::CanonicalDigest, bound),
+        None => _ = next.remove(Member::CanonicalDigest),
+    }
     Ok(next)
 }
 
@@ -175,7 +173,7 @@ fn inherit_steps(next: Record, stored: &Stored, ask: &Ask) -> Record {
 
 /// The claimed record, with the history of `found`. For `at_most_once` it is the mark.
 fn claim_record(mut found: Record, ask: &Ask, stamp: Stamp) -> Record {
-    found.unknown.remove(NEXT_TURN);
+    found.remove(Member::NextTurn);
     let marks = ask.verb == Verb::AtMostOnce;
     Record {
         state: if marks { State::Done } else { State::Claimed },
@@ -321,14 +319,15 @@ pub fn block_claim(ask: &Ask, condition: Option<&Stored>, stamp: Stamp) -> Recor
 /// The record of a held mutex with its next turn reserved, unless it is reserved already. It keeps its holder and age.
 pub(super) fn reserve(stored: &Stored, waiter: Id, stamp: Stamp) -> Option<Record> {
     let mut next = Record { aged: stored.full_age(), ..stored.record.clone() }.stamped(stamp);
-    next.unknown.insert(NEXT_TURN.to_owned(), format!("{}:{waiter}", next.holder?).into());
+    next.set(Member::NextTurn, format!("{}:{waiter}", next.holder?));
     next_turn(&stored.record).is_none().then_some(next)
 }
 
 /// A reservation after an earlier holder is void. Release 0.1.0 leaves those in the record.
-fn next_turn(record: &Record) -> Option<&str> {
-    let (holder, waiter) = record.unknown.get(NEXT_TURN)?.as_str()?.split_once(':')?;
-    (record.holder?.to_string() == holder).then_some(waiter)
+fn next_turn(record: &Record) -> Option<String> {
+    let turn: String = record.get(Member::NextTurn)?;
+    let (holder, waiter) = turn.split_once(':')?;
+    (record.holder?.to_string() == holder).then(|| waiter.to_owned())
 }
 
 /// How much longer a released mutex is kept for another waiter than `me`.

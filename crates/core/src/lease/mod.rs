@@ -22,6 +22,7 @@ mod steps;
 mod tracking;
 mod undo;
 mod update;
+mod windows;
 mod write;
 
 pub use self::attempts::{Attempt, AttemptOutcome};
@@ -30,6 +31,8 @@ pub use self::blob::{Blob, VALUE_LIMIT};
 pub(crate) use self::claim::claim_as;
 pub use self::claim::{Claim, claim};
 pub use self::commit::Completion;
+#[doc(hidden)]
+pub use self::contender::ClaimOptions;
 pub(crate) use self::contender::Contender;
 pub use self::entry::Entry;
 pub use self::error::{
@@ -41,14 +44,16 @@ pub use self::machine::{Ask, Force, HolderWrite, Note, Op, Stamp, Taken, higher}
 pub use self::operator::{Inspected, Reset};
 pub use self::rejection::DeadLetter;
 #[doc(hidden)]
-pub use self::retention::{DEAD_LETTER_TTL, reopen};
+pub use self::retention::{DEAD_LETTER_TTL, dismiss, reopen};
 pub use self::status::{Status, is_started};
 #[doc(hidden)]
 pub use self::steps::FailedStep;
 pub use self::steps::{PermanentFailure, Step, StepError};
 #[doc(hidden)]
-pub use self::tracking::{Diagnosis, Retain, Tracking, crash_of};
+pub use self::tracking::{Diagnosis, Retain, TrackedEvent, Tracking, crash_of};
 pub(crate) use self::undo::can_undo;
 pub use self::update::{Amend, First};
+#[doc(hidden)]
+pub use self::windows::{EventTag, Success, Windows, event_name, short_digest};
 pub(crate) use crate::timeouts::{MAX_ATTEMPTS, claim_timeout};
 use crate::timeouts::{backoff, pause};

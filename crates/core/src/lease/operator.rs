@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::machine::{self, Force};
 use super::status::Status;
 use super::steps::inline_steps;
-use super::{Amend, Entry, First};
+use super::{Amend, Entry, First, retention};
 use crate::key::Key;
 use crate::store::record::Record;
 use crate::store::{Store, StoreError, Stored};
@@ -114,7 +114,7 @@ impl Store {
             // The operator decided about the holder that was found first, and about no other.
             let is_other = *first.get_or_insert(stored.record.holder) != stored.record.holder;
             let restarted = |record: Record| Box::new(Record { data: Bytes::new(), ..record });
-            Ok(match machine::reset(stored, force, stamp) {
+            Ok(match retention::reset(stored, force, stamp) {
                 machine::Reset::Free if without_steps && !stored.record.data.is_empty() => {
                     let next = machine::higher(stored.record.clone(), stamp).stamped(stamp);
                     Amend::Write(restarted(next), Reset::Freed)

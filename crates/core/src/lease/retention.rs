@@ -5,65 +5,72 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
-
+use super::attempts::AttemptLog;
 use super::machine::{self, Force, Stamp};
-use super::status::Status;
+use super::status::{Status, is_started};
+use super::windows::Windows;
+use crate::store::members::Member;
 use crate::store::record::{Progress, State};
 use crate::store::{Record, Stored};
+use crate::time::duration_micros;
 
 /// How long a dead letter is kept.
 pub const DEAD_LETTER_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// A day longer, because a dead letter may pass through a topic first.
 pub(super) const RETENTION: Duration = DEAD_LETTER_TTL.saturating_add(Duration::from_secs(24 * 60 * 60));
 
-/// The member of [`Record::unknown`] that has the id of the retained message, or null.
-const RETAINED: &str = "retained";
-/// The member that lets a redriven copy, which has another message id, use this key.
-const REDRIVEN: &str = "redriven";
-/// The member that has the time at which new work replaced the steps of a retained message.
-const REPLACED_AT: &str = "replaced_us";
-
 impl Record {
-    /// How long the record outlives its last run.
+    /// How long the record outlives its last run. A request can be stored until the end of the ttl.
     pub(super) fn lifetime(&self) -> Duration {
-        if self.unknown.contains_key(RETAINED) { self.ttl.max(RETENTION) } else { self.ttl }
-    }
-
-    pub(super) fn retain_for(&mut self, message: Option<&str>) {
-        self.unknown.insert(RETAINED.to_owned(), message.into());
-    }
-
-    pub(super) fn is_retained_for(&self, message: Option<&str>) -> bool {
-        message.is_some() && self.unknown.get(RETAINED).and_then(Value::as_str) == message
-    }
-
-    pub(super) fn end_retention(&mut self) {
-        self.unknown.remove(RETAINED);
-        self.unknown.remove(REPLACED_AT);
-    }
-
-    /// Notes that new work has begun, if a dead letter may still refer to the steps before it.
-    pub(super) fn replace_history(&mut self, now: u64) {
-        if self.unknown.remove(RETAINED).is_some() {
-            self.unknown.insert(REPLACED_AT.to_owned(), now.into());
+        match self {
+            _ if self.has(Member::Windows) => self.ttl.saturating_add(RETENTION),
+            _ if self.has(Member::Retained) => self.ttl.max(RETENTION),
+            _ => self.ttl,
         }
     }
 
-    /// When new work replaced the steps of a retained message, in microseconds since the Unix epoch.
+    pub(super) fn retain_for(&mut self, message: Option<&str>) {
+        self.set(Member::Retained, message);
+    }
+
+    pub(super) fn is_retained_for(&self, message: Option<&str>) -> bool {
+        message.is_some() && self.get::<String>(Member::Retained).as_deref() == message
+    }
+
+    pub(super) fn end_retention(&mut self) {
+        self.remove(Member::Retained);
+        self.remove(Member::ReplacedAt);
+    }
+
+    /// Notes from when on arrivals are new work, if a dead letter may still refer to the steps before that.
+    pub(super) fn replace_history(&mut self, from: u64) {
+        if self.remove(Member::Retained) {
+            self.set(Member::ReplacedAt, from);
+        }
+    }
+
+    /// Whether the store may have a request of this key, or the tombstone of one.
     #[doc(hidden)]
-    pub fn history_replaced_at(&self) -> Option<u64> {
-        self.unknown.get(REPLACED_AT)?.as_u64()
+    pub fn may_have_requests(&self) -> bool {
+        self.has(Member::Windows) || self.has(Member::ReplacedAt) || self.is_rejected()
+    }
+
+    /// When the ttl of the last run ends, by the clock of the last write.
+    #[doc(hidden)]
+    pub fn window_end(&self) -> u64 {
+        let lease = if self.state == State::Done { Duration::ZERO } else { self.lease };
+        let began = self.written.saturating_sub(duration_micros(self.aged));
+        began.saturating_add(duration_micros(lease.saturating_add(self.ttl)))
     }
 
     #[doc(hidden)]
     pub fn is_redriven(&self) -> bool {
-        self.unknown.contains_key(REDRIVEN)
+        self.has(Member::Redriven)
     }
 
     #[doc(hidden)]
     pub fn set_redriven(&mut self) {
-        self.unknown.insert(REDRIVEN.to_owned(), true.into());
+        self.set(Member::Redriven, true);
     }
 
     /// Whether the last run rejected its message.
@@ -89,13 +96,46 @@ impl Stored {
 /// next claim does so anyway, or if the key is neither.
 pub fn reopen(stored: &Stored, stamp: Stamp) -> Option<Box<Record>> {
     let is_stale = stored.record.state != State::Done && stored.is_past_ttl();
-    if !stored.record.is_rejected() && !is_stale {
-        return None;
-    }
+    (stored.record.is_rejected() || is_stale).then(|| free_with_steps(stored, stamp))
+}
+
+fn free_with_steps(stored: &Stored, stamp: Stamp) -> Box<Record> {
     let record = Record { aged: Duration::ZERO, ..stored.record.clone() };
     let renewed = Stored { record, version: stored.version.clone(), age: Duration::ZERO };
-    Some(match machine::reset(&renewed, Force::Yes, stamp) {
+    match machine::reset(&renewed, Force::Yes, stamp) {
         machine::Reset::Write(next) => next,
         _ => Box::new(renewed.record.stamped(stamp)),
-    })
+    }
+}
+
+/// An operator's reset. If a stored request may refer to the key, it keeps the steps even after the ttl, and overrides
+/// earlier discards.
+pub(super) fn reset(stored: &Stored, force: Force, stamp: Stamp) -> machine::Reset {
+    let record = &stored.record;
+    match machine::reset(stored, force, stamp) {
+        machine::Reset::Write(next) if record.may_have_requests() => {
+            let is_unfinished = record.is_rejected() || is_started(record);
+            let next = if is_unfinished { free_with_steps(stored, stamp) } else { next };
+            machine::Reset::Write(note_reset(*next, stamp))
+        }
+        reset => reset,
+    }
+}
+
+fn note_reset(mut record: Record, stamp: Stamp) -> Box<Record> {
+    Windows { reset_us: Some(stamp.now), ..Windows::of(&record) }.write(&mut record);
+    Box::new(record.stamped(stamp))
+}
+
+/// The record of a free key whose failure an operator has dealt with. It has no holder, as after any other reset, and
+/// its ttl keeps counting. `None` if the key is not free, or needs nothing.
+pub fn dismiss(stored: &Stored, stamp: Stamp) -> Option<Box<Record>> {
+    let record = &stored.record;
+    let has_failed = record.holder.is_some() && record.runs > 0;
+    if record.state != State::Released || !(has_failed || record.may_have_requests()) {
+        return None;
+    }
+    let mut next = Record { holder: None, aged: stored.full_age(), ..record.clone() };
+    AttemptLog::reset_failures(&mut next);
+    Some(if record.may_have_requests() { note_reset(next, stamp) } else { Box::new(next.stamped(stamp)) })
 }

@@ -1,28 +1,43 @@
 //! Adds a run's attempt and retention to the writes that its claim makes anyway.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::{Attempt, AttemptLog, AttemptOutcome};
 use super::machine::{Ask, Op, Stamp};
 use super::status::Status;
+use super::windows::{EventTag, Windows};
 use super::{Continued, Lease, Panicked, Rejected, RunError, TimedOut};
 use crate::chain::chain;
 use crate::key::hex;
 use crate::outcome::Outcome;
 use crate::store::record::{Ended, State};
 use crate::store::{Record, Stored};
+use crate::time::duration_micros;
 
 const MAX_STEP_BYTES: usize = 200;
 const MAX_ERROR_BYTES: usize = 500;
 
 /// What a layer wants recorded about a run.
 #[doc(hidden)]
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Tracking {
     pub trace_id: Option<[u8; 16]>,
     pub stores_errors: bool,
     pub is_replay: bool,
     pub retain: Retain,
+    /// Set on a route that allows replays.
+    pub event: Option<Arc<TrackedEvent>>,
+}
+
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct TrackedEvent {
+    pub tag: EventTag,
+    /// The id of its request, if that is stored before the claim.
+    pub request: Option<String>,
+    /// In microseconds since the Unix epoch.
+    pub arrival: u64,
 }
 
 /// When a key starts to live as long as a dead letter.
@@ -42,6 +57,8 @@ pub(crate) struct OpenAttempt {
     /// In microseconds since the Unix epoch.
     pub(super) began: u64,
     pub(crate) failure: Option<Box<RunFailure>>,
+    /// The id of the request that the run stores as a dead letter.
+    pub(super) dead_letter: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -63,13 +80,15 @@ pub struct Diagnosis {
 
 impl Tracking {
     /// Completes the record of a claim. `previous` is the record that it replaces.
-    pub(super) fn amend_claim(self, next: &mut Record, previous: Option<&Stored>, ask: &Ask, stamp: Stamp) {
+    pub(super) fn amend_claim(&self, next: &mut Record, previous: Option<&Stored>, ask: &Ask, stamp: Stamp) {
+        let is_stored = self.retain == Retain::OnClaim || self.is_replay;
+        if previous.is_none() && !is_stored {
+            return;
+        }
         let message = ask.note.message.as_deref();
-        match previous {
-            Some(stored) if stored.is_past_ttl() && !stored.record.is_retained_for(message) => {
-                AttemptLog::clear(next);
-                next.replace_history(stamp.now);
-            }
+        let arrival = self.event.as_ref().map_or(stamp.now, |event| event.arrival);
+        let mut windows = previous.map(|stored| Windows::of(&stored.record)).unwrap_or_default();
+        match previous.filter(|stored| !stored.is_past_ttl() || stored.record.is_retained_for(message)) {
             Some(stored @ Stored { record, .. }) => {
                 next.data = record.data.clone();
                 if record.is_rejected() {
@@ -78,8 +97,17 @@ impl Tracking {
                     AttemptLog::append(next, crash_of(record));
                 }
             }
-            None if self.retain != Retain::OnClaim => return,
-            None => {}
+            None => {
+                let previous_end = previous.map_or(0, |stored| stored.record.window_end());
+                windows.open(arrival, previous_end, duration_micros(ask.ttl));
+                AttemptLog::clear(next);
+                next.replace_history(windows.from_us);
+            }
+        }
+        if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
+            windows.claim(self.event.as_ref().map(|event| event.tag.clone()), arrival, !next.data.is_empty());
+            self.event.iter().flat_map(|event| &event.request).for_each(|id| windows.add_request(id));
+            windows.write(next);
         }
         if self.retain == Retain::OnClaim {
             next.retain_for(message);
@@ -112,6 +140,13 @@ impl OpenAttempt {
         held: impl Fn() -> Duration,
         stamp: Stamp,
     ) {
+        if let Some(id) = self.dead_letter.as_ref().filter(|_| !matches!(op, Op::Complete(_))) {
+            let mut windows = Windows::of(next);
+            windows.add_request(id);
+            windows.claimed_by = self.tracking.event.as_ref().map(|event| event.tag.clone());
+            windows.write(next);
+            *next = next.clone().stamped(stamp);
+        }
         let failure = self.failure.as_deref();
         let outcome = match (op, failure) {
             (Op::Complete(_), _) if next.unknown.is_empty() => return,
@@ -155,6 +190,16 @@ impl Lease {
     #[doc(hidden)]
     pub fn diagnose(&self, diagnosis: Diagnosis) {
         self.steps().diagnosis = Some(diagnosis);
+    }
+
+    /// Makes the key outlive this dead letter, from the run's next write on.
+    #[doc(hidden)]
+    pub async fn retain_for_dead_letter(&self, id: &str) {
+        if let Some(mut held) = self.claims().await
+            && let Some(attempt) = held.as_mut().and_then(|claims| claims.key.attempt.as_mut())
+        {
+            attempt.dead_letter = Some(id.to_owned());
+        }
     }
 
     /// The failed runs before this one, since the last success or reset.

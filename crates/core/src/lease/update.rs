@@ -61,24 +61,23 @@ impl Entry {
         self.store.admission().bypass().run(pin!(self.try_amend(first, decide))).await
     }
 
-    /// Deletes a record that no run holds, or blanks it if the store can't. Returns what it had.
+    /// Deletes a record that no run holds, or blanks it if the store can't. Returns false if another write came first.
     #[doc(hidden)]
-    pub async fn delete(&self, known: Option<Stored>) -> Result<Option<Record>, StoreError> {
-        let read = async || self.amend(First::Unread, |_, _| Ok(Amend::Leave(()))).await;
-        let stored = if known.is_some() { known } else { read().await?.latest };
-        let Some(stored) = stored.filter(|stored| !stored.record.data.is_empty()) else { return Ok(None) };
-        let delete = || self.store.delete(&self.key, &stored.version);
+    pub async fn delete(&self, seen: &Stored) -> Result<bool, StoreError> {
+        let delete = || self.store.delete(&self.key, &seen.version);
         let deleted = call_with_timeout(STORE_CALL_TIMEOUT, delete, StoreError::unanswered);
         if matches!(self.store.admission().bypass().run(pin!(deleted)).await, Ok(true)) {
-            return Ok(Some(stored.record));
+            return Ok(true);
         }
-        let last_seen = stored.record.clone();
-        let blanked = self.amend(First::Is(stored), |current, stamp| {
-            let Some(Stored { record, .. }) = current else { return Ok(Amend::Leave(last_seen.clone())) };
+        let blanked = self.amend(First::Is(seen.clone()), |current, stamp| {
+            let Some(Stored { record, .. }) = current.filter(|current| current.version == seen.version)
+            else {
+                return Ok(Amend::Leave(current.is_none_or(|current| current.record.data.is_empty())));
+            };
             let blank = Record { data: Bytes::new(), ttl: Duration::ZERO, ..record.clone() }.stamped(stamp);
-            Ok(Amend::Write(Box::new(Record { expires: stamp.now, ..blank }), record.clone()))
+            Ok(Amend::Write(Box::new(Record { expires: stamp.now, ..blank }), true))
         });
-        Ok(Some(blanked.await?.value))
+        Ok(blanked.await?.value)
     }
 
     async fn try_amend<T>(

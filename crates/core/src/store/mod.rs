@@ -7,6 +7,7 @@ mod cached;
 pub mod chaos;
 pub mod document;
 mod handle;
+pub(crate) mod members;
 mod memory;
 mod outage;
 mod page;

@@ -2,7 +2,7 @@
 
 use super::record::State;
 use super::{Record, StoreError, Stored};
-use crate::key::{FAILURE_INDEX, INDEX_NAMES};
+use crate::key::range_of;
 
 /// Which records to list. The default is all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl Filter {
     /// four characters.
     #[doc(hidden)]
     pub fn name_prefix(&self) -> Option<&'static str> {
-        self.prefix.strip_prefix(FAILURE_INDEX)?.starts_with(':').then_some(INDEX_NAMES)
+        range_of(self.prefix.split_once(':')?.0)
     }
 }
 

@@ -22,9 +22,6 @@ pub const DATA_LIMIT: usize = 64 * 1024;
 /// The most bytes that [`Receipt::result`] may have as JSON.
 pub const RESULT_LIMIT: usize = 32 * 1024;
 
-/// The member of [`Record::unknown`] that identifies the payload in any spelling.
-pub(crate) const CANONICAL_DIGEST: &str = "canonical_digest";
-
 /// The state of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -10,10 +10,11 @@ use super::job::Job;
 use super::settings::Settings;
 use crate::background::background;
 use crate::lease::{
-    Ask, Claim, Claims, Contender, Entry, Misuse, RunError, Shutdown, Skip, Taken, can_undo, claim_as,
+    Ask, Claim, ClaimOptions, Claims, Contender, Entry, Misuse, RunError, Shutdown, Skip, Taken, can_undo,
+    claim_as,
 };
 use crate::random;
-use crate::store::StoreError;
+use crate::store::{StoreError, Stored};
 use crate::task::{self, Caller};
 use crate::timeouts::{MAX_POLL_INTERVAL, MIN_POLL_INTERVAL};
 
@@ -65,17 +66,21 @@ pub(super) fn check_can_start(job: &Job) -> Result<(), RunError> {
 
 /// Claims the key and, under `serialize`, the entity. If the entity is held, the key is given back first, so that a
 /// run that waits holds nothing.
-pub(super) async fn acquire(job: &Job, caller: &mut Caller) -> Result<Claims, RunError> {
+pub(super) async fn claim_keys(
+    job: &Job,
+    caller: &mut Caller,
+    options: &ClaimOptions,
+) -> Result<Claims, NotAcquired> {
     // A verb inside other work on the same store is part of that work.
     let is_nested = HELD_KEYS.try_with(|holds| holds.key.store.is(&job.entry.store)).unwrap_or_default();
-    let key = match try_claim(job, &mut Contender::new(caller, caller.is_admitted || is_nested)).await {
+    let key = match try_claim(job, &mut Contender::new(options, options.is_admitted || is_nested)).await {
         Ok(claim) => claim,
         Err(ClaimError::Final(error)) => return Err(error),
-        Err(busy) => Box::pin(wait_for_release(job, busy, caller)).await?,
+        Err(busy) => Box::pin(wait_for_release(job, busy, caller, options)).await?,
     };
     match &job.entity {
         None => Ok(Claims::new(key, None)),
-        Some(entity) => Box::pin(claim_entity(job, key, entity, caller)).await,
+        Some(entity) => Box::pin(claim_entity(job, key, entity, caller, options)).await,
     }
 }
 
@@ -84,13 +89,14 @@ async fn claim_entity(
     mut key: Claim,
     entity: &Job,
     caller: &mut Caller,
-) -> Result<Claims, RunError> {
-    let entity = match try_claim(entity, &mut Contender::new(caller, true)).await {
+    options: &ClaimOptions,
+) -> Result<Claims, NotAcquired> {
+    let entity = match try_claim(entity, &mut Contender::new(options, true)).await {
         Ok(entity) => entity,
         Err(refused) => {
             give_back(key).await;
-            let entity = wait_for_release(entity, refused, caller).await?;
-            key = match try_claim(job, &mut Contender::new(caller, true)).await {
+            let entity = wait_for_release(entity, refused, caller, options).await?;
+            key = match try_claim(job, &mut Contender::new(options, true)).await {
                 Ok(key) => key,
                 Err(refused) => {
                     give_back(entity).await;
@@ -105,13 +111,37 @@ async fn claim_entity(
         return Ok(claims);
     }
     let what = "it is too slow: more than half of a lease had passed when both keys were claimed";
-    Err(RunError::Store(StoreError::unavailable(what)))
+    Err(RunError::Store(StoreError::unavailable(what)).into())
 }
 
-async fn give_back(claim: Claim) {
+pub(super) async fn give_back(claim: Claim) {
     let entry = claim.entry.clone();
     claim.give_back().await;
     background().wait_queues.notify_released(entry.id());
+}
+
+/// Why a run doesn't have its keys.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum NotAcquired {
+    /// The key is free and has this record: see [`ClaimOptions::defers`].
+    Deferred(Box<Stored>),
+    Failed(RunError),
+}
+
+impl From<RunError> for NotAcquired {
+    fn from(error: RunError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<NotAcquired> for RunError {
+    fn from(why: NotAcquired) -> Self {
+        match why {
+            NotAcquired::Deferred(_) => Self::Skipped(Skip::InProgress { left: Duration::ZERO }),
+            NotAcquired::Failed(error) => error,
+        }
+    }
 }
 
 /// Why a claim was not won.
@@ -121,16 +151,16 @@ enum ClaimError {
     /// The work succeeded in this process, and the store has not recorded it yet.
     Pending,
     /// Waiting can't help.
-    Final(RunError),
+    Final(NotAcquired),
 }
 
-impl From<ClaimError> for RunError {
+impl From<ClaimError> for NotAcquired {
     fn from(refused: ClaimError) -> Self {
         match refused {
-            ClaimError::Held(left) => Self::Skipped(Skip::InProgress { left }),
+            ClaimError::Held(left) => RunError::Skipped(Skip::InProgress { left }).into(),
             ClaimError::Pending => {
                 let what = "a run of this key has ended in this process, and that is not recorded yet";
-                Self::Store(StoreError::unavailable(what))
+                RunError::Store(StoreError::unavailable(what)).into()
             }
             ClaimError::Final(error) => error,
         }
@@ -143,7 +173,8 @@ async fn wait_for_release(
     job: &Job,
     mut refused: ClaimError,
     caller: &mut Caller,
-) -> Result<Claim, RunError> {
+    options: &ClaimOptions,
+) -> Result<Claim, NotAcquired> {
     let mut looked = Instant::now();
     let until = looked + job.settings.wait;
     if job.settings.wait.is_zero() || matches!(refused, ClaimError::Final(_)) {
@@ -155,13 +186,13 @@ async fn wait_for_release(
     let _first = tokio::select! {
         biased;
         () = caller.gone() => return Err(refused.into()),
-        () = task::stopping() => return Err(RunError::Shutdown(Shutdown { began: false })),
+        () = task::stopping() => return Err(RunError::Shutdown(Shutdown { began: false }).into()),
         first = timeout_at(until, queue.first.lock()) => match first {
             Ok(first) => first,
             Err(_) => return Err(refused.into()),
         },
     };
-    let (mut pause, mut contender) = (MIN_POLL_INTERVAL, Contender::new(caller, false));
+    let (mut pause, mut contender) = (MIN_POLL_INTERVAL, Contender::new(options, false));
     loop {
         // The pause counts from the store's last answer, so a run that has waited in line for longer asks at once.
         let lapse =
@@ -170,7 +201,7 @@ async fn wait_for_release(
         tokio::select! {
             biased;
             () = caller.gone() => return Err(refused.into()),
-            () = task::stopping() => return Err(RunError::Shutdown(Shutdown { began: false })),
+            () = task::stopping() => return Err(RunError::Shutdown(Shutdown { began: false }).into()),
             () = queue.released.notified() => {}
             () = sleep_until(next.min(until)) => {}
         }
@@ -206,7 +237,10 @@ async fn try_claim(job: &Job, contender: &mut Contender) -> Result<Claim, ClaimE
         // The dropped claim is given back.
         Ok(Ok(_)) if task::draining() => RunError::Shutdown(Shutdown { began: false }),
         Ok(Ok(claim)) => return Ok(claim),
-        Ok(Err(Taken::Held { left })) => return Err(ClaimError::Held(left)),
+        Ok(Err(Taken::Held { left })) => {
+            let deferred = contender.deferred.take().map(NotAcquired::Deferred);
+            return Err(deferred.map_or(ClaimError::Held(left), ClaimError::Final));
+        }
         Ok(Err(Taken::Done { receipt, conflict })) => {
             RunError::Skipped(Skip::Duplicate { receipt, conflict })
         }
@@ -215,5 +249,5 @@ async fn try_claim(job: &Job, contender: &mut Contender) -> Result<Claim, ClaimE
         }
         Err(error) => RunError::Store(error),
     };
-    Err(ClaimError::Final(refused))
+    Err(ClaimError::Final(refused.into()))
 }

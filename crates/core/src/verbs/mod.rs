@@ -17,8 +17,12 @@ mod run;
 mod settings;
 mod settle;
 
+#[doc(hidden)]
+pub use self::acquire::NotAcquired;
 pub use self::guarded::{AtMostOnce, Guarded, Lock, Mutex, Recorded, unless_done};
 pub use self::job::{Job, Ran, Uncertain, Work};
+#[doc(hidden)]
+pub use self::run::{Acquired, acquire};
 pub use self::run::{panic_message, run, unguarded};
 pub use self::settings::{DEFAULT_LEASE, DEFAULT_TIME_LIMIT, DEFAULT_TTL, InvalidSetting};
 pub use self::settings::{SERIALIZE_WAIT, Settings};

@@ -1,6 +1,7 @@
 //! Runs work under a key: claim, work, settle.
 
 use std::any::Any;
+use std::fmt;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -10,59 +11,108 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
-use super::acquire::{acquire, check_can_start, track_held_keys};
+use super::acquire::{NotAcquired, check_can_start, claim_keys, give_back, track_held_keys};
 use super::job::{Job, Ran, Work, ignore_panic};
 use super::settle::settle;
-use crate::background::background;
+use crate::background::{Renewer, background};
 use crate::key::Consumer;
-use crate::lease::{Lease, Panicked, RunError, Shutdown, TimedOut};
+use crate::lease::{ClaimOptions, Claims, Lease, Panicked, RunError, Shutdown, TimedOut};
 use crate::meter::Run;
-use crate::store::{BoxError, BoxFuture};
+use crate::store::{BoxError, BoxFuture, Record};
 use crate::task::{self, Caller};
 use crate::time::{Clock, at_once};
 
 /// Claims the key, runs the work under a lease, and records how it ended.
 pub async fn run<T>(job: &Job, mut caller: Caller, work: Work<'_, T>) -> Ran<T> {
-    if let Err(error) = check_can_start(job) {
-        return error.into();
+    match acquire(job, &mut caller, &ClaimOptions::default()).await {
+        Ok(acquired) => acquired.run(job, work).await,
+        Err(why) => RunError::from(why).into(),
     }
+}
+
+/// The keys of a run that has not begun. If it is dropped, they are given back in the background.
+#[doc(hidden)]
+pub struct Acquired {
+    claims: Claims,
+    renewer: Arc<Renewer>,
+    times: Run,
+    slice_deadline: Option<Instant>,
+}
+
+impl fmt::Debug for Acquired {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Acquired").field("claims", &self.claims).finish_non_exhaustive()
+    }
+}
+
+/// The first half of [`run`], for a layer that decides in between whether the work begins.
+#[doc(hidden)]
+pub async fn acquire(
+    job: &Job,
+    caller: &mut Caller,
+    options: &ClaimOptions,
+) -> Result<Acquired, NotAcquired> {
+    check_can_start(job)?;
     let mut times = Run::begin(job.entry.key.consumer(), job.entry.store.clock());
     // From here, because the sender counts the time for which a run waits, too.
     let slice_deadline = job.settings.slice.map(|slice| Instant::now() + slice);
     let renewer = background().renewers.wake(job.settings.lease).await;
-    let claims = acquire(job, &mut caller).await;
+    let claims = claim_keys(job, caller, options).await;
     times.claimed();
-    let mut claims = match claims {
-        Ok(claims) => claims,
-        Err(error) => return error.into(),
-    };
-    if let Some(tracking) = caller.tracking {
-        claims.key.track(tracking);
+    let mut claims = claims?;
+    if let Some(tracking) = &options.tracking {
+        claims.key.track(tracking.clone());
     }
-    let renew_in = claims.renew_in();
-    let with_steps = (!claims.key.record.data.is_empty()).then(|| claims.key.record.clone());
-    let lease = Lease::begin(claims, job.note.clone(), slice_deadline, job.settings.time_limit);
-    let renewals = lease.start_renewals(renewer, renew_in);
-    let mut unfinished = Unfinished(Some(job));
-    // The call is part of the future, because it may panic too.
-    let given = lease.clone();
-    let mut not_loaded = None;
-    let work = track_held_keys(job, async {
-        if let Some(claimed) = with_steps
-            && let Err(error) = Box::pin(given.load_steps(claimed)).await
-        {
-            return Err(not_loaded.insert(Box::new(error)).to_string().into());
+    Ok(Acquired { claims, renewer, times, slice_deadline })
+}
+
+impl Acquired {
+    /// The claimed record of the key.
+    pub fn record(&self) -> &Record {
+        &self.claims.key.record
+    }
+
+    /// Whether enough of each lease is left to begin. They are not renewed before that.
+    pub fn is_fresh(&self) -> bool {
+        self.claims.are_fresh()
+    }
+
+    pub async fn give_back(self) {
+        let Claims { key, entity, .. } = self.claims;
+        give_back(key).await;
+        if let Some(entity) = entity {
+            give_back(*entity).await;
         }
-        work(given).await
-    });
-    let result = supervise(work, job.settings.time_limit, lease.timed_out()).await;
-    let has_begun = not_loaded.is_none();
-    let result = not_loaded.map_or(result, |error| Err(RunError::Store(*error)));
-    times.worked(Some(&lease));
-    drop(renewals);
-    let (result, uncertain) = settle(job, &lease, result, &mut times).await;
-    unfinished.0.take();
-    Ran { lease: has_begun.then_some(lease), result, uncertain }
+    }
+
+    /// The second half of [`run`].
+    pub async fn run<T>(self, job: &Job, work: Work<'_, T>) -> Ran<T> {
+        let Self { claims, renewer, mut times, slice_deadline } = self;
+        let renew_in = claims.renew_in();
+        let with_steps = (!claims.key.record.data.is_empty()).then(|| claims.key.record.clone());
+        let lease = Lease::begin(claims, job.note.clone(), slice_deadline, job.settings.time_limit);
+        let renewals = lease.start_renewals(renewer, renew_in);
+        let mut unfinished = Unfinished(Some(job));
+        // The call is part of the future, because it may panic too.
+        let given = lease.clone();
+        let mut not_loaded = None;
+        let work = track_held_keys(job, async {
+            if let Some(claimed) = with_steps
+                && let Err(error) = Box::pin(given.load_steps(claimed)).await
+            {
+                return Err(not_loaded.insert(Box::new(error)).to_string().into());
+            }
+            work(given).await
+        });
+        let result = supervise(work, job.settings.time_limit, lease.timed_out()).await;
+        let has_begun = not_loaded.is_none();
+        let result = not_loaded.map_or(result, |error| Err(RunError::Store(*error)));
+        times.worked(Some(&lease));
+        drop(renewals);
+        let (result, uncertain) = settle(job, &lease, result, &mut times).await;
+        unfinished.0.take();
+        Ran { lease: has_begun.then_some(lease), result, uncertain }
+    }
 }
 
 /// Logs a run that is dropped with its runtime.

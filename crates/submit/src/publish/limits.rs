@@ -1,13 +1,12 @@
 //! Google's limits. Checking them here gives an error that names what is too large.
 
+use pushonce::__private::{MAX_ATTRIBUTES, MAX_VALUE_BYTES};
 use pushonce::publish::{InvalidTopic, Message, PublishError};
 
 pub(super) const TOPIC: &str = "projects/PROJECT/topics/TOPIC";
 /// <https://cloud.google.com/pubsub/quotas#resource_limits>
 const MAX_MESSAGE_BYTES: usize = 10_000_000;
-const MAX_ATTRIBUTES: usize = 100;
 const MAX_NAME_BYTES: usize = 256;
-const MAX_VALUE_BYTES: usize = 1024;
 const MAX_KEY_BYTES: usize = 1024;
 
 /// Rejects what Pub/Sub would reject. The error never quotes the data or an attribute's value.

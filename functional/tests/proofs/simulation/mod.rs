@@ -54,7 +54,7 @@ fn play(seed: u64, plant: Option<Plant>, printed: bool) -> Played {
     Played { totals: ledger.totals.clone(), violations: ledger.violations.clone(), hash }
 }
 
-fn number(name: &str) -> Option<u64> {
+pub(crate) fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn, from_fn_with_state, map_request};
-use axum::response::{IntoResponse as _, Response};
+use axum::middleware::{from_fn, map_request, map_request_with_state};
 use axum::routing::{MethodRouter, any_service};
-use http::{Method, StatusCode};
+use http::Method;
+use pushonce::__private::ServiceDown;
 use pushonce::sender::Sender;
 use tower_layer::Layer as _;
 
@@ -84,7 +84,7 @@ impl Route {
             handler = handler.layer(from_fn(response_body::complete));
         }
         if self.at_most_once {
-            handler = handler.layer(from_fn_with_state(parts.upstream.clone(), require_service));
+            handler = handler.layer(map_request_with_state(parts.upstream.clone(), note_service_down));
         }
         Ok(handler)
     }
@@ -123,9 +123,9 @@ impl Route {
 }
 
 /// Otherwise an at-most-once message that comes while the service is down would be marked, and lost.
-async fn require_service(State(upstream): State<Arc<Upstream>>, request: Request, next: Next) -> Response {
-    match upstream.is_up().await {
-        true => next.run(request).await,
-        false => (StatusCode::SERVICE_UNAVAILABLE, "the service is down\n").into_response(),
+async fn note_service_down(State(upstream): State<Arc<Upstream>>, mut request: Request) -> Request {
+    if !upstream.is_up().await {
+        request.extensions_mut().insert(ServiceDown);
     }
+    request
 }

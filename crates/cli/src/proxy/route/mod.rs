@@ -104,6 +104,14 @@ pub(super) struct Route {
     /// Lets `pushonce replay` run the route's dead letters again
     #[arg(long)]
     allow_replay: bool,
+    /// Stores this field of a request although it looks like a credential: header:NAME, query:NAME or path:NAME
+    #[arg(long, value_name = "FIELD")]
+    #[serde(deserialize_with = "one_or_more")]
+    store_fields: Vec<String>,
+    /// Leaves this field out of a stored request
+    #[arg(long, value_name = "FIELD")]
+    #[serde(deserialize_with = "one_or_more")]
+    omit_fields: Vec<String>,
     /// Stores attempts without their error message
     #[arg(long)]
     omit_errors: bool,
@@ -228,6 +236,7 @@ impl Route {
         layer = set_if_some(layer, self.rule(&self.key)?, IdempotentLayer::key);
         layer = set_if_some(layer, self.rule(&self.serialize)?, IdempotentLayer::serialize);
         layer = set_if_some(layer, self.max_failures, IdempotentLayer::max_failures);
+        layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields);
         let switches: [(bool, fn(_) -> _); 5] = [
             (self.at_most_once, IdempotentLayer::at_most_once),
             (self.allow_unguarded, IdempotentLayer::allow_unguarded),

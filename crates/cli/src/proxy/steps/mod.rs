@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use chrono::{DateTime, SecondsFormat, Utc};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use pushonce::store::BoxError;
 use pushonce::{History, Lease};
@@ -28,14 +29,16 @@ const HISTORY: HeaderName = HeaderName::from_static("pushonce-history");
 const ATTEMPT: HeaderName = HeaderName::from_static("pushonce-attempt");
 const STEPS: HeaderName = HeaderName::from_static("pushonce-steps");
 const REPLAY: HeaderName = HeaderName::from_static("pushonce-replay");
+const RECEIVED_AT: HeaderName = HeaderName::from_static("pushonce-received-at");
 /// A sender can't choose these headers.
-pub(super) const RESERVED_HEADERS: [&str; 6] = [
+pub(super) const RESERVED_HEADERS: [&str; 7] = [
     "pushonce-effect-id",
     "pushonce-fence",
     "pushonce-history",
     "pushonce-attempt",
     "pushonce-steps",
     "pushonce-replay",
+    "pushonce-received-at",
 ];
 
 /// The runs whose service may ask for steps.
@@ -170,11 +173,16 @@ impl Run {
     }
 
     /// Tells the service about its run.
-    pub(super) fn describe(&self, headers: &mut HeaderMap, is_replay: bool) {
+    /// `replayed` is when the event of a replay first arrived.
+    pub(super) fn describe(&self, headers: &mut HeaderMap, replayed: Option<DateTime<Utc>>) {
         let Self { runs, token, running } = self;
         let steps = HeaderValue::try_from(format!("http://{}/runs/{token}", runs.at));
         headers.extend(steps.ok().map(|steps| (STEPS, steps)));
-        headers.extend(is_replay.then(|| (REPLAY, HeaderValue::from_static("true"))));
+        if let Some(received_at) = replayed {
+            headers.insert(REPLAY, HeaderValue::from_static("true"));
+            let time = HeaderValue::try_from(received_at.to_rfc3339_opts(SecondsFormat::Micros, true));
+            headers.extend(time.ok().map(|time| (RECEIVED_AT, time)));
+        }
         let Some(lease) = &running.lease else { return };
         let effect_id = HeaderValue::try_from(lease.effect_id("effect"));
         headers.extend(effect_id.ok().map(|id| (EFFECT_ID, id)));

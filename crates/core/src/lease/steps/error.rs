@@ -13,7 +13,7 @@ use crate::store::{BoxError, StoreError};
 #[non_exhaustive]
 pub enum StepError {
     /// The value was kept by another version of the program, and `T` can't be read from it. Deploy a version that reads
-    /// it, or reset the key with `--from-start`.
+    /// it, or reset the key with `--drop-steps`.
     #[error("the value that is kept for the step `{name}` has another type")]
     Unreadable {
         /// The step.
@@ -22,7 +22,7 @@ pub enum StepError {
         source: serde_json::Error,
     },
     /// The step ran, and its value can't be serialized. It counts as done, so each later run gets this error, until the
-    /// key is reset with `--from-start`. A `commit_step` is rolled back instead.
+    /// key is reset with `--drop-steps`. A `commit_step` is rolled back instead.
     #[error("the value of the step `{name}` can't be written as JSON")]
     Unwritable {
         /// The step.

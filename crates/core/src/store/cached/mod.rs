@@ -7,7 +7,8 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use self::places::{Places, Ticket};
-use super::record::{CANONICAL_DIGEST, Progress, Record, State};
+use super::members::Member;
+use super::record::{Progress, Record, State};
 use super::{Backend, BoxFuture, Filter, Listing, Page, Standing, Store, StoreError, Stored, Swap, Version};
 use crate::key::Key;
 use crate::time::Stopwatch;
@@ -137,7 +138,8 @@ fn is_finished(record: &Record) -> bool {
 fn fits(key: &Key, record: &Record) -> bool {
     let names = record.receipt.iter().flat_map(|receipt| [&receipt.message, &receipt.delivery]).flatten();
     let room = key.text().len() + record.data.len() + names.map(|name| name.len()).sum::<usize>();
-    room <= MAX_ENTRY_BYTES && record.unknown.keys().all(|name| name == CANONICAL_DIGEST)
+    let is_known = |name: &String| name == Member::CanonicalDigest.name() || name == Member::Windows.name();
+    room <= MAX_ENTRY_BYTES && record.unknown.keys().all(is_known)
 }
 
 impl Backend for Cached {

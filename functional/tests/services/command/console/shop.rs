@@ -73,7 +73,8 @@ impl Shop {
     pub(super) async fn send(&self, event: &Value) -> StatusCode {
         let request = Request::post("/stripe").header("content-type", "application/json");
         let (mut head, body) = request.body(Bytes::from(event.to_string())).unwrap().into_parts();
-        let mut signing = Signing { head: &mut head, body: &body, now: SystemTime::now(), id: "unused" };
+        let mut signing =
+            Signing { head: &mut head, body: &body, now: SystemTime::now(), id: "unused", secret: None };
         Stripe::secret(SECRET).sign(&mut signing).unwrap();
         let request = Request::from_parts(head, body);
         client::send(self.listener.local_addr().unwrap(), request).await.unwrap().status()

@@ -1,0 +1,64 @@
+//! The result of a replay as it is printed.
+
+use pushonce::Key;
+use pushonce::inbox::{ReplayOutcome, Replayed};
+use serde::Serialize;
+
+use crate::key_text::display;
+use crate::output::escape;
+
+/// Scripts depend on the names of these fields.
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    id: String,
+    consumer: Option<String>,
+    key: Option<String>,
+    display: String,
+    #[serde(serialize_with = "by_name")]
+    pub(super) outcome: ReplayOutcome,
+    detail: Option<String>,
+    omitted: Vec<String>,
+}
+
+impl Report {
+    pub(super) fn new(id: &str, key: Option<&Key>, outcome: ReplayOutcome, detail: Option<String>) -> Self {
+        Self {
+            id: id.to_owned(),
+            consumer: key.map(|key| key.consumer().to_string()),
+            key: key.map(|key| key.text().to_owned()),
+            display: key.map_or_else(|| id.to_owned(), |key| display(key.consumer().as_str(), key.text())),
+            outcome,
+            detail,
+            omitted: Vec::new(),
+        }
+    }
+
+    pub(super) fn of(id: &str, key: Option<&Key>, replayed: Replayed) -> Self {
+        let report = Self::new(id, replayed.key.as_ref().or(key), replayed.outcome, replayed.detail);
+        Self { omitted: replayed.omitted, ..report }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let detail = self.detail.as_ref().map(|detail| format!(": {}", escape(detail))).unwrap_or_default();
+        let omitted = match self.omitted.is_empty() {
+            true => String::new(),
+            false => format!(
+                "  It lacks what was not stored: {}. To supply it, use --set-header or --set-query.\n",
+                escape(&self.omitted.join(", "))
+            ),
+        };
+        format!("{}: {}{detail}\n{omitted}", self.display, describe(self.outcome))
+    }
+}
+
+pub(super) fn describe(outcome: ReplayOutcome) -> &'static str {
+    match outcome {
+        ReplayOutcome::AlreadyDone => "already done",
+        ReplayOutcome::WouldReplay => "would be replayed",
+        outcome => outcome.name(),
+    }
+}
+
+fn by_name<S: serde::Serializer>(outcome: &ReplayOutcome, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(outcome.name())
+}

@@ -1,0 +1,59 @@
+//! The members that [`Record`] has no field for, because that public type can't grow.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::record::Record;
+
+/// A member of [`Record::unknown`]. Older releases copy the ones that they don't know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Member {
+    /// The last runs: an `AttemptLog`.
+    Attempts,
+    /// Identifies the payload in any spelling.
+    CanonicalDigest,
+    /// A mutex's holder, and the waiter whose turn follows it.
+    NextTurn,
+    /// Lets a redriven copy, which has another message id, use this key.
+    Redriven,
+    /// Requests that were stored before this time have lost their steps to new work.
+    ReplacedAt,
+    /// The id of the message that may resume after the ttl, or null.
+    Retained,
+    /// What decides whether a stored request is done: `Windows`.
+    Windows,
+}
+
+impl Member {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Attempts => "attempts",
+            Self::CanonicalDigest => "canonical_digest",
+            Self::NextTurn => "next_turn",
+            Self::Redriven => "redriven",
+            Self::ReplacedAt => "replaced_us",
+            Self::Retained => "retained",
+            Self::Windows => "windows",
+        }
+    }
+}
+
+impl Record {
+    pub(crate) fn has(&self, member: Member) -> bool {
+        self.unknown.contains_key(member.name())
+    }
+
+    /// An unreadable member counts as none, because it must never block a key.
+    pub(crate) fn get<T: DeserializeOwned>(&self, member: Member) -> Option<T> {
+        T::deserialize(self.unknown.get(member.name())?).ok()
+    }
+
+    pub(crate) fn set(&mut self, member: Member, value: impl Serialize) {
+        self.unknown.extend(serde_json::to_value(value).ok().map(|value| (member.name().to_owned(), value)));
+    }
+
+    /// Returns whether the record had it.
+    pub(crate) fn remove(&mut self, member: Member) -> bool {
+        self.unknown.remove(member.name()).is_some()
+    }
+}

@@ -1,0 +1,121 @@
+//! Compares the book with the operator's listing and with the store's raw records.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use pushonce::dead_letter::{DeadLetterState, DeadLetters};
+use pushonce::store::{Backend as _, Filter, Memory, Page, Status};
+use serde_json::Value;
+
+use super::book::{Invariant, RETENTION, SLACK};
+use super::operator::{self, Row};
+use super::world::World;
+
+/// A request that the store has, found without pushonce's listing.
+pub(super) struct RawRequest {
+    pub(super) name: String,
+    pub(super) id: String,
+    pub(super) event: usize,
+    pub(super) key: Option<String>,
+}
+
+/// The stored requests that are neither discarded nor redriven, and the data of all records as text.
+pub(super) async fn read_raw(memory: &Memory) -> (Vec<RawRequest>, String) {
+    let listing = memory.list(&Filter::default(), &Page { after: None, limit: usize::MAX }).await.unwrap();
+    let (mut requests, mut text) = (Vec::new(), String::new());
+    for found in listing.found {
+        let stored = found.stored.unwrap();
+        let data = &stored.record.data;
+        text += &String::from_utf8_lossy(&data[..data.len().min(200)]);
+        let Ok(entry) = serde_json::from_slice::<Value>(data) else { continue };
+        if let Some(payload) = entry["data"].as_str() {
+            text += &String::from_utf8_lossy(&BASE64_STANDARD.decode(payload).unwrap());
+        }
+        let headers = entry["request"]["headers"].as_array().into_iter().flatten();
+        if let Some(number) = headers.into_iter().find(|header| header[0] == "x-number")
+            && entry["state"] == "kept"
+            && Status::of(&stored) != Status::Expired
+        {
+            requests.push(RawRequest {
+                name: found.key,
+                id: entry["id"].as_str().unwrap().to_owned(),
+                event: number[1].as_str().unwrap().parse().unwrap(),
+                key: entry["key"].as_str().map(str::to_owned),
+            });
+        }
+    }
+    (requests, text)
+}
+
+impl World {
+    /// Notes whether a discard has had its effect, which its caller may not have learnt.
+    pub(super) async fn note_discard(&self, row: &Row) {
+        let found = DeadLetters::new(self.memory.clone()).show(&row.id).await.unwrap();
+        let (requests, _) = read_raw(&self.memory).await;
+        let mut book = self.book();
+        let (now, account) = (book.now(), &mut book.accounts[row.event]);
+        if found.is_none_or(|found| found.state == DeadLetterState::Discarded) {
+            (account.settled_at, account.was_discarded) = (Some(now), true);
+            // After a new key rule an event may have two requests, and each needs its own decision.
+            let is_last = requests.iter().all(|request| request.event != row.event);
+            if row.is_dead_letter && is_last && account.done_at.is_none() {
+                account.discarded_at.get_or_insert(now);
+                book.seen.insert("discard".to_owned());
+            }
+        }
+    }
+
+    /// Returns the requests that an operator may act on next.
+    pub(super) async fn audit(&self, lists: bool) -> Vec<Row> {
+        let listed = match lists {
+            true => Some(operator::list(&Arc::new(self.process(None)).store()).await.unwrap()),
+            false => None,
+        };
+        let (requests, text) = read_raw(&self.memory).await;
+        let mut book = self.book();
+        let now = book.now();
+        for event in 0..book.accounts.len() {
+            let is_open = book.is_open(event);
+            let is_stored = requests.iter().any(|request| request.event == event);
+            let payload = book.accounts[event].event.payload;
+            let is_redriven = book.accounts.iter().filter(|other| other.event.payload == payload).count() > 1;
+            let account = &mut book.accounts[event];
+            account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
+            let was_stored = std::mem::replace(&mut account.was_stored, is_stored);
+            if is_stored && !was_stored {
+                (account.last_stored, account.was_discarded) = (now, false);
+            }
+            let has_payload =
+                text.contains(&account.event.marker()) && !account.may_have_orphans && !is_redriven;
+            let is_done = account.done_at.is_some() && account.keys.len() == 1 && !account.may_stay_open;
+            let is_discarded = account.discarded_at.is_some();
+            if is_open && !is_stored && was_stored {
+                book.violate(Invariant::Untouched, event, "has lost its stored request");
+            } else if is_open && !is_stored && !is_redriven {
+                book.violate(Invariant::Accounted, event, "is neither done nor stored");
+            }
+            if is_discarded && is_stored {
+                book.violate(Invariant::DecisionStays, event, "is stored again after its discard");
+            }
+            if lists && has_payload && (is_done || is_discarded) {
+                book.violate(Invariant::Erased, event, "is closed, and its payload is still stored");
+            }
+        }
+        let mut rows = Vec::new();
+        for RawRequest { id, event, key, .. } in requests {
+            let kind = listed.as_ref().and_then(|listed| listed.get(&id));
+            if lists && kind.is_none() {
+                book.violate(Invariant::Listed, event, "is stored, but not listed");
+            }
+            book.seen.extend(kind.map(|kind| format!("listed {kind}")));
+            rows.push(Row {
+                id,
+                event,
+                key,
+                is_dead_letter: kind.is_some_and(|kind| kind == "dead-lettered"),
+            });
+        }
+        rows
+    }
+}

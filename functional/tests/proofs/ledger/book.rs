@@ -1,0 +1,243 @@
+//! What has happened to each event, as seen from outside pushonce, and the seven invariants.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::request::Parts;
+use pushonce::store::Record;
+use pushonce::store::record::{Progress, State};
+use pushonce::{Clock, Delivery, Key, Lease};
+
+use super::process::Process;
+use super::route::{Event, Route, Rule};
+
+/// How long a stored request is kept.
+pub(super) const RETENTION: Duration = Duration::from_secs(30 * 86_400);
+/// Longer than any action. No pause ends this close to the end of a ttl or a retention.
+pub(super) const SLACK: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Invariant {
+    /// 1. Every authenticated event is done, in progress, listed with its request, or closed by an operator.
+    Accounted,
+    /// 2. The default listing has every stored request.
+    Listed,
+    /// 3. Other work under the same key neither deletes nor overwrites an event.
+    Untouched,
+    /// 4. A discarded dead letter is neither stored nor run again.
+    DecisionStays,
+    /// 5. A replay repeats no recorded step and no done event, unless the operator asked for that.
+    NotRepeated,
+    /// 6. A stored request runs as it arrived, or the operator is told what differs.
+    Faithful,
+    /// 7. What is done leaves no payload once a listing has seen it.
+    Erased,
+}
+
+#[derive(Debug)]
+pub(super) struct Account {
+    pub(super) event: Event,
+    /// The arrivals that pushonce is responsible for.
+    pub(super) owed: Vec<Duration>,
+    /// Until then, an operator or a success without a key has dealt with every arrival.
+    pub(super) settled_at: Option<Duration>,
+    /// Its keys by every rule since it first arrived.
+    pub(super) keys: BTreeSet<String>,
+    /// Whether a request of it may be open although a run has succeeded: one that arrived under another rule, which only
+    /// a replay can derive, or after the ttl.
+    pub(super) may_stay_open: bool,
+    rule: Option<Rule>,
+    pub(super) was_stored: bool,
+    pub(super) last_stored: Duration,
+    /// When a run of it recorded its success.
+    pub(super) done_at: Option<Duration>,
+    /// The steps that a replay must skip.
+    pub(super) recorded: BTreeSet<&'static str>,
+    /// When it was discarded as a dead letter.
+    pub(super) discarded_at: Option<Duration>,
+    /// Whether it was discarded in any state. It may have become a dead letter since, or unnoticed before.
+    pub(super) was_discarded: bool,
+    /// A write of its payload was cut short, and chunks that no record names stay until they expire.
+    pub(super) may_have_orphans: bool,
+}
+
+/// One call of the handler.
+pub(super) struct Run {
+    event: usize,
+    key: Option<String>,
+    fence: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Book {
+    clock: Arc<dyn Clock>,
+    pub(super) route: Route,
+    pub(super) accounts: Vec<Account>,
+    /// The times at which each key has succeeded.
+    successes: BTreeMap<String, Vec<Duration>>,
+    /// The events whose handler has succeeded, by key and fencing token.
+    finished: BTreeMap<(String, u64), usize>,
+    /// The query that each replay's handler got.
+    pub(super) replayed: Vec<(usize, String)>,
+    pub(super) history: Vec<String>,
+    pub(super) violations: Vec<(Invariant, String)>,
+    pub(super) seen: BTreeSet<String>,
+}
+
+impl Book {
+    pub(super) fn new(clock: Arc<dyn Clock>, route: Route) -> Self {
+        let (accounts, successes, finished, replayed, violations, seen) = Default::default();
+        let history = vec![format!("{route:?}")];
+        Self { clock, route, accounts, successes, finished, replayed, history, violations, seen }
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    pub(super) fn log(&mut self, line: impl AsRef<str>) {
+        self.history.push(format!("{:>9.2} s  {}", self.now().as_secs_f64(), line.as_ref()));
+    }
+
+    pub(super) fn violate(&mut self, invariant: Invariant, event: usize, what: &str) {
+        self.violations.push((invariant, format!("event {event} {what}")));
+    }
+
+    pub(super) fn open_account(&mut self, event: Event) {
+        self.log(format!("{event:?}"));
+        self.accounts.push(Account {
+            event,
+            owed: Vec::new(),
+            settled_at: None,
+            keys: BTreeSet::new(),
+            may_stay_open: false,
+            rule: None,
+            was_stored: false,
+            last_stored: Duration::ZERO,
+            done_at: None,
+            recorded: BTreeSet::new(),
+            discarded_at: None,
+            was_discarded: false,
+            may_have_orphans: false,
+        });
+    }
+
+    pub(super) fn note_arrival(&mut self, event: usize) {
+        let (now, route) = (self.now(), self.route);
+        let account = &mut self.accounts[event];
+        let key = route.key(&account.event);
+        // After the ttl, under another key or without one, a copy is new work.
+        let is_known = key.as_ref().is_some_and(|key| {
+            self.successes.get(key).is_some_and(|times| times.iter().any(|at| now + SLACK < *at + route.ttl))
+        });
+        account.may_stay_open |= *account.rule.get_or_insert(route.rule) != route.rule
+            || account.done_at.is_some_and(|at| at + route.ttl < now);
+        if !is_known && account.done_at.take().is_some() {
+            account.recorded.clear();
+        }
+        account.keys.extend(key);
+    }
+
+    pub(super) fn note_reset(&mut self, key: &str, drops_steps: bool) {
+        for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {
+            account.discarded_at = None;
+            if account.done_at.take().is_some() || drops_steps {
+                account.recorded.clear();
+            }
+        }
+    }
+
+    pub(super) fn begin_run(
+        &mut self,
+        process: &Process,
+        head: &Parts,
+        delivery: &Delivery,
+        lease: Option<&Lease>,
+    ) -> Run {
+        let event: usize = head.headers["x-number"].to_str().unwrap().parse().unwrap();
+        let key = lease.map(|lease| lease.key().text().to_owned());
+        self.log(format!("    event {event} runs under {key:?}"));
+        let account = &mut self.accounts[event];
+        account.keys.extend(key.clone());
+        let is_discarded = account.discarded_at.is_some_and(|at| at < process.started);
+        let (is_done, is_same) =
+            (account.done_at.is_some(), delivery.data().unwrap() == account.event.data());
+        if !process.is_replay {
+            // This run stands for the earlier arrivals, and the key's ttl decides which steps it repeats.
+            account.owed.retain(|arrival| *arrival >= process.started);
+            (account.done_at, account.recorded) = (None, BTreeSet::new());
+            if self.route.keeps {
+                account.owed.push(process.started);
+            }
+        }
+        // Without kept requests, only a dead letter's key knows of it.
+        if is_discarded && (self.route.keeps || (key.is_some() && account.keys.len() == 1)) {
+            self.violate(Invariant::DecisionStays, event, "runs after its discard");
+        }
+        if process.is_replay {
+            self.replayed.push((event, head.uri.query().unwrap_or_default().to_owned()));
+            if !is_same || !delivery.is_replay() {
+                self.violate(Invariant::Faithful, event, "is replayed with another payload");
+            }
+            if is_done && !process.from_start {
+                self.violate(Invariant::NotRepeated, event, "is replayed although it is done");
+            }
+        }
+        Run { event, key, fence: lease.map(Lease::fence) }
+    }
+
+    pub(super) fn note_effect(&mut self, process: &Process, run: &Run, step: &'static str) {
+        if process.is_replay && !process.from_start && self.accounts[run.event].recorded.contains(step) {
+            self.violate(
+                Invariant::NotRepeated,
+                run.event,
+                &format!("repeats its step `{step}` in a replay"),
+            );
+        }
+    }
+
+    pub(super) fn note_recorded(&mut self, run: &Run, step: &'static str) {
+        if run.key.is_some() {
+            self.accounts[run.event].recorded.insert(step);
+        }
+    }
+
+    pub(super) fn note_finished(&mut self, run: &Run) {
+        match run.key.clone().zip(run.fence) {
+            Some(claim) => drop(self.finished.insert(claim, run.event)),
+            None => self.accounts[run.event].settled_at = Some(self.now()),
+        }
+    }
+
+    pub(super) fn note_write(&mut self, key: &Key, record: &Record) {
+        let is_finished =
+            record.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Finished);
+        if key.consumer().as_str() != "shop" || record.state != State::Done || !is_finished {
+            return;
+        }
+        let now = self.now();
+        self.successes.entry(key.text().to_owned()).or_default().push(now);
+        if let Some(event) = self.finished.remove(&(key.text().to_owned(), record.fence)) {
+            self.log(format!("    event {event} is done"));
+            self.accounts[event].done_at = Some(now);
+        }
+    }
+
+    /// Whether an arrival of the event is neither done nor past its retention.
+    pub(super) fn is_open(&mut self, event: usize) -> bool {
+        let (now, ttl) = (self.now(), self.route.ttl + SLACK);
+        let account = &mut self.accounts[event];
+        if !account.keys.is_empty() || !account.owed.is_empty() {
+            account.keys.extend(self.route.key(&account.event));
+        }
+        let successes: Vec<_> =
+            account.keys.iter().filter_map(|key| self.successes.get(key)).flatten().collect();
+        account.owed.retain(|arrival| {
+            let is_done = account.done_at.is_some_and(|at| *arrival < at + ttl)
+                || successes.iter().any(|at| at.abs_diff(*arrival) < ttl);
+            !is_done && Some(*arrival) > account.settled_at && now + SLACK < *arrival + RETENTION
+        });
+        !account.owed.is_empty()
+    }
+}

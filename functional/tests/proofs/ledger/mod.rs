@@ -1,0 +1,112 @@
+//! The ledger test: runs the real layer and the operator's functions through random histories on a simulated clock, and
+//! checks after each action that every event is accounted for. `book.rs` has the invariants.
+//!
+//! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run.
+
+mod audit;
+mod book;
+mod operator;
+mod plant;
+mod process;
+mod route;
+mod world;
+
+use std::collections::BTreeSet;
+
+use self::book::Invariant;
+use self::plant::Plant;
+use self::world::World;
+use crate::simulation::number;
+
+const QUICK_HISTORIES: u64 = 400;
+/// What the histories must have reached, or they prove little.
+const EXPECTED: [&str; 19] = [
+    "delivery conflict",
+    "delivery crash",
+    "delivery dead-lettered",
+    "delivery duplicate",
+    "delivery failed",
+    "delivery lost",
+    "delivery unavailable",
+    "delivery unguarded",
+    "delivery unkeyed",
+    "discard",
+    "listed dead-lettered",
+    "listed failing",
+    "listed lost",
+    "listed stuck",
+    "redrive",
+    "replay already-done",
+    "replay failed",
+    "replay refused",
+    "replay succeeded",
+];
+
+#[derive(Debug, PartialEq)]
+struct Played {
+    seed: u64,
+    history: Vec<String>,
+    violations: Vec<(Invariant, String)>,
+    seen: BTreeSet<String>,
+}
+
+/// Runs a history in its own runtime, which drops the tasks of crashed processes at the end.
+fn play(seed: u64, plant: Option<Plant>) -> Played {
+    pushonce_core::random::seed(seed);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(async {
+        let world = World::new(seed, plant);
+        world.play().await;
+        let book = world.book();
+        Played {
+            seed,
+            history: book.history.clone(),
+            violations: book.violations.clone(),
+            seen: book.seen.clone(),
+        }
+    })
+}
+
+#[test]
+fn every_event_is_accounted_for() {
+    let count = number("PUSHONCE_HISTORIES").unwrap_or(functional::by_suite(QUICK_HISTORIES, 10_000));
+    let seeds = number("PUSHONCE_SEED").map_or(0..count, |seed| seed..seed + 1);
+    let workers = std::thread::available_parallelism().map_or(1, usize::from);
+    let played: Vec<_> = std::thread::scope(|scope| {
+        let spawn = |worker| {
+            let seeds = seeds.clone().skip(worker).step_by(workers);
+            scope.spawn(move || seeds.map(|seed| play(seed, None)).collect::<Vec<_>>())
+        };
+        let threads: Vec<_> = (0..workers).map(spawn).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    let mut broken: Vec<_> = played.iter().filter(|played| !played.violations.is_empty()).collect();
+    broken.sort_by_key(|played| played.history.len());
+    for Played { seed, violations, .. } in broken.iter().take(20) {
+        println!("PUSHONCE_SEED={seed}: {:?}", violations[0]);
+    }
+    if let Some(Played { seed, history, violations, .. }) = broken.first() {
+        let (count, history) = (broken.len(), history.join("\n"));
+        panic!("{count} histories fail. The shortest is PUSHONCE_SEED={seed}:\n{history}\n{violations:#?}");
+    }
+    if played.len() as u64 >= QUICK_HISTORIES {
+        let is_missing = |name: &&&str| played.iter().all(|played| !played.seen.contains(**name));
+        assert_eq!(EXPECTED.iter().find(is_missing), None, "no history has reached this");
+    }
+}
+
+#[test]
+fn each_planted_fault_is_found() {
+    for (plant, invariant) in Plant::ALL {
+        let finds =
+            |seed: &u64| play(*seed, Some(plant)).violations.iter().any(|(found, _)| *found == invariant);
+        assert!((0..QUICK_HISTORIES).any(|seed| finds(&seed)), "{plant:?} breaks nothing");
+    }
+}
+
+#[test]
+fn a_seed_plays_the_same_history_twice() {
+    for seed in 0..10 {
+        assert_eq!(play(seed, None), play(seed, None));
+    }
+}

@@ -1,0 +1,61 @@
+//! The operator's commands, through the API that the CLI uses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Router;
+use pushonce::inbox::Inbox;
+use pushonce::publish::Publisher;
+use pushonce::store::Force;
+use pushonce::{IntoKey as _, Store};
+
+use super::route::TOKEN;
+
+/// A stored request that an operator can act on.
+#[derive(Debug, Clone)]
+pub(super) struct Row {
+    pub(super) id: String,
+    pub(super) event: usize,
+    pub(super) key: Option<String>,
+    pub(super) is_dead_letter: bool,
+}
+
+/// The state of each listed request, by its id.
+pub(super) async fn list(store: &Store) -> Option<BTreeMap<String, String>> {
+    let failures = Inbox::new(store).failures().await.ok()?;
+    assert!(failures.unreadable.is_empty(), "{:?}", failures.unreadable);
+    let rows = failures
+        .found
+        .into_iter()
+        .filter_map(|failure| Some((failure.request?.id, failure.state.name().to_owned())));
+    Some(rows.collect())
+}
+
+/// The outcome, and what the operator is told that the request lacks.
+pub(super) async fn replay(
+    store: &Store,
+    app: Router,
+    id: &str,
+    from_start: bool,
+    supplies_token: bool,
+) -> Option<(String, Vec<String>)> {
+    let replay = Inbox::new(store).replay(id);
+    let replay = if from_start { replay.from_start() } else { replay };
+    let replay = if supplies_token { replay.set_query(TOKEN, "t") } else { replay };
+    let replayed = replay.send(app).await.ok()?;
+    Some((replayed.outcome.name().to_owned(), replayed.omitted))
+}
+
+pub(super) async fn redrive(store: &Store, id: &str, topic: Arc<dyn Publisher>) -> bool {
+    Inbox::new(store).redrive(id).to(&topic, "projects/p/topics/t").await.is_ok()
+}
+
+pub(super) async fn discard(store: &Store, id: &str) -> bool {
+    Inbox::new(store).discard(id).await.is_ok()
+}
+
+pub(super) async fn reset(store: &Store, key: &str, drops_steps: bool) -> bool {
+    let (inbox, key) = (Inbox::new(store), ("shop", key).into_key().unwrap());
+    if drops_steps { inbox.restart(&key, Force::No).await } else { inbox.reset(&key, Force::No).await }
+        .is_ok()
+}

@@ -1,0 +1,235 @@
+//! The route under test: its options, its sender's requests and its handler.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::routing::post;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use http::Request;
+use http::request::Parts;
+use pushonce::layer::PayloadCheck;
+use pushonce::sender::{GitHub, header as id_header};
+use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Lease, header, json_pointer, message_id};
+use pushonce_testing::own::hmac::signed;
+use serde_json::{Value, json};
+
+use super::book::Book;
+use super::process::Process;
+use crate::simulation::rng::Rng;
+
+pub(super) const LEASE: Duration = Duration::from_secs(30);
+pub(super) const STEPS: [&str; 2] = ["charge", "mail"];
+/// Looks like a credential, so it is stored only if the route says so.
+pub(super) const TOKEN: &str = "pageToken";
+const SECRET: &str = "s3cr3t";
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Sender {
+    PubSub,
+    /// Never retries.
+    GitHub,
+    Header,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Rule {
+    EventId,
+    Order,
+    /// Tenants share their event ids.
+    TenantHeaderAndId,
+    TenantAndOrder,
+    Typo,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Fields {
+    Default,
+    StoreToken,
+    OmitPage,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Route {
+    pub(super) sender: Sender,
+    pub(super) rule: Rule,
+    pub(super) keeps: bool,
+    pub(super) max_failures: Option<u32>,
+    pub(super) at_most_once: bool,
+    pub(super) unguarded: bool,
+    pub(super) serializes: bool,
+    pub(super) check: PayloadCheck,
+    pub(super) fields: Fields,
+    pub(super) ttl: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Bug {
+    None,
+    FailsIn(&'static str),
+    Rejects,
+    Panics,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Event {
+    pub(super) number: usize,
+    pub(super) id: String,
+    pub(super) tenant: &'static str,
+    pub(super) order: Option<&'static str>,
+    /// Names the payload. A message that is published again has that of its original.
+    pub(super) payload: usize,
+    pub(super) is_large: bool,
+    pub(super) attributes: Value,
+}
+
+impl Event {
+    /// What only this payload contains.
+    pub(super) fn marker(&self) -> String {
+        format!("<payload {}>", self.payload)
+    }
+
+    pub(super) fn data(&self) -> String {
+        let padding = if self.is_large { "x".repeat(46_000) } else { String::new() };
+        json!({ "marker": self.marker(), "order": self.order, "tenant": self.tenant, "z": padding })
+            .to_string()
+    }
+}
+
+impl Route {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let sender = rng.pick(&[Sender::PubSub, Sender::GitHub, Sender::Header]);
+        let at_most_once = rng.chance(0.12);
+        Self {
+            sender,
+            rule: Self::draw_rule(rng),
+            keeps: rng.chance(0.75),
+            max_failures: rng.pick(&[None, Some(1), Some(2)]).filter(|_| !at_most_once),
+            at_most_once,
+            unguarded: rng.chance(0.3),
+            serializes: rng.chance(0.15),
+            check: rng.pick(&[
+                PayloadCheck::Off,
+                PayloadCheck::Off,
+                PayloadCheck::Alert,
+                PayloadCheck::Refuse,
+            ]),
+            fields: rng.pick(&[Fields::Default, Fields::StoreToken, Fields::OmitPage]),
+            ttl: Duration::from_secs(rng.pick(&[3600, 7 * 86_400])),
+        }
+    }
+
+    pub(super) fn draw_rule(rng: &mut Rng) -> Rule {
+        use Rule::*;
+        rng.pick(&[EventId, EventId, Order, Order, Order, TenantHeaderAndId, TenantAndOrder, Typo])
+    }
+
+    /// The text of the event's key by today's rule.
+    pub(super) fn key(&self, event: &Event) -> Option<String> {
+        let join = |second: &str| pushonce_core::key::join(&[event.tenant.to_owned(), second.to_owned()]);
+        match self.rule {
+            Rule::EventId => Some(event.id.clone()),
+            Rule::Order => event.order.map(str::to_owned),
+            Rule::TenantHeaderAndId => Some(join(&event.id)),
+            Rule::TenantAndOrder => event.order.map(join),
+            Rule::Typo => None,
+        }
+    }
+
+    pub(super) fn request(&self, event: &Event) -> Request<Body> {
+        let request = Request::post(format!("/hooks?page=2&{TOKEN}=t"))
+            .header("content-type", "application/json")
+            .header("x-tenant", event.tenant)
+            .header("x-number", event.number);
+        let data = event.data();
+        let (request, body) = match self.sender {
+            Sender::PubSub => {
+                let data = BASE64_STANDARD.encode(data);
+                let message = json!({ "messageId": event.id, "data": data, "attributes": event.attributes });
+                (
+                    request,
+                    json!({ "message": message, "subscription": "projects/p/subscriptions/s" }).to_string(),
+                )
+            }
+            Sender::GitHub => {
+                let signature = format!("sha256={}", signed(SECRET, &data));
+                (
+                    request.header("x-github-delivery", &event.id).header("x-hub-signature-256", signature),
+                    data,
+                )
+            }
+            Sender::Header => (request.header("x-id", &event.id), data),
+        };
+        request.body(body.into()).unwrap()
+    }
+
+    fn layer(&self, process: &Arc<Process>) -> IdempotentLayer {
+        let mut layer = IdempotentLayer::without_env("shop", process.store())
+            .allow_replay()
+            .lease(LEASE)
+            .time_limit(LEASE)
+            .ttl(self.ttl)
+            .payload_check(self.check)
+            .key(match self.rule {
+                Rule::EventId => message_id(),
+                Rule::Order => json_pointer("/order"),
+                Rule::TenantHeaderAndId => header("x-tenant").and(message_id()).into(),
+                Rule::TenantAndOrder => json_pointer("/tenant").and(json_pointer("/order")),
+                Rule::Typo => json_pointer("/odrer"),
+            });
+        layer = match self.sender {
+            Sender::PubSub => layer,
+            Sender::GitHub => layer.sender(GitHub::secret(SECRET)),
+            Sender::Header => layer.sender(id_header("x-id")),
+        };
+        layer = match self.fields {
+            Fields::Default => layer,
+            Fields::StoreToken => layer.store_fields([format!("query:{TOKEN}")]),
+            Fields::OmitPage => layer.omit_fields(["query:page"]),
+        };
+        let switches: [(bool, fn(_) -> _); 4] = [
+            (self.keeps, IdempotentLayer::keep_requests),
+            (self.at_most_once, IdempotentLayer::at_most_once),
+            (self.unguarded, IdempotentLayer::allow_unguarded),
+            (self.serializes, |layer| layer.serialize("/tenant")),
+        ];
+        layer = switches.into_iter().filter(|(is_on, _)| *is_on).fold(layer, |layer, (_, set)| set(layer));
+        self.max_failures.into_iter().fold(layer, IdempotentLayer::max_failures)
+    }
+
+    /// The service of one process, whose handler has this bug.
+    pub(super) fn app(&self, process: &Arc<Process>, book: &Arc<Mutex<Book>>, bug: Bug) -> Router {
+        let (layer, process, book) = (self.layer(process), process.clone(), book.clone());
+        let handler = async move |head: Parts, delivery: Delivery| -> pushonce::Result {
+            process.pause().await;
+            let lease = head.extensions.get::<Lease>();
+            let run = book.lock().unwrap().begin_run(&process, &head, &delivery, lease);
+            for step in STEPS {
+                let effect = async || {
+                    process.pause().await;
+                    match bug {
+                        Bug::FailsIn(broken) if broken == step => return Err(format!("{step} is down")),
+                        _ => book.lock().unwrap().note_effect(&process, &run, step),
+                    }
+                    Ok(())
+                };
+                match lease {
+                    Some(lease) => lease.step(step, async |_| effect().await).await?,
+                    None => effect().await?,
+                }
+                book.lock().unwrap().note_recorded(&run, step);
+                match bug {
+                    Bug::Rejects => return Err(Failure::dead_letter("no such article")),
+                    // Without the panic hook, which would print it.
+                    Bug::Panics => std::panic::resume_unwind(Box::new("a bug")),
+                    _ => {}
+                }
+            }
+            book.lock().unwrap().note_finished(&run);
+            Ok(Ack)
+        };
+        Router::new().route("/hooks", post(handler).layer(layer))
+    }
+}

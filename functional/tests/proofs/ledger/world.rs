@@ -1,0 +1,301 @@
+//! One history: draws deliveries, deploys and operator commands, and checks the book after each.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::join_all;
+use pushonce::Clock;
+use pushonce::publish::{Message, PublishError, Publisher};
+use pushonce::store::{Backend as _, BoxFuture, Memory};
+use pushonce_testing::TokioClock;
+use serde_json::json;
+use tower::ServiceExt as _;
+
+use super::book::{Book, Invariant};
+use super::operator::{self, Row};
+use super::plant::Plant;
+use super::process::{Fault, Process};
+use super::route::{Bug, Event, Fields, LEASE, Route, Rule, Sender, TOKEN};
+use crate::simulation::rng::Rng;
+
+const ROUNDS: usize = 16;
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Tokio's paused time, which can also jump while nothing runs.
+#[derive(Debug, Default)]
+struct JumpingClock(TokioClock, Mutex<Duration>);
+
+impl Clock for JumpingClock {
+    fn wall(&self) -> SystemTime {
+        self.0.wall() + *self.1.lock().unwrap()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic() + *self.1.lock().unwrap()
+    }
+}
+
+/// A fake topic.
+#[derive(Debug, Default)]
+struct Topic(Mutex<Vec<Message>>);
+
+impl Publisher for Topic {
+    fn publish<'a>(
+        &'a self,
+        _: &'a str,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
+        self.0.lock().unwrap().push(message.clone());
+        Box::pin(async { Ok("1".into()) })
+    }
+}
+
+#[derive(Debug)]
+enum Action {
+    Deliver { event: usize, bug: Bug },
+    Replay { row: Row, bug: Bug, from_start: bool, supplies_token: bool },
+    Redrive { row: Row },
+    Discard { row: Row },
+    Reset { key: String, drops_steps: bool },
+    List,
+}
+
+pub(super) struct World {
+    rng: Mutex<Rng>,
+    clock: Arc<JumpingClock>,
+    pub(super) memory: Arc<Memory>,
+    pub(super) book: Arc<Mutex<Book>>,
+    plant: Option<Plant>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, plant: Option<Plant>) -> Self {
+        let (mut rng, clock) = (Rng::new(seed), Arc::new(JumpingClock::default()));
+        let book = Arc::new(Mutex::new(Book::new(clock.clone(), Route::draw(&mut rng))));
+        Self { rng: Mutex::new(rng), memory: Arc::new(Memory::with_clock(clock.clone())), clock, book, plant }
+    }
+
+    pub(super) fn book(&self) -> std::sync::MutexGuard<'_, Book> {
+        self.book.lock().unwrap()
+    }
+
+    fn draw<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
+        draw(&mut self.rng.lock().unwrap())
+    }
+
+    pub(super) fn process(&self, fault: Option<Fault>) -> Process {
+        Process {
+            memory: self.memory.clone(),
+            clock: self.clock.clone(),
+            book: self.book.clone(),
+            plant: self.plant,
+            started: self.clock.monotonic(),
+            is_replay: false,
+            from_start: false,
+            fault: Mutex::new(fault),
+            rng: Mutex::new(Rng::new(self.draw(Rng::next))),
+            calls: Default::default(),
+            died: Default::default(),
+        }
+    }
+
+    pub(super) async fn play(&self) {
+        let mut rows = Vec::new();
+        for _ in 0..ROUNDS {
+            match self.draw(|rng| rng.below(12)) {
+                0 | 1 => self.pass_time().await,
+                2 => self.deploy(),
+                _ => {}
+            }
+            let count = self.draw(|rng| rng.pick(&[1, 1, 1, 2, 3]));
+            let actions: Vec<_> = (0..count).map(|_| self.draw_action(&rows)).collect();
+            join_all(actions.into_iter().map(|action| self.act(action, self.draw(Fault::draw)))).await;
+            // Until the lease of each crashed process has expired.
+            tokio::time::sleep(LEASE + LEASE / 4).await;
+            // A listing deletes what is done, so that must not be all that keeps it from running.
+            rows = self.audit(self.draw(|rng| rng.chance(0.7))).await;
+            if !self.book().violations.is_empty() {
+                return;
+            }
+        }
+    }
+
+    async fn pass_time(&self) {
+        let time = self.draw(|rng| rng.pick(&[2, 2, 3 * 24 + 2, 9 * 24 + 2, 9 * 24 + 2, 20 * 24 + 2])) * HOUR;
+        *self.clock.1.lock().unwrap() += time;
+        self.memory.purge_expired(usize::MAX).await.unwrap();
+        self.book().log("time has passed");
+    }
+
+    fn deploy(&self) {
+        let (rule, mut book) = (self.draw(Route::draw_rule), self.book());
+        // These rules would make two tenants' events one.
+        if matches!(rule, Rule::EventId | Rule::Order) && book.accounts.iter().any(|account| account.event.tenant != "acme") {
+            return;
+        }
+        book.route.rule = rule;
+        // Only a stored request leads to the steps under an earlier key.
+        book.accounts.iter_mut().filter(|account| !account.was_stored).for_each(|account| account.recorded.clear());
+        book.log(format!("deploy with the rule {rule:?}"));
+    }
+
+    fn draw_action(&self, rows: &[Row]) -> Action {
+        let bugs = [Bug::None, Bug::FailsIn("mail"), Bug::FailsIn("charge"), Bug::Rejects, Bug::Panics];
+        let bug = self.draw(|rng| bugs[rng.pick(&[0, 0, 0, 0, 1, 1, 1, 2, 3, 3, 4])]);
+        let (events, sender) = {
+            let book = self.book();
+            (book.accounts.len(), book.route.sender)
+        };
+        let row = (!rows.is_empty()).then(|| rows[self.draw(|rng| rng.below(rows.len()))].clone());
+        let (seldom, often) = self.draw(|rng| (rng.chance(0.25), rng.chance(0.5)));
+        match (self.draw(|rng| rng.below(20)), row) {
+            (0..5, Some(row)) => Action::Replay { row, bug, from_start: seldom, supplies_token: often },
+            (5..7, Some(row)) => Action::Discard { row },
+            (7, Some(row)) if sender == Sender::PubSub => Action::Redrive { row },
+            (8, Some(Row { key: Some(key), .. })) => Action::Reset { key, drops_steps: seldom },
+            (9, _) => Action::List,
+            // GitHub repeats an event only if somebody asks it to.
+            (10..16, _) if events > 0 && (sender != Sender::GitHub || often) => {
+                Action::Deliver { event: self.draw(|rng| rng.below(events)), bug }
+            }
+            _ => Action::Deliver { event: self.new_event(), bug },
+        }
+    }
+
+    fn new_event(&self) -> usize {
+        let (mut book, mut rng) = (self.book(), self.rng.lock().unwrap());
+        let number = book.accounts.len();
+        let mut event = Event {
+            number,
+            id: format!("e{number}"),
+            tenant: "acme",
+            order: rng.pick(&[Some("o1"), Some("o1"), Some("o1"), Some("o2"), None]),
+            payload: number,
+            is_large: rng.chance(0.04),
+            attributes: json!({}),
+        };
+        // Another tenant has an event with the same id.
+        let has_tenants = matches!(book.route.rule, Rule::TenantHeaderAndId | Rule::TenantAndOrder);
+        if let Some(last) = book.accounts.last().filter(|last| last.event.tenant == "acme")
+            && has_tenants
+            && rng.chance(0.4)
+        {
+            (event.id, event.tenant) = (last.event.id.clone(), "zeta");
+        }
+        book.open_account(event);
+        number
+    }
+
+    async fn act(&self, action: Action, fault: Option<Fault>) {
+        self.book().log(format!("{action:?}, {fault:?}"));
+        let process = Arc::new(self.process(fault));
+        let store = process.store();
+        match action {
+            Action::Deliver { event, bug } => self.deliver(event, bug, fault).await,
+            Action::Replay { row, bug, from_start, supplies_token } => {
+                self.replay(&row, bug, fault, from_start, supplies_token).await;
+            }
+            Action::Redrive { row } => self.redrive(&row, &process).await,
+            Action::Discard { row } => {
+                let result = process.run(operator::discard(&store, &row.id)).await;
+                self.book().log(format!("    discarded {}: {result:?}", row.id));
+                self.note_discard(&row).await;
+            }
+            Action::Reset { key, drops_steps } => {
+                self.book().note_reset(&key, drops_steps);
+                process.run(operator::reset(&store, &key, drops_steps)).await;
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                self.book().note_reset(&key, drops_steps);
+            }
+            Action::List => drop(process.run(operator::list(&store)).await),
+        }
+    }
+
+    async fn deliver(&self, number: usize, bug: Bug, fault: Option<Fault>) {
+        let process = Arc::new(self.process(fault));
+        let (route, event) = {
+            let mut book = self.book();
+            book.note_arrival(number);
+            (book.route, book.accounts[number].event.clone())
+        };
+        let response = process.run(route.app(&process, &self.book, bug).oneshot(route.request(&event))).await;
+        let response = response.map(|response| {
+            let response = response.unwrap();
+            (response.status().as_u16(), response.headers()["pushonce-outcome"].to_str().unwrap().to_owned())
+        });
+        let mut book = self.book();
+        book.log(format!("    event {number}: {response:?}"));
+        let (status, outcome) = response.unwrap_or((503, "crash".to_owned()));
+        // The store may not have taken a request that got 503 or no response.
+        let is_excused = status == 503 && fault.is_some();
+        let is_owed = match &*outcome {
+            _ if route.keeps => !is_excused,
+            "dead-lettered" => status == 200,
+            "unkeyed" => route.max_failures.is_some() && fault.is_none(),
+            // If the key has succeeded, the event is done. If it was rejected, the event must be listed.
+            "duplicate" => !route.at_most_once && event.payload == number,
+            _ => false,
+        };
+        let account = &mut book.accounts[number];
+        account.may_have_orphans |= fault.is_some() && event.is_large;
+        let is_discarded = account.discarded_at.is_some_and(|at| at < process.started);
+        if is_owed && !is_discarded && !(account.was_discarded && outcome == "duplicate") {
+            account.owed.push(process.started);
+        }
+        if is_discarded && route.keeps && fault.is_none() && status >= 300 {
+            book.violate(Invariant::DecisionStays, number, "is nacked after its discard");
+        }
+        book.seen.insert(format!("delivery {outcome}"));
+    }
+
+    async fn replay(
+        &self,
+        row: &Row,
+        bug: Bug,
+        fault: Option<Fault>,
+        from_start: bool,
+        supplies_token: bool,
+    ) {
+        // The fault is in either process.
+        let in_service = self.draw(|rng| rng.chance(0.8));
+        let service = Process { is_replay: true, from_start, ..self.process(fault.filter(|_| in_service)) };
+        let (service, cli) = (Arc::new(service), Arc::new(self.process(fault.filter(|_| !in_service))));
+        let route = self.book().route;
+        let (app, store) = (route.app(&service, &self.book, bug), cli.store());
+        let replay = operator::replay(&store, app, &row.id, from_start, supplies_token);
+        let told = service.run(cli.run(replay)).await.flatten().flatten();
+        let mut book = self.book();
+        book.log(format!("    replayed {}: {told:?}", row.id));
+        let Some((outcome, omitted)) = told else { return };
+        book.seen.insert(format!("replay {outcome}"));
+        let queries: Vec<_> = book.replayed.extract_if(.., |(event, _)| *event == row.event).collect();
+        // Concurrent replays of one event may have supplied different values.
+        let lacks = |name: &str| queries.iter().all(|(_, query)| !query.contains(&format!("{name}=")));
+        for name in ["page", TOKEN].into_iter().filter(|name| outcome == "succeeded" && lacks(name)) {
+            let must_have = name == TOKEN && (supplies_token || route.fields == Fields::StoreToken);
+            if !queries.is_empty() && (must_have || !omitted.contains(&format!("query:{name}"))) {
+                book.violate(Invariant::Faithful, row.event, &format!("is replayed without `{name}`"));
+            }
+        }
+    }
+
+    /// Each published copy is an event of its own, with the same payload.
+    async fn redrive(&self, row: &Row, process: &Arc<Process>) {
+        let topic = Arc::new(Topic::default());
+        let result = process.run(operator::redrive(&process.store(), &row.id, topic.clone())).await;
+        self.book().log(format!("    redrove {}: {result:?}", row.id));
+        let Some(message) = topic.0.lock().unwrap().pop() else { return };
+        let copy = {
+            let mut book = self.book();
+            book.seen.insert("redrive".to_owned());
+            let (number, now) = (book.accounts.len(), book.now());
+            let original = &mut book.accounts[row.event];
+            original.settled_at = Some(now);
+            let attributes = json!(message.attributes);
+            let copy = Event { number, id: format!("e{number}"), attributes, ..original.event.clone() };
+            book.open_account(copy);
+            number
+        };
+        self.deliver(copy, Bug::None, None).await;
+    }
+}

@@ -1,0 +1,233 @@
+//! The errors of keeping, redriving and discarding a dead letter.
+
+use std::time::Duration;
+
+use super::storage::lock::LockError;
+use crate::publish::PublishError;
+use crate::pubsub::BadData;
+use pushonce_core::key::Key;
+use pushonce_core::store::{BoxError, StoreError};
+
+/// Why a dead letter was not redriven.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RedriveError {
+    /// The store has no such dead letter, or its 30 days are over. Nothing was published.
+    #[error("there is no dead letter `{id}`")]
+    Unknown {
+        /// The id.
+        id: String,
+    },
+    /// The dead letter was discarded. Nothing was published.
+    #[error("dead letter `{id}` was discarded")]
+    Discarded {
+        /// The id.
+        id: String,
+    },
+    /// Release 0.1.0 could not keep the data, so it can't be published from here. The message is still in the
+    /// dead-letter subscription. Pull it from there, publish it by hand, then discard the entry. The
+    /// message's next delivery is then acked.
+    #[error(
+        "dead letter `{id}` has {bytes} bytes of data, too many to keep here: pull its message from the dead-letter subscription, publish it by hand, then discard this entry"
+    )]
+    TooLarge {
+        /// The id.
+        id: String,
+        /// The length of its data in bytes.
+        bytes: u64,
+    },
+    /// The dead letter is being received, redriven or discarded by another call. Nothing was published. Try
+    /// again after `left`; if that other call redrives it, you get its result.
+    #[error("another call is using this dead letter: try again in {left:?}")]
+    InProgress {
+        /// The time until the other call's lease ends.
+        left: Duration,
+    },
+    /// A handler is running under the message's key. Nothing was published. Try again when its lease is over.
+    #[error("a handler is running under `{key}`: try again in {left:?}")]
+    Held {
+        /// The key.
+        key: Key,
+        /// The time until the lease ends.
+        left: Duration,
+    },
+    /// The key's record doesn't say which message was rejected. Either the last run crashed before it
+    /// recorded that, or its push had no message id. Nothing was published. If no handler is running under
+    /// the key, reset it with [`Store::reset`](crate::Store::reset) or `pushonce keys reset`, then redrive
+    /// again.
+    #[error(
+        "the record of `{key}` does not say that this message was rejected: if no handler is running under it, reset it with `pushonce keys reset`, then redrive again"
+    )]
+    Unproven {
+        /// The key.
+        key: Key,
+    },
+    /// The key has no record any more, or that of later work, so the run would repeat any step that had finished. Nothing was published.
+    /// [`from_start`](crate::dead_letter::Redrive::from_start) accepts that.
+    #[error(
+        "the history of `{key}` is gone, so its finished steps would run again: to accept that, use `--from-start`"
+    )]
+    HistoryGone {
+        /// The key.
+        key: Key,
+    },
+    /// The key's work is already done, by another message or an earlier redrive. Nothing was published,
+    /// because the message would be skipped as a duplicate. Discard the dead letter.
+    #[error("the work of `{key}` is already done{}: discard the dead letter", by(.message.as_deref()))]
+    Done {
+        /// The key.
+        key: Key,
+        /// The message that did the work, if known.
+        message: Option<String>,
+    },
+    /// Other work has succeeded under the key, so the message would be skipped although its own work is not done.
+    /// Nothing was published. Replay it from the start, or redrive it when the key's TTL is over.
+    #[error(
+        "later work has succeeded under `{key}`, so a copy would be skipped: use `pushonce replay --from-start`, or redrive when the key's ttl is over"
+    )]
+    Superseded {
+        /// The key.
+        key: Key,
+    },
+    /// The task's state could not be changed. Nothing was published. Redrive again.
+    #[error("the task's state could not be changed: redrive again")]
+    Follow(#[source] BoxError),
+    /// The message was not published, and its task is still failed. Correct what the source names, or wait.
+    /// Then redrive again.
+    #[error("the message was not published: correct the cause or wait, then redrive again")]
+    NotPublished(#[source] PublishError),
+    /// The message was not published, but its task says `processing`. Redrive again. Discarding the dead
+    /// letter doesn't correct the task.
+    #[error("the message was not published ({publish}), but its task says `processing`: redrive again")]
+    NotSetBack {
+        /// The publisher's error.
+        publish: PublishError,
+        /// Why the task's state could not be restored.
+        #[source]
+        follow: BoxError,
+    },
+    /// The message may or may not be published. Check whether the work is done. If not, redrive again. This
+    /// may publish a second copy. The copy is harmless if the consumer's key is a task id or a business key,
+    /// but it runs again if the key is the message id.
+    #[error(
+        "the message may or may not be published: redriving again may publish a second copy, which is harmless under a task id or a business key, but runs again under the message id"
+    )]
+    Unanswered(#[source] PublishError),
+    /// The message was published, but the entry doesn't say so. Redriving again publishes a second copy: see
+    /// [`Unanswered`](Self::Unanswered).
+    #[error(
+        "published as message {message_id}, but the dead letter is not marked as redriven: redriving again may publish a second copy, which is harmless under a task id or a business key, but runs again under the message id"
+    )]
+    NotMarked {
+        /// The id of the message.
+        message_id: String,
+        /// The store's error.
+        #[source]
+        source: StoreError,
+    },
+    /// The redrive was interrupted, for example by a shutdown. The message may or may not be published. See
+    /// [`Unanswered`](Self::Unanswered).
+    #[error("interrupted; the message may or may not be published: redrive again")]
+    Interrupted(#[source] BoxError),
+    /// The store failed before anything was published. Redrive again.
+    #[error("nothing was published: redrive again")]
+    Store(#[from] StoreError),
+}
+
+fn by(message: Option<&str>) -> String {
+    message.map_or_else(String::new, |message| format!(", by message {message}"))
+}
+
+fn discard_or_ack(id: Option<&str>) -> String {
+    id.map_or_else(|| "ack it".to_owned(), |id| format!("discard {id}"))
+}
+
+/// Why a dead letter was not kept. Don't ack it, so that it is delivered again.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[doc(alias = "ReceiveError")]
+pub enum NotKept {
+    /// Status 400. The push has no message id, so copies could not be recognised. Let the subscription wrap its
+    /// pushes, or set `write_metadata`.
+    #[error(
+        "the push has no message id: let the dead-letter subscription wrap its pushes, or set `write_metadata` on it"
+    )]
+    Unnamed,
+    /// Status 400. The data is unreadable.
+    #[error(transparent)]
+    Data(BadData),
+    /// Status 413. Never returned, because chunks hold a message of any size.
+    #[error(
+        "a dead letter with {bytes} bytes of data is too large to keep: pull its message from the dead-letter subscription, publish it by hand, then {}",
+        discard_or_ack(.id.as_deref())
+    )]
+    TooLarge {
+        /// The id of its entry. `None` if the attributes don't fit either.
+        id: Option<String>,
+        /// The length of its data in bytes.
+        bytes: u64,
+    },
+    /// Status 503. Another call is redriving or discarding it.
+    #[error("another call is using this dead letter, for up to {left:?}")]
+    InProgress {
+        /// The time until the other call's lease ends.
+        left: Duration,
+    },
+    /// Status 503. The dead letter is kept, but its task could not be marked as failed.
+    #[error("the dead letter is kept, but its task is not marked as failed")]
+    Follow(#[source] BoxError),
+    /// Status 503. The store failed, or the process is shutting down.
+    #[error("the dead letter may not be kept")]
+    Store(#[from] StoreError),
+}
+
+/// Why a dead letter was not discarded. Try again.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DiscardError {
+    /// Another call is receiving, redriving or discarding it. This call changed nothing.
+    #[error("another call is using this dead letter: try again in {left:?}")]
+    InProgress {
+        /// The time until the other call's lease ends.
+        left: Duration,
+    },
+    /// The store failed. The dead letter may or may not be discarded.
+    #[error("the dead letter may or may not be discarded")]
+    Store(#[from] StoreError),
+}
+
+/// For work that was interrupted and may have written something.
+fn interrupted(source: BoxError) -> StoreError {
+    let what = "interrupted".to_owned();
+    StoreError::Unavailable { what, may_have_written: true, source: Some(source) }
+}
+
+impl From<LockError> for RedriveError {
+    fn from(error: LockError) -> Self {
+        match error {
+            LockError::InProgress { left } => Self::InProgress { left },
+            LockError::Store(error) => Self::Store(error),
+            LockError::Interrupted(error) => Self::Interrupted(error),
+        }
+    }
+}
+
+impl From<LockError> for DiscardError {
+    fn from(error: LockError) -> Self {
+        match error {
+            LockError::InProgress { left } => Self::InProgress { left },
+            LockError::Store(error) => Self::Store(error),
+            LockError::Interrupted(error) => Self::Store(interrupted(error)),
+        }
+    }
+}
+
+impl From<LockError> for NotKept {
+    fn from(error: LockError) -> Self {
+        match error {
+            LockError::InProgress { left } => Self::InProgress { left },
+            LockError::Store(error) => Self::Store(error),
+            LockError::Interrupted(error) => Self::Store(interrupted(error)),
+        }
+    }
+}

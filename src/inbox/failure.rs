@@ -1,0 +1,111 @@
+//! `OpenFailure`: an event that needs attention, and why.
+
+use chrono::{DateTime, Utc};
+
+use super::state::{EventState, Rerun, assess};
+use super::storage::letter::{DeadLetterEntry, Source};
+use super::storage::records::EventRecord;
+use crate::document::time;
+use pushonce_core::__private::Windows;
+use pushonce_core::key::Key;
+use pushonce_core::lease::{AttemptOutcome, Status};
+use pushonce_core::store::Stored;
+
+/// An event that needs attention, or a failed key without a stored request.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct OpenFailure {
+    /// A state for which [`needs_attention`](EventState::needs_attention) is true.
+    pub state: EventState,
+    /// Its key, if it has one.
+    pub key: Option<Key>,
+    /// The step that failed.
+    pub step: Option<String>,
+    /// The stored error, or else what is known about the failure.
+    pub error: String,
+    /// How many runs of its key have begun.
+    pub runs: u32,
+    /// When it arrived or first failed.
+    pub since: Option<DateTime<Utc>>,
+    /// When it last ran.
+    pub last_at: Option<DateTime<Utc>>,
+    /// Whether a run has its key now.
+    pub is_running: bool,
+    /// Whether its key's history is gone or belongs to other work, so that a replay must start over.
+    pub needs_from_start: bool,
+    /// Its stored request or dead letter, without the data.
+    pub request: Option<DeadLetterEntry>,
+}
+
+impl OpenFailure {
+    /// `None` if nothing needs attention.
+    pub(super) fn of(
+        key: Option<Key>,
+        stored: Option<&Stored>,
+        request: Option<&EventRecord>,
+    ) -> Option<Self> {
+        let assessed = Some(assess(stored, request)).filter(|assessed| assessed.state.needs_attention())?;
+        let (state, event) = (assessed.state, request.map(|request| &request.event));
+        let stored = stored.filter(|_| !matches!(assessed.rerun, Rerun::Fresh | Rerun::Superseded));
+        let (record, status) = (stored.map(|stored| &stored.record), stored.map(Status::of));
+        let is_open = matches!(status, Some(Status::Held { .. } | Status::Lapsed));
+        let runs = record.map_or(0, |record| {
+            record.runs + u32::from(is_open || state == EventState::Lost || record.is_rejected())
+        });
+        // Events share their key's attempts, so another's error must not hide this one's.
+        let own_error = event.and_then(|event| event.progress.error.clone());
+        let claimed_by = record.and_then(|record| Windows::of(record).claimed_by).map(|tag| tag.name);
+        let is_of_another =
+            own_error.is_some() && claimed_by.is_some() && claimed_by != event.and_then(|event| event.name());
+        let last = record.and_then(|record| record.attempts().pop()).filter(|last| {
+            last.outcome != AttemptOutcome::Succeeded
+                && (status != Some(Status::Lapsed) || last.run == runs)
+                && !is_of_another
+        });
+        let error = (last.as_ref().and_then(|last| last.error.clone()))
+            .or(own_error.filter(|_| status != Some(Status::Lapsed)))
+            .or_else(|| event?.reason.clone().filter(|_| state == EventState::DeadLettered))
+            .unwrap_or_else(|| {
+                let (outcome, source) =
+                    (last.as_ref().map(|last| last.outcome), event.map(|event| event.source));
+                describe_unknown(state, status, outcome, source).to_owned()
+            });
+        let received = event.map(|event| event.received_at);
+        let first_attempt = record.and_then(|record| record.failing_since()).map(time);
+        let last_at =
+            last.as_ref().map(|last| last.at).or(record.map(|record| record.written)).map(time).or(received);
+        Some(Self {
+            state,
+            key,
+            step: last.and_then(|last| last.step),
+            error,
+            runs,
+            since: received
+                .filter(|_| {
+                    request.is_some_and(EventRecord::is_from_route) && state != EventState::DeadLettered
+                })
+                .or([first_attempt, received, last_at].into_iter().flatten().min()),
+            last_at,
+            is_running: matches!(assessed.rerun, Rerun::Held { .. }),
+            needs_from_start: event.is_some() && matches!(assessed.rerun, Rerun::Gone | Rerun::Superseded),
+            request: event.map(|event| event.letter.clone().without_data()),
+        })
+    }
+}
+
+fn describe_unknown(
+    state: EventState,
+    status: Option<Status>,
+    outcome: Option<AttemptOutcome>,
+    source: Option<Source>,
+) -> &'static str {
+    match (state, outcome) {
+        (_, Some(AttemptOutcome::TimedOut)) => "the handler reached its time limit",
+        (_, Some(AttemptOutcome::Panicked)) => "the handler panicked",
+        (_, Some(AttemptOutcome::Crashed)) => "the run crashed or was killed",
+        _ if status == Some(Status::Lapsed) => "the run crashed or was killed",
+        (EventState::Stuck, None) => "the request is stored, but has no finished run",
+        _ if source == Some(Source::Attempts) => "Pub/Sub has used up its delivery attempts",
+        _ => "no error is stored: see the log",
+    }
+}

@@ -1,0 +1,36 @@
+//! The inbox: the events that are not done yet, and what an operator can do about them.
+//!
+//! A route with [`keep_requests`](crate::IdempotentLayer::keep_requests) stores each event until it is done, and any
+//! route stores its dead letters. `docs/inbox.md` is the guide.
+//!
+//! ```
+//! use pushonce::inbox::Inbox;
+//!
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let (store, app) = (pushonce::Store::memory(), axum::Router::<()>::new());
+//! let inbox = Inbox::new(store);
+//! for failure in inbox.failures().await?.found {
+//!     if let Some(request) = failure.request {
+//!         let replayed = inbox.replay(request.id).send(app.clone()).await?;
+//!         println!("{}, without {:?}", replayed.outcome.name(), replayed.omitted);
+//!     }
+//! }
+//! # Ok(()) }
+//! ```
+
+pub(crate) mod close;
+pub(crate) mod error;
+mod failure;
+mod listing;
+mod operator;
+pub(crate) mod reopen;
+pub(crate) mod replay;
+pub(crate) mod state;
+pub(crate) mod storage;
+pub(crate) mod topic;
+
+pub use self::failure::OpenFailure;
+pub use self::listing::Failures;
+pub use self::operator::Inbox;
+pub use self::replay::{Replay, ReplayError, ReplayOutcome, Replayed};
+pub use self::state::EventState;

@@ -1,0 +1,154 @@
+//! `Inbox`: what an operator can do.
+
+use futures_util::{StreamExt as _, stream};
+
+use super::close::{self, Discarded, read_work_key, sweep};
+use super::error::DiscardError;
+use super::failure::OpenFailure;
+use super::listing::{Failures, Sources};
+use super::reopen;
+use super::replay::Replay;
+use super::state::{EventState, assess};
+use super::storage::letter::DeadLetterEntry;
+use super::storage::lock::with_lock;
+use super::storage::marker::Marker;
+use super::storage::records::{self, EventRecord, Space, read_key};
+use super::topic::redrive::Redrive;
+use pushonce_core::__private::Windows;
+use pushonce_core::key::Key;
+use pushonce_core::lease::{Force, Reset};
+use pushonce_core::store::{Store, StoreError};
+
+const CONCURRENT_SWEEPS: usize = 32;
+
+/// The events of a store that are not done, with the operations of the CLI. See [the module](crate::inbox).
+///
+/// Each method may fail with a [`StoreError`] after a few tries, and is safe to call again.
+#[derive(Debug, Clone)]
+pub struct Inbox {
+    store: Store,
+    sweeps: bool,
+}
+
+impl Inbox {
+    /// The inbox of this store.
+    pub fn new(store: impl Into<Store>) -> Self {
+        Self { store: store.into(), sweeps: true }
+    }
+
+    /// Makes listings leave done requests in the store, for a dry run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_sweeping(self) -> Self {
+        Self { sweeps: false, ..self }
+    }
+
+    /// Lists every stored request that needs attention, and the failed keys that have none. It deletes the requests that
+    /// it finds done, if it may write.
+    pub async fn failures(&self) -> Result<Failures, StoreError> {
+        Sources::indexed(&self.store).await?.into_failures(&self.store, self.sweeps).await
+    }
+
+    /// Like [`failures`](Self::failures), but reads every record, and so also finds crashed runs without a stored
+    /// request. `on_page` gets the number of records read so far.
+    pub async fn scan(&self, on_page: impl FnMut(u64) + Send) -> Result<Failures, StoreError> {
+        Sources::scanned(&self.store, on_page).await?.into_failures(&self.store, self.sweeps).await
+    }
+
+    /// The failures that a key's record names, without a listing. It may miss events that never claimed the key.
+    #[doc(hidden)]
+    pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
+        let mut sources = Sources { markers: vec![Marker::of_key(key)], ..Sources::default() };
+        let ids = read_key(&self.store, key).await?.map(|stored| Windows::of(&stored.record).requests);
+        for id in ids.unwrap_or_default() {
+            let found = Space::Requests.read(&self.store, &id).await?;
+            sources.requests.extend(found.filter(|found| found.event.named_key().as_ref() == Some(key)));
+        }
+        Ok(sources.into_failures(&self.store, false).await?.found)
+    }
+
+    /// The keys that stored requests and markers name, without reading them.
+    #[doc(hidden)]
+    pub async fn indexed_keys(&self) -> Result<Vec<Key>, StoreError> {
+        let Sources { requests, markers, .. } = Sources::indexed(&self.store).await?;
+        let requests = requests.iter().filter_map(|request| request.event.named_key());
+        Ok(requests.chain(markers.iter().filter_map(Marker::key)).collect())
+    }
+
+    /// The open requests of these keys, in the order of arrival and without their data.
+    pub async fn requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
+        let mut found = Sources::requests(&self.store).await?.requests;
+        for key in keys {
+            found.extend(Space::Letters.read(&self.store, &records::id_of_key(key)).await?);
+        }
+        let events = found.into_iter().map(|found| found.event);
+        let events = events
+            .filter(|event| event.is_open() && event.named_key().is_some_and(|key| keys.contains(&key)));
+        let mut letters: Vec<_> = events.map(|event| event.letter.without_data()).collect();
+        letters.sort_by_key(|letter| letter.received_at);
+        Ok(letters)
+    }
+
+    /// The state of the event with this id. `None` if it isn't stored, as once it is done and deleted.
+    pub async fn state(&self, id: &str) -> Result<Option<EventState>, StoreError> {
+        let Some(found) = records::find(&self.store, id).await? else { return Ok(None) };
+        Ok(Some(assess(read_work_key(&found).await?.as_ref(), Some(&found)).state))
+    }
+
+    /// The state of a key's last run, whatever its requests.
+    pub async fn key_state(&self, key: &Key) -> Result<Option<EventState>, StoreError> {
+        Ok(read_key(&self.store, key).await?.map(|stored| assess(Some(&stored), None).state))
+    }
+
+    /// The event with this id, and its data.
+    pub async fn show(&self, id: &str) -> Result<Option<DeadLetterEntry>, StoreError> {
+        let Some(found) = records::find(&self.store, id).await? else { return Ok(None) };
+        let found = found.with_payload().await?.filter(|found| !found.event.progress.is_done);
+        Ok(found.map(|found| DeadLetterEntry { chunks: Default::default(), ..found.event.letter }))
+    }
+
+    /// Prepares a replay, which runs a stored request through its route again.
+    pub fn replay(&self, id: impl Into<String>) -> Replay {
+        Replay::new(self.store.clone(), id.into())
+    }
+
+    /// Prepares a redrive, which publishes the message to a topic again.
+    pub fn redrive(&self, id: impl Into<String>) -> Redrive {
+        Redrive::new(self.store.clone(), id.into())
+    }
+
+    /// Deletes an event's data and request. A late copy of a dead letter is then acked without a run, unless its key is
+    /// reset. If the event was only failing, its sender's retry runs.
+    pub async fn discard(&self, id: &str) -> Result<Discarded, DiscardError> {
+        if Space::Requests.entry(&self.store, id).is_none() {
+            return Ok(Discarded::Unknown);
+        }
+        Ok(with_lock(&self.store, id, close::discard(self.store.clone(), id.to_owned())).await??)
+    }
+
+    /// Like [`Store::reset`], and closes the key's failure unless it has a stored request. The steps stay.
+    pub async fn reset(&self, key: &Key, force: Force) -> Result<Reset, StoreError> {
+        reopen::reset(&self.store, key, force, false).await
+    }
+
+    /// Like [`reset`](Self::reset), but drops the recorded steps, so that the next run repeats them.
+    #[doc(alias = "drop_steps")]
+    pub async fn restart(&self, key: &Key, force: Force) -> Result<Reset, StoreError> {
+        reopen::reset(&self.store, key, force, true).await
+    }
+
+    /// The entries of a page, without those that are done.
+    pub(crate) async fn sweep_page(
+        &self,
+        records: Vec<Result<EventRecord, StoreError>>,
+    ) -> Vec<Result<DeadLetterEntry, StoreError>> {
+        let entries = stream::iter(records).map(unless_done).buffered(CONCURRENT_SWEEPS);
+        entries.collect::<Vec<_>>().await.into_iter().filter_map(Result::transpose).collect()
+    }
+}
+
+async fn unless_done(record: Result<EventRecord, StoreError>) -> Result<Option<DeadLetterEntry>, StoreError> {
+    let record = record?;
+    let is_done = matches!(sweep(&record).await, Ok(true)) || record.event.progress.is_done;
+    Ok((!is_done).then_some(record.event.letter))
+}

@@ -1,0 +1,335 @@
+//! `Replay`: checks that a stored request can run, issues a grant, and reads its route's verdict.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::time::Duration;
+
+use axum_core::body::Body;
+use http::header::CONTENT_LENGTH;
+use http::uri::PathAndQuery;
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
+use tower_service::Service;
+
+use super::close::read_work_key;
+use super::failure::OpenFailure;
+use super::state::{Rerun, assess};
+use super::storage::grant::{self, GRANT_HEADER, Terms};
+use super::storage::records::{self, EventRecord};
+use super::storage::request::{StoredRequest, Supplied, to_text};
+use pushonce_core::key::Key;
+use pushonce_core::outcome::HEADER;
+use pushonce_core::store::{BoxError, Store, StoreError, Stored};
+
+/// A concurrent run may replace the grant, and the service may be busy.
+const MAX_TRIES: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_millis(400);
+const MAX_REASON_BYTES: usize = 500;
+
+pub(crate) const HISTORY_GONE: &str = "its key's history is gone or belongs to other work, so finished steps would run again: \
+    to accept that, use --from-start";
+pub(crate) const LOST: &str = "it is at-most-once, and its run has begun: use `pushonce keys reset` first";
+
+/// A prepared replay. [`send`](Self::send) runs it.
+///
+/// It claims its key like any delivery, so it is safe to interrupt, to repeat, and to race with the sender's retry.
+#[derive(Clone)]
+#[must_use = "nothing happens before `send`"]
+pub struct Replay {
+    store: Store,
+    id: String,
+    from_start: bool,
+    path: Option<PathAndQuery>,
+    supplied: Supplied,
+}
+
+/// The result of a replay.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Replayed {
+    /// How it ended.
+    pub outcome: ReplayOutcome,
+    /// The error, the reason for a refusal, or what a dry run would do.
+    pub detail: Option<String>,
+    /// The event's key.
+    pub key: Option<Key>,
+    /// What the request had when it arrived and lacks now: `header:NAME`, `query:NAME` or `path:NAME`.
+    pub omitted: Vec<String>,
+}
+
+/// How a replay ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum ReplayOutcome {
+    /// The handler ran and succeeded.
+    Succeeded,
+    /// The work was done before, so the handler did not run.
+    AlreadyDone,
+    /// The result of a dry run.
+    WouldReplay,
+    /// The handler ran and failed. The request stays stored.
+    Failed,
+    /// The handler did not run.
+    Refused,
+}
+
+impl ReplayOutcome {
+    /// Its name in the CLI's JSON, such as `already-done`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Succeeded => "succeeded",
+            Self::AlreadyDone => "already-done",
+            Self::WouldReplay => "would-replay",
+            Self::Failed => "failed",
+            Self::Refused => "refused",
+        }
+    }
+}
+
+/// An error that the next replay would meet too.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReplayError {
+    /// The store failed. Replay again.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The service did not respond. The request may still run, and it is safe to replay again.
+    #[error("the service doesn't respond")]
+    Service(#[source] BoxError),
+    /// Something in front of the layer returned 401 or 403.
+    #[error("the service returns {0}: if it is private, use --id-token or --header")]
+    Forbidden(StatusCode),
+    /// The layer doesn't know the grant, usually because it has another store.
+    #[error("the route rejects the replay: {0}")]
+    Grant(String),
+}
+
+type Verdict = (ReplayOutcome, Option<String>);
+
+fn refused(why: impl Into<String>) -> Verdict {
+    (ReplayOutcome::Refused, Some(why.into()))
+}
+
+impl Replay {
+    pub(super) fn new(store: Store, id: String) -> Self {
+        Self { store, id, from_start: false, path: None, supplied: Supplied::default() }
+    }
+
+    /// Also runs an event whose key's history is gone or belongs to other work, so that all of its steps run. Steps that
+    /// are still recorded are skipped in any case.
+    pub fn from_start(self) -> Self {
+        Self { from_start: true, ..self }
+    }
+
+    /// Sends it to this path instead of the stored one, for a route that has moved. A query in it is ignored.
+    pub fn path(self, path: PathAndQuery) -> Self {
+        Self { path: Some(path), ..self }
+    }
+
+    /// Gives the handler this header, such as an omitted credential. The value is never stored.
+    pub fn set_header(mut self, name: &HeaderName, value: &HeaderValue) -> Self {
+        self.supplied.headers.push((name.to_string(), to_text(value)));
+        self
+    }
+
+    /// Gives the handler this query parameter, which is encoded for you. The value is never stored.
+    pub fn set_query(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.supplied.query.push((name.into(), value.into()));
+        self
+    }
+
+    /// Returns what would happen, as far as the store can tell: only the route knows today's key rule.
+    ///
+    /// # Errors
+    /// [`StoreError`]. Try again.
+    pub async fn dry_run(self) -> Result<Replayed, StoreError> {
+        let Some((record, stored)) = self.read().await? else { return Ok(self.report(None, unknown())) };
+        let verdict =
+            match (self.check(&record, stored.as_ref()), assess(stored.as_ref(), Some(&record)).rerun) {
+                (Err(verdict), _) => verdict,
+                (_, Rerun::Done) => (ReplayOutcome::AlreadyDone, None),
+                (_, Rerun::Gone | Rerun::Superseded) if !self.from_start => refused(HISTORY_GONE),
+                (Ok(request), rerun) => {
+                    let resumed = record
+                        .event
+                        .work_key()
+                        .zip(stored)
+                        .filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
+                    let steps = match resumed {
+                        Some((key, stored)) => self.store.steps(&key, &stored.record).await?,
+                        None => Vec::new(),
+                    };
+                    let after = match &steps[..] {
+                        [] => "from the start".to_owned(),
+                        [step] => format!("after the step `{}`", step.name),
+                        steps => format!("after {} steps", steps.len()),
+                    };
+                    (
+                        ReplayOutcome::WouldReplay,
+                        Some(format!("{} {}, {after}", request.method, request.path)),
+                    )
+                }
+            };
+        Ok(self.report(Some(&record), verdict))
+    }
+
+    /// Runs the request through `service`: your `Router`, or an HTTP client that adds the service's base URL. The
+    /// request's URI is only a path.
+    ///
+    /// # Errors
+    /// [`ReplayError`]. A failure or a refusal of this one event is a [`Replayed`].
+    pub async fn send<S, R>(self, mut service: S) -> Result<Replayed, ReplayError>
+    where
+        S: Service<Request<Body>, Response = Response<R>, Error: Into<BoxError>>,
+        R: http_body::Body,
+    {
+        let (mut first, mut tries) = (None, 0);
+        loop {
+            tries += 1;
+            let verdict = match self.read().await? {
+                Some((record, stored)) => {
+                    let verdict =
+                        self.try_once(&mut service, &record, stored.as_ref(), tries == MAX_TRIES).await?;
+                    first.get_or_insert(record);
+                    verdict
+                }
+                // Only a success deletes a request.
+                None if first.is_some() => Some((ReplayOutcome::AlreadyDone, None)),
+                None => Some(unknown()),
+            };
+            match verdict {
+                Some(verdict) => return Ok(self.report(first.as_ref(), verdict)),
+                None => tokio::time::sleep(RETRY_DELAY * tries).await,
+            }
+        }
+    }
+
+    async fn read(&self) -> Result<Option<(EventRecord, Option<Stored>)>, StoreError> {
+        let found = records::find(&self.store, &self.id).await?.filter(|found| !found.event.progress.is_done);
+        let Some(record) = found else { return Ok(None) };
+        let stored = read_work_key(&record).await?;
+        Ok(Some((record, stored)))
+    }
+
+    fn check<'r>(
+        &self,
+        record: &'r EventRecord,
+        stored: Option<&Stored>,
+    ) -> Result<&'r StoredRequest, Verdict> {
+        match record.event.request.as_deref() {
+            _ if !record.event.is_open() => {
+                Err(refused(format!("its dead letter was {}", record.event.state)))
+            }
+            None => Err(refused("it came through a topic: use `pushonce dead-letters redrive`")),
+            Some(request) if request.has_hidden_parameter() && !request.signs_path && self.path.is_none() => {
+                Err(refused(format!(
+                    "a parameter of its path {} is not stored: give the whole path with --path",
+                    request.path
+                )))
+            }
+            Some(_) if assess(stored, Some(record)).rerun == Rerun::Lost => Err(refused(LOST)),
+            Some(request) => Ok(request),
+        }
+    }
+
+    /// `None` asks for another try.
+    async fn try_once<S, R>(
+        &self,
+        service: &mut S,
+        record: &EventRecord,
+        stored: Option<&Stored>,
+        is_last: bool,
+    ) -> Result<Option<Verdict>, ReplayError>
+    where
+        S: Service<Request<Body>, Response = Response<R>, Error: Into<BoxError>>,
+        R: http_body::Body,
+    {
+        let request = match self.check(record, stored) {
+            Ok(request) => request,
+            Err(verdict) => return Ok(Some(verdict)),
+        };
+        let has_values = !self.supplied.headers.is_empty() || !self.supplied.query.is_empty();
+        let body = has_values.then(|| serde_json::to_string(&self.supplied).unwrap_or_default());
+        let terms =
+            Terms { from_start: self.from_start, has_moved: self.path.is_some(), supplied: body.as_deref() };
+        let Some(grant) = grant::issue(record, &terms).await? else {
+            return Ok(is_last.then(|| refused("its dead letter is gone")));
+        };
+        let (body, path) = (body.unwrap_or_default(), self.path.as_ref().map(|path| path.path().to_owned()));
+        let call =
+            Request::builder().method(&*request.method).uri(path.unwrap_or_else(|| request.target_path()));
+        // Google's front end returns 411 for a POST without a length.
+        let call = call.header(GRANT_HEADER, grant).header(CONTENT_LENGTH, body.len()).body(body.into());
+        let Ok(call) = call else { return Ok(Some(refused("its stored path is invalid: use --path"))) };
+        poll_fn(|context| service.poll_ready(context))
+            .await
+            .map_err(|error| ReplayError::Service(error.into()))?;
+        let (head, body) =
+            service.call(call).await.map_err(|error| ReplayError::Service(error.into()))?.into_parts();
+        let (status, reason) = (head.status, read_reason(body).await);
+        Ok(Some(match head.headers.get(HEADER).and_then(|outcome| outcome.to_str().ok()) {
+            Some("ran" | "unguarded" | "uncertain") => (ReplayOutcome::Succeeded, None),
+            Some("continued") => (ReplayOutcome::Succeeded, Some("its next slice is published".to_owned())),
+            // Another replay may have been rejected just now.
+            Some("duplicate") => self
+                .last_error()
+                .await?
+                .map_or((ReplayOutcome::AlreadyDone, None), |error| (ReplayOutcome::Failed, Some(error))),
+            Some("unauthorized" | "unavailable" | "in-progress") if !is_last => return Ok(None),
+            Some("unauthorized") => return Err(ReplayError::Grant(reason)),
+            Some("failed" | "dead-lettered" | "lost" | "misuse") => {
+                (ReplayOutcome::Failed, self.last_error().await?)
+            }
+            Some(other) => refused(if reason.is_empty() { other } else { &reason }),
+            None if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                return Err(ReplayError::Forbidden(status));
+            }
+            None if matches!(status.as_u16(), 429 | 502..=504) && !is_last => return Ok(None),
+            None => refused(format!(
+                "{} {} returns {status} without an outcome: is --url the base URL of its service? If the route has moved, use --path",
+                request.method,
+                if self.path.is_some() { "to --path" } else { &request.path },
+            )),
+        }))
+    }
+
+    async fn last_error(&self) -> Result<Option<String>, StoreError> {
+        let found = self.read().await?;
+        Ok(found
+            .and_then(|(record, stored)| Some(OpenFailure::of(None, stored.as_ref(), Some(&record))?.error)))
+    }
+
+    fn report(&self, record: Option<&EventRecord>, (outcome, detail): Verdict) -> Replayed {
+        let is_supplied = |field: &str| match field.split_once(':') {
+            Some(("header", name)) => self.supplied.headers.iter().any(|(given, _)| given == name),
+            Some(("query", name)) => self.supplied.query.iter().any(|(given, _)| given == name),
+            _ => self.path.is_some(),
+        };
+        let runs =
+            matches!(outcome, ReplayOutcome::Succeeded | ReplayOutcome::WouldReplay | ReplayOutcome::Failed);
+        let omitted = record.filter(|_| runs).into_iter().flat_map(|record| record.event.omitted());
+        let omitted = omitted.filter(|field| !is_supplied(field)).cloned().collect();
+        Replayed { outcome, detail, key: record.and_then(|record| record.event.named_key()), omitted }
+    }
+}
+
+fn unknown() -> Verdict {
+    refused("there is no such dead letter or key; it is deleted once its key has succeeded")
+}
+
+/// The beginning of a response's body.
+async fn read_reason<R: http_body::Body>(body: R) -> String {
+    let frame = std::pin::pin!(body).frame().await.and_then(|frame| frame.ok()?.into_data().ok());
+    let start = frame.as_ref().map_or(&[][..], bytes::Buf::chunk);
+    String::from_utf8_lossy(&start[..start.len().min(MAX_REASON_BYTES)]).trim().to_owned()
+}
+
+impl fmt::Debug for Replay {
+    // Without the supplied values and the path, which may be secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replay")
+            .field("id", &self.id)
+            .field("from_start", &self.from_start)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,167 @@
+//! The state of an event, as a pure function of its key's record and its stored request.
+
+use std::time::Duration;
+
+use super::storage::event::StoredEvent;
+use super::storage::records::EventRecord;
+use pushonce_core::__private::{Success, Windows, short_digest};
+use pushonce_core::lease::{Status, is_started};
+use pushonce_core::store::Stored;
+use pushonce_core::store::record::State;
+
+/// Where an event stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum EventState {
+    /// Its first run has not ended.
+    InProgress,
+    /// Its last run failed, or it was rejected before one. Its sender may retry.
+    Failing,
+    /// Its last run never reported back, or none began.
+    Stuck,
+    /// It is acked, and runs only after a replay or a redrive.
+    DeadLettered,
+    /// An at-most-once run of its key has no success.
+    Lost,
+    /// Its key succeeded within the deduplication window in which it arrived.
+    Done,
+    /// An operator has discarded or redriven it. Without a stored request, a reset or the end of the TTL closes it too.
+    Closed,
+}
+
+impl EventState {
+    /// Its name in the CLI, such as `dead-lettered`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::InProgress => "in-progress",
+            Self::Failing => "failing",
+            Self::Stuck => "stuck",
+            Self::DeadLettered => "dead-lettered",
+            Self::Lost => "lost",
+            Self::Done => "done",
+            Self::Closed => "closed",
+        }
+    }
+
+    /// Whether it is listed as a failure.
+    pub fn needs_attention(self) -> bool {
+        matches!(self, Self::Failing | Self::Stuck | Self::DeadLettered | Self::Lost)
+    }
+}
+
+/// What another run of the event would find.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rerun {
+    /// Nothing of it has run under the key.
+    Fresh,
+    /// The key has its history, and any steps.
+    Resume,
+    Held {
+        left: Duration,
+    },
+    /// The key is at-most-once, and its run has begun.
+    Lost,
+    /// It has run, and its key has no record any more.
+    Gone,
+    /// The key belongs to other work, so its own steps are gone or were never recorded.
+    Superseded,
+    Done,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Assessment {
+    pub(crate) state: EventState,
+    pub(crate) rerun: Rerun,
+}
+
+/// The records have their ages, so this needs no clock. Without a request, the event is the key's last run.
+pub(crate) fn assess(key: Option<&Stored>, request: Option<&EventRecord>) -> Assessment {
+    let Some(request) = request else { return assess_key(key) };
+    let (event, rerun) = (&request.event, rerun(key, &request.event));
+    let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
+    let state = match (rerun, own.map(Status::of)) {
+        (Rerun::Done, _) => EventState::Done,
+        _ if !event.is_open() => EventState::Closed,
+        (Rerun::Lost, _) => EventState::Lost,
+        _ if event.is_given_up() || own.is_some_and(|own| own.record.is_rejected()) => {
+            EventState::DeadLettered
+        }
+        (_, Some(Status::Lapsed)) => EventState::Stuck,
+        _ if own.is_some_and(|own| own.record.runs > 0) => EventState::Failing,
+        (Rerun::Held { .. }, _) => EventState::InProgress,
+        _ if event.progress.error.is_some() => EventState::Failing,
+        _ if request.busy_for().is_some() => EventState::InProgress,
+        _ if event.key.is_none() && !event.progress.is_unrun => EventState::Failing,
+        _ => EventState::Stuck,
+    };
+    let rerun = match request.busy_for() {
+        Some(left) if event.key.is_none() && key.is_none() => Rerun::Held { left },
+        _ => rerun,
+    };
+    Assessment { state, rerun }
+}
+
+/// The same for the event under any key, such as that of a new rule.
+pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
+    let Some(stored @ Stored { record, .. }) = key else {
+        return if event.progress.is_unrun || event.key.is_none() { Rerun::Fresh } else { Rerun::Gone };
+    };
+    let (windows, name) = (Windows::of(record), event.name());
+    let is_covered = |arrival: &u64| windows.successes.iter().any(|success| covers(success, event, *arrival));
+    let Some(arrival) = event.arrivals().into_iter().find(|arrival| !is_covered(arrival)) else {
+        return Rerun::Done;
+    };
+    let rejected = record
+        .receipt
+        .as_ref()
+        .filter(|_| record.is_rejected())
+        .and_then(|receipt| receipt.message.as_deref());
+    let is_own = [&windows.claimed_by, &windows.steps_by]
+        .into_iter()
+        .flatten()
+        .any(|tag| Some(&tag.name) == name.as_ref())
+        || (rejected.is_some() && rejected == event.source_message_id.as_deref());
+    let has_other_steps = !record.data.is_empty()
+        && record
+            .digest
+            .zip(event.progress.checked_digest.as_ref())
+            .is_some_and(|(steps, own)| short_digest(&steps) != *own);
+    let is_finished = record.state == State::Done && !record.is_rejected() && !is_started(record);
+    match Status::of(stored) {
+        _ if !is_own && arrival < windows.from_us => Rerun::Superseded,
+        _ if stored.is_past_ttl() && (is_finished || (!is_own && arrival >= record.window_end())) => {
+            Rerun::Fresh
+        }
+        _ if is_finished || (has_other_steps && !is_own) => Rerun::Superseded,
+        Status::Held { left } => Rerun::Held { left },
+        Status::Started { .. } | Status::Expired if is_started(record) => Rerun::Lost,
+        _ => Rerun::Resume,
+    }
+}
+
+fn covers(success: &Success, event: &StoredEvent, arrival: u64) -> bool {
+    let progress = &event.progress;
+    let is_own = success.event.is_some() && success.event == event.name();
+    let is_refused =
+        progress.needs_own_payload && success.digest.is_some() && success.digest != progress.checked_digest;
+    arrival <= success.until_us && (is_own || success.from_us <= arrival) && !is_refused
+}
+
+fn assess_key(key: Option<&Stored>) -> Assessment {
+    let Some(stored @ Stored { record, .. }) = key else {
+        return Assessment { state: EventState::Closed, rerun: Rerun::Gone };
+    };
+    let (state, rerun) = match Status::of(stored) {
+        _ if record.is_rejected() => (EventState::DeadLettered, Rerun::Resume),
+        Status::Held { left } if record.runs == 0 => (EventState::InProgress, Rerun::Held { left }),
+        Status::Held { left } => (EventState::Failing, Rerun::Held { left }),
+        Status::Started { .. } | Status::Expired if is_started(record) => (EventState::Lost, Rerun::Lost),
+        Status::Lapsed => (EventState::Stuck, Rerun::Resume),
+        Status::Released if record.runs > 0 => (EventState::Failing, Rerun::Resume),
+        Status::Released => (EventState::Closed, Rerun::Resume),
+        _ => return Assessment { state: EventState::Done, rerun: Rerun::Done },
+    };
+    // A reset leaves no holder.
+    let is_closed = stored.is_past_ttl() || record.holder.is_none();
+    Assessment { state: if is_closed { EventState::Closed } else { state }, rerun }
+}

@@ -1,0 +1,102 @@
+//! Decides which headers and parameters of a request are left out when it is stored.
+
+use crate::delivery::Field;
+
+/// A name is a credential if, without punctuation, it contains one of these.
+const CREDENTIAL_WORDS: [&str; 19] = [
+    "accesskey",
+    "apikey",
+    "authentication",
+    "authorization",
+    "bearer",
+    "cookie",
+    "credential",
+    "hmac",
+    "jwt",
+    "passcode",
+    "passphrase",
+    "passwd",
+    "password",
+    "privatekey",
+    "secret",
+    "sessid",
+    "sessionid",
+    "signature",
+    "token",
+];
+/// Or if one of its words is one of these.
+const CREDENTIAL_PARTS: [&str; 9] =
+    ["assertion", "auth", "oidc", "otp", "pass", "pw", "pwd", "session", "sig"];
+/// Or if it ends with `key`, unless one of these comes before that.
+const HARMLESS_KEYS: [&str; 5] = ["event", "idempotency", "ordering", "partition", "routing"];
+/// These can repeat a query with its credentials.
+const URL_HEADERS: [&str; 6] = [
+    "referer",
+    "x-envoy-original-path",
+    "x-forwarded-uri",
+    "x-original-uri",
+    "x-original-url",
+    "x-rewrite-url",
+];
+
+/// A route's exceptions to the rule for credentials.
+#[derive(Debug, Default)]
+pub(crate) struct FieldPolicy {
+    /// With the fields of its key rules, because keys are stored anyway.
+    stored: Vec<Field>,
+    omitted: Vec<Field>,
+}
+
+impl FieldPolicy {
+    pub(crate) fn new(store: &[String], omit: &[String], key_fields: &[Field]) -> Result<Self, &'static str> {
+        let parse = |names: &[String]| -> Result<Vec<Field>, &'static str> {
+            let parse_one = |name: &String| {
+                let field = Field::parse(name).filter(|field| !matches!(field, Field::Form(_)));
+                let field = field
+                    .ok_or("expected fields to store or omit as header:NAME, query:NAME or path:NAME")?;
+                field.check().map(|()| field)
+            };
+            names.iter().map(parse_one).collect()
+        };
+        let (stored, omitted) = ([&parse(store)?, key_fields].concat(), parse(omit)?);
+        if omitted.iter().any(|field| stored.contains(field)) {
+            return Err("a field can't be omitted if it is listed to be stored, or is a part of the key");
+        }
+        Ok(Self { stored, omitted })
+    }
+
+    /// What the route says about the field, if anything.
+    pub(super) fn omits(&self, field: &Field) -> Option<bool> {
+        self.omitted.contains(field).then_some(true).or_else(|| self.stored.contains(field).then_some(false))
+    }
+}
+
+pub(super) fn looks_like_credential(field: &Field) -> bool {
+    let (Field::Header(name) | Field::Query(name) | Field::Path(name) | Field::Form(name)) = field;
+    let words = split_words(name);
+    let joined = words.concat();
+    if CREDENTIAL_WORDS.iter().any(|word| joined.contains(word)) {
+        return true;
+    }
+    let is_key =
+        joined.strip_suffix("key").is_some_and(|rest| !HARMLESS_KEYS.iter().any(|kind| rest.ends_with(kind)));
+    // In a path these names usually identify a resource. Azure Functions and OAuth have their secret in `code`.
+    !matches!(field, Field::Path(_))
+        && (is_key
+            || joined == "code"
+            || URL_HEADERS.contains(&&**name)
+            || words.iter().any(|word| CREDENTIAL_PARTS.contains(&word.as_str())))
+}
+
+/// The lower-case words of a name in any case style.
+fn split_words(name: &str) -> Vec<String> {
+    let (mut spaced, mut previous) = (String::new(), ' ');
+    for c in name.chars() {
+        if c.is_ascii_uppercase() && previous.is_ascii_lowercase() {
+            spaced.push(' ');
+        }
+        spaced.push(c.to_ascii_lowercase());
+        previous = c;
+    }
+    spaced.split(|c: char| !c.is_ascii_alphanumeric()).map(str::to_owned).collect()
+}

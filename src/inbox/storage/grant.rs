@@ -1,0 +1,95 @@
+//! Grants: the single-use, short-lived permissions to replay an event. Only write access to the store makes one.
+
+use std::time::Duration;
+
+use super::event::{Grant, StoredEvent};
+use super::records::{self, EventRecord, Space};
+use crate::document::Document as _;
+use pushonce_core::key::join;
+use pushonce_core::key::spaces::hash;
+use pushonce_core::lease::{Amend, Entry, First};
+use pushonce_core::random;
+use pushonce_core::store::{Store, StoreError};
+
+/// The request header that has an event's id, a dot, and the secret of a grant.
+pub const GRANT_HEADER: &str = "pushonce-replay-grant";
+/// Precedes the id of a stored request. Release 0.1.1 rejects that value, instead of running the request by its rules.
+const REQUEST_PREFIX: &str = "inbox.";
+/// Long enough for a cold start.
+const GRANT_TTL: Duration = Duration::from_secs(5 * 60);
+/// Several operators may replay one event at once.
+const MAX_GRANTS: usize = 4;
+
+/// What a grant allows.
+#[derive(Debug, Default)]
+pub(crate) struct Terms<'a> {
+    pub(crate) from_start: bool,
+    pub(crate) has_moved: bool,
+    /// The body of the replay's request, if it has one.
+    pub(crate) supplied: Option<&'a str>,
+}
+
+/// Writes a grant, and returns the value of [`GRANT_HEADER`]. `None` if the event is gone, redriven or discarded.
+pub(crate) async fn issue(record: &EventRecord, terms: &Terms<'_>) -> Result<Option<String>, StoreError> {
+    let secret = random::id().to_string();
+    let issued = record.update(|event, age| {
+        event.grants.retain(|grant| grant.hash != hash(&secret));
+        event.grants.push(Grant {
+            hash: hash(&secret),
+            until_age_seconds: (age + GRANT_TTL).as_secs(),
+            from_start: terms.from_start,
+            has_moved: terms.has_moved,
+            supplied: terms.supplied.map(|body| seal(&secret, body)),
+        });
+        event.grants.drain(..event.grants.len().saturating_sub(MAX_GRANTS));
+    });
+    let prefix = if record.is_in(Space::Requests) { REQUEST_PREFIX } else { "" };
+    Ok(issued.await?.map(|_| format!("{prefix}{}.{secret}", record.event.id)))
+}
+
+/// Like [`issue`], by the event's id.
+pub async fn issue_grant(store: &Store, id: &str, from_start: bool) -> Result<Option<String>, StoreError> {
+    let Some(record) = records::find(store, id).await? else { return Ok(None) };
+    issue(&record, &Terms { from_start, ..Terms::default() }).await
+}
+
+/// With the secret in it, a reader of the store can't test guesses of the values.
+fn seal(secret: &str, body: &str) -> String {
+    hash(&join(&[secret.to_owned(), body.to_owned()]))
+}
+
+impl Grant {
+    pub(crate) fn has_body(&self) -> bool {
+        self.supplied.is_some()
+    }
+
+    pub(crate) fn allows_body(&self, secret: &str, body: &str) -> bool {
+        self.supplied == Some(seal(secret, body))
+    }
+}
+
+/// The event that a header's value names, and the secret.
+pub(crate) fn parse<'a>(store: &Store, value: &'a str) -> Option<(Entry, &'a str)> {
+    let (space, value) =
+        value.strip_prefix(REQUEST_PREFIX).map_or((Space::Letters, value), |rest| (Space::Requests, rest));
+    let (id, secret) = value.split_once('.')?;
+    Some((space.entry(store, id)?, secret))
+}
+
+/// Uses up a grant, and returns it with the whole event. `None` if there is no such grant.
+pub(crate) async fn redeem(at: Entry, secret: &str) -> Result<Option<(Grant, EventRecord)>, StoreError> {
+    let redeemed = at.amend(First::Unread, |current, stamp| {
+        let Some((stored, mut event)) = StoredEvent::find(current)? else { return Ok(Amend::Leave(None)) };
+        let is_valid = |grant: &Grant| {
+            grant.hash == hash(secret) && stored.full_age().as_secs() < grant.until_age_seconds
+        };
+        let Some(index) = event.grants.iter().position(is_valid) else { return Ok(Amend::Leave(None)) };
+        let grant = event.grants.remove(index);
+        Ok(Amend::Write(event.updated_record(stored, stamp)?, Some(grant)))
+    });
+    let redeemed = redeemed.await?;
+    let Some((grant, record)) = redeemed.value.zip(EventRecord::of(at, redeemed.latest)?) else {
+        return Ok(None);
+    };
+    Ok(record.with_payload().await?.filter(|record| record.event.is_open()).map(|record| (grant, record)))
+}

@@ -1,0 +1,95 @@
+//! The failure index: a marker for each failed key without a stored request, and each dead letter of a topic, which
+//! stores can list without the other keys.
+//!
+//! A marker only points. Its key and its dead letter say whether the failure is still open, so a stale one does no harm.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::records::{self, Space};
+use crate::document::Document;
+use crate::listed::Listed;
+use pushonce_core::key::{Consumer, Key};
+use pushonce_core::lease::{Amend, Entry, First};
+use pushonce_core::store::{Page, Store, StoreError};
+
+/// Added to a marker's ttl, so that repeated failures extend it once a day at most.
+const EXTENSION: Duration = Duration::from_secs(24 * 60 * 60);
+/// A longer key may not fit a record as JSON. Its dead letter or a scan finds it.
+const MAX_KEY_BYTES: usize = 8 * 1024;
+
+/// Where to look for a failure.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Marker {
+    /// The id of the dead letter, which may not exist.
+    pub id: String,
+    /// The key as `consumer:text`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+}
+
+impl Document for Marker {
+    const NAME: &str = "a failure's marker";
+}
+
+#[doc(hidden)]
+impl Marker {
+    pub fn of_key(key: &Key) -> Self {
+        Self { id: records::id_of_key(key), key: Some(key.in_full()) }
+    }
+
+    pub fn of_letter(id: &str) -> Self {
+        Self { id: id.to_owned(), key: None }
+    }
+
+    pub fn key(&self) -> Option<Key> {
+        let (consumer, text) = self.key.as_ref()?.split_once(':')?;
+        Key::new(Consumer::new(consumer).ok()?, text).ok()
+    }
+
+    /// One page of the index.
+    pub async fn list(store: &Store, page: &Page) -> Result<Listed<Self>, StoreError> {
+        Listed::read(store, space(), page).await
+    }
+
+    /// Stores the marker for at least `ttl`.
+    pub async fn write(mut self, store: &Store, ttl: Duration) -> Result<(), StoreError> {
+        self.key.take_if(|key| key.len() > MAX_KEY_BYTES);
+        let at = self.entry(store)?;
+        let written = at.amend(First::Nothing, |current, stamp| {
+            if current.is_some_and(|stored| stored.record.ttl.saturating_sub(stored.full_age()) >= ttl) {
+                return Ok(Amend::Leave(()));
+            }
+            let next = self.new_record(current, ttl.saturating_add(EXTENSION), stamp)?;
+            Ok(Amend::Write(Box::new(next.stamped(stamp)), ()))
+        });
+        written.await.map(drop)
+    }
+
+    pub async fn delete(&self, store: &Store) -> Result<(), StoreError> {
+        let at = self.entry(store)?;
+        match records::read_key(store, &at.key).await?.filter(|stored| !stored.record.data.is_empty()) {
+            Some(stored) => at.delete(&stored).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes a key's marker, unless it points to a stored request too.
+    pub(crate) async fn delete_unless_kept(&self, store: &Store) -> Result<(), StoreError> {
+        if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.event.is_open()) {
+            self.delete(store).await
+        } else {
+            Ok(())
+        }
+    }
+
+    fn entry(&self, store: &Store) -> Result<Entry, StoreError> {
+        let key = Key::new(space(), &self.id).map_err(|error| StoreError::refused(error.to_string()))?;
+        Ok(Entry { store: store.clone(), key })
+    }
+}
+
+fn space() -> Consumer {
+    Consumer::reserved("failures")
+}

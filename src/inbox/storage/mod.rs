@@ -1,0 +1,13 @@
+//! How the inbox is stored: a record for each event, its chunks, its grants, and markers for failures without a request.
+
+mod base64_bytes;
+pub(crate) mod credentials;
+pub(crate) mod event;
+pub(crate) mod grant;
+pub(crate) mod letter;
+pub(crate) mod lock;
+pub(crate) mod marker;
+pub(crate) mod payload;
+pub(crate) mod records;
+pub(crate) mod request;
+pub(crate) mod upsert;

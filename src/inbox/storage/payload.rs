@@ -1,0 +1,115 @@
+//! Moves the parts of a dead letter that don't fit its record into chunks, and back.
+
+use bytes::Bytes;
+
+use super::letter::{DeadLetterEntry, Part};
+use crate::document::Document;
+use pushonce_core::__private::{Blob, DEAD_LETTER_TTL};
+use pushonce_core::lease::Entry;
+use pushonce_core::store::StoreError;
+use pushonce_core::store::record::DATA_LIMIT;
+
+/// Leaves room for what is added later: an error, a reason, a key, grants and the result of a redrive.
+const MAX_INLINE_BYTES: usize = DATA_LIMIT - 12 * 1024;
+/// A longer field stays only in the head.
+pub(crate) const MAX_FIELD_BYTES: usize = 1024;
+
+impl Document for DeadLetterEntry {
+    const NAME: &str = "a dead letter";
+}
+
+impl DeadLetterEntry {
+    fn part(&mut self, part: Part) -> Option<&mut Option<Bytes>> {
+        match part {
+            Part::Head => None,
+            Part::Data => Some(&mut self.data),
+            Part::Body => Some(&mut self.request.as_mut()?.body),
+            Part::OriginalBody => Some(&mut self.request.as_mut()?.original_body),
+        }
+    }
+
+    pub(crate) fn fits(&self) -> Result<bool, StoreError> {
+        let request = self.request.iter().flat_map(|request| [&request.body, &request.original_body]);
+        let payload: usize = request.chain([&self.data]).flatten().map(Bytes::len).sum();
+        Ok(payload <= MAX_INLINE_BYTES && self.encode()?.len() <= MAX_INLINE_BYTES)
+    }
+
+    /// Returns the entry that its record can hold.
+    pub(super) async fn write_chunks(mut self, owner: &Entry) -> Result<Self, StoreError> {
+        for part in [Part::OriginalBody, Part::Body, Part::Data] {
+            if self.fits()? {
+                return Ok(self);
+            }
+            if let Some(bytes) = self.part(part).and_then(Option::take) {
+                self.chunks.insert(part, Blob::write(owner, &bytes, DEAD_LETTER_TTL).await?);
+            }
+        }
+        if !self.fits()? {
+            let head = Blob::write(owner, &self.encode()?, DEAD_LETTER_TTL).await?;
+            self.chunks.insert(Part::Head, head);
+            self.strip_head();
+        }
+        Ok(self)
+    }
+
+    /// Removes what can make the head too large for a record.
+    pub(super) fn strip_head(&mut self) {
+        self.request = None;
+        self.attributes.clear();
+        let Self { reason, consumer, key, source_message_id, message_id, subscription, ordering_key, .. } =
+            self;
+        for field in [reason, consumer, key, source_message_id, message_id, subscription, ordering_key] {
+            field.take_if(|text| text.len() > MAX_FIELD_BYTES);
+        }
+    }
+
+    /// The entry with everything but the payload, if that is in a chunk. It must not be written back.
+    pub(super) async fn read_head(&self, owner: &Entry) -> Result<Option<Self>, StoreError> {
+        let Some(blob) = self.chunks.get(&Part::Head) else { return Ok(None) };
+        let head: Self = serde_json::from_slice(&self.read_part(*blob, owner).await?)
+            .map_err(|error| StoreError::Corrupt { what: format!("the head of {}: {error}", self.id) })?;
+        let Self { state, source, reason, key, redriven, discarded_at, chunks, .. } = self.clone();
+        let (reason, key) = (reason.or(head.reason), key.or(head.key));
+        Ok(Some(Self { state, source, reason, key, redriven, discarded_at, chunks, ..head }))
+    }
+
+    /// Reads all chunks. The result must not be written back.
+    pub(super) async fn read_chunks(self, owner: &Entry) -> Result<Self, StoreError> {
+        let mut entry = self.read_head(owner).await?.unwrap_or(self);
+        for (part, blob) in entry.chunks.clone() {
+            if part != Part::Head {
+                let bytes = entry.read_part(blob, owner).await?;
+                entry.part(part).map(|slot| slot.replace(bytes));
+            }
+        }
+        Ok(entry)
+    }
+
+    async fn read_part(&self, blob: Blob, owner: &Entry) -> Result<Bytes, StoreError> {
+        blob.read(owner, std::time::Duration::ZERO).await.map_err(|error| match error {
+            StoreError::Corrupt { .. } => StoreError::Corrupt { what: format!("{} lacks a chunk", self.id) },
+            error => error,
+        })
+    }
+
+    /// The entry without its data and its request's body.
+    pub(crate) fn without_data(mut self) -> Self {
+        for part in [Part::Data, Part::Body, Part::OriginalBody] {
+            self.part(part).map(Option::take);
+        }
+        self
+    }
+
+    /// Whether the store has the message's data, even if this copy of the entry doesn't.
+    #[doc(hidden)]
+    pub fn has_data(&self) -> bool {
+        self.data.is_some() || self.chunks.contains_key(&Part::Data)
+    }
+
+    /// The entry without its data and its request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_payload(self) -> Self {
+        Self { data: None, request: None, chunks: Default::default(), ..self }
+    }
+}

@@ -1,0 +1,230 @@
+//! Reads, changes and deletes the records of events.
+//!
+//! The layer's requests are in a key space that stores list by range, so each is its own index entry. Dead letters of a
+//! topic or of an older release are in another, and have a marker.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::event::StoredEvent;
+use crate::document::Document as _;
+use pushonce_core::key::spaces::hash;
+use pushonce_core::key::{Consumer, Key, join};
+use pushonce_core::lease::{Amend, Entry, First};
+use pushonce_core::store::record::State;
+use pushonce_core::store::{Filter, Page, Store, StoreError, Stored};
+
+/// The start of every id.
+const ID_PREFIX: &str = "dl-";
+/// The number of hex digits in an id.
+const ID_DIGITS: usize = 32;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Space {
+    Requests,
+    Letters,
+}
+
+impl Space {
+    pub(crate) fn consumer(self) -> Consumer {
+        Consumer::reserved(match self {
+            Self::Requests => "inbox",
+            Self::Letters => "dead-letters",
+        })
+    }
+
+    /// The store's entry for this id, or `None` if the id is invalid.
+    pub(crate) fn entry(self, store: &Store, id: &str) -> Option<Entry> {
+        let digits = id.strip_prefix(ID_PREFIX)?;
+        if digits.len() != ID_DIGITS || !digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        {
+            return None;
+        }
+        Some(Entry { store: store.clone(), key: Key::new(self.consumer(), id).ok()? })
+    }
+
+    pub(crate) async fn read(self, store: &Store, id: &str) -> Result<Option<EventRecord>, StoreError> {
+        match self.entry(store, id) {
+            Some(at) => EventRecord::read(at).await,
+            None => Ok(None),
+        }
+    }
+
+    /// One page of events, and where the next begins.
+    pub(crate) async fn list(
+        self,
+        store: &Store,
+        page: &Page,
+    ) -> Result<(Vec<Result<EventRecord, StoreError>>, Option<String>), StoreError> {
+        let filter = Filter { prefix: format!("{}:", self.consumer()), state: Some(State::Done) };
+        let listing = store.list(&filter, page).await?;
+        let events = listing.found.into_iter().filter_map(|found| {
+            let at = self.entry(store, found.key.strip_prefix(&filter.prefix)?)?;
+            found.stored.and_then(|stored| EventRecord::of(at, Some(stored))).transpose()
+        });
+        Ok((events.collect(), listing.next))
+    }
+}
+
+pub(crate) fn id_of(parts: &[String]) -> String {
+    format!("{ID_PREFIX}{}", &hash(&join(parts))[..ID_DIGITS])
+}
+
+/// The id of a key's marker, and of the one request that release 0.1.1 stores for it.
+pub(crate) fn id_of_key(key: &Key) -> String {
+    id_of(&["key".to_owned(), key.in_full()])
+}
+
+/// Looks for an id in both spaces.
+pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<EventRecord>, StoreError> {
+    match Space::Requests.read(store, id).await? {
+        None => Space::Letters.read(store, id).await,
+        found => Ok(found),
+    }
+}
+
+/// Reads a key's record, with a few tries.
+pub(crate) async fn read_key(store: &Store, key: &Key) -> Result<Option<Stored>, StoreError> {
+    let entry = Entry { store: store.clone(), key: key.clone() };
+    Ok(entry.amend(First::Unread, |_, _| Ok(Amend::Leave(()))).await?.latest)
+}
+
+/// An event as it was last read or written.
+#[derive(Debug, Clone)]
+pub(crate) struct EventRecord {
+    pub(crate) at: Entry,
+    pub(crate) stored: Stored,
+    /// It may have what its chunks hold, so an update reads the record again.
+    pub(crate) event: StoredEvent,
+}
+
+impl EventRecord {
+    pub(crate) fn of(at: Entry, stored: Option<Stored>) -> Result<Option<Self>, StoreError> {
+        let event = StoredEvent::unexpired(stored.as_ref())?;
+        Ok(stored.zip(event).map(|(stored, event)| Self { at, stored, event }))
+    }
+
+    pub(crate) async fn read(at: Entry) -> Result<Option<Self>, StoreError> {
+        let stored = read_key(&at.store, &at.key).await?;
+        match Self::of(at, stored)? {
+            Some(found) => found.with_head().await,
+            None => Ok(None),
+        }
+    }
+
+    /// Adds the fields that are in a chunk because they are large. `None` if the event has been deleted meanwhile.
+    pub(crate) async fn with_head(mut self) -> Result<Option<Self>, StoreError> {
+        match self.event.read_head(&self.at).await {
+            Ok(head) => self.event.letter = head.unwrap_or(self.event.letter),
+            Err(_) if self.has_changed().await? => return Box::pin(Self::read(self.at)).await,
+            Err(error) => return Err(error),
+        }
+        Ok(Some(self))
+    }
+
+    /// Adds everything that is in chunks. `None` if the event has been deleted meanwhile.
+    pub(crate) async fn with_payload(self) -> Result<Option<Self>, StoreError> {
+        let mut found = self;
+        loop {
+            match found.event.letter.clone().read_chunks(&found.at).await {
+                Ok(letter) => {
+                    return Ok(Some(Self { event: StoredEvent { letter, ..found.event }, ..found }));
+                }
+                Err(error) if !found.has_changed().await? => return Err(error),
+                Err(_) => {}
+            }
+            let Some(latest) = Self::read(found.at).await? else { return Ok(None) };
+            found = latest;
+        }
+    }
+
+    async fn has_changed(&self) -> Result<bool, StoreError> {
+        let latest = read_key(&self.at.store, &self.at.key).await?;
+        Ok(latest.is_none_or(|latest| latest.version != self.stored.version))
+    }
+
+    /// Frees the memory of the payload, for a listing. The event can still be deleted.
+    pub(crate) fn without_data(mut self) -> Self {
+        self.event.letter = self.event.letter.without_data();
+        self.stored.record.data = Bytes::new();
+        self
+    }
+
+    pub(crate) fn is_in(&self, space: Space) -> bool {
+        *self.at.key.consumer() == space.consumer()
+    }
+
+    /// Whether a route has stored it, and not the receiver of a topic.
+    pub(crate) fn is_from_route(&self) -> bool {
+        self.is_in(Space::Requests) || self.event.route().is_some()
+    }
+
+    /// How much longer a delivery is handling it, unless that has crashed.
+    pub(crate) fn busy_for(&self) -> Option<Duration> {
+        let until = Duration::from_millis(self.event.progress.busy_until_age_ms?);
+        until.checked_sub(self.stored.full_age())
+    }
+
+    /// Changes the event while it is open. It still expires at the same time. `change` also gets the record's age.
+    pub(crate) async fn update(
+        &self,
+        change: impl Fn(&mut StoredEvent, Duration) + Send + Sync,
+    ) -> Result<Option<Self>, StoreError> {
+        let updated = self.at.amend(First::Unread, |current, stamp| {
+            let Some((stored, mut event)) = StoredEvent::find(current)?.filter(|(_, event)| event.is_open())
+            else {
+                return Ok(Amend::Leave(false));
+            };
+            change(&mut event, stored.full_age());
+            Ok(Amend::Write(event.updated_record(stored, stamp)?, true))
+        });
+        let updated = updated.await?;
+        Self::of(self.at.clone(), updated.latest.filter(|_| updated.value))
+    }
+
+    /// Deletes the event with its chunks. Returns false if it has changed, as by another arrival.
+    pub(crate) async fn delete(&self) -> Result<bool, StoreError> {
+        let mut tombstone = self.event.clone().into_tombstone();
+        if tombstone.erasing.is_empty() {
+            return self.at.delete(&self.stored).await;
+        }
+        // If this is interrupted, the next listing finds the chunks by it.
+        tombstone.progress.is_done = true;
+        tombstone.strip_head();
+        let written = self.at.amend(First::Is(self.stored.clone()), |current, stamp| {
+            Ok(match current.filter(|current| current.version == self.stored.version) {
+                Some(stored) => Amend::Write(tombstone.updated_record(stored, stamp)?, true),
+                None => Amend::Leave(false),
+            })
+        });
+        let written = written.await?;
+        match Self::of(self.at.clone(), written.latest.filter(|_| written.value))? {
+            Some(tombstone) => tombstone.finish_erasing().await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// Blanks the chunks that a tombstone names.
+    pub(crate) async fn finish_erasing(&self) -> Result<(), StoreError> {
+        if self.event.erasing.is_empty() {
+            return Ok(());
+        }
+        for blob in &self.event.erasing {
+            blob.erase(&self.at).await?;
+        }
+        if self.event.progress.is_done {
+            return self.at.delete(&self.stored).await.map(drop);
+        }
+        let cleared = self.at.amend(First::Unread, |current, stamp| {
+            Ok(match StoredEvent::find(current)?.filter(|(_, event)| event.erasing == self.event.erasing) {
+                Some((stored, event)) => Amend::Write(
+                    StoredEvent { erasing: Vec::new(), ..event }.updated_record(stored, stamp)?,
+                    (),
+                ),
+                None => Amend::Leave(()),
+            })
+        });
+        cleared.await.map(drop)
+    }
+}

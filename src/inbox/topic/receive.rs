@@ -1,0 +1,97 @@
+//! Reads a dead letter from the push of a topic, and stores it.
+
+use chrono::{DateTime, Utc};
+
+use crate::inbox::error::NotKept;
+use crate::inbox::storage::letter::{DeadLetterEntry, Source};
+use crate::inbox::storage::marker::Marker;
+use crate::inbox::storage::records::{self, Space};
+use crate::inbox::storage::upsert::{Merge, Upserted, upsert};
+use crate::pubsub::Delivery;
+use crate::pubsub::dead_letter::{
+    CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
+    SUBSCRIPTION_PROJECT, is_of_dead_letter,
+};
+use pushonce_core::__private::DEAD_LETTER_TTL;
+use pushonce_core::store::{Store, StoreError};
+
+/// The dead letter of a push.
+pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry, NotKept> {
+    let text = |name| delivery.attribute(name).filter(|text| !text.trim().is_empty()).map(str::to_owned);
+    let data = delivery.data().map_err(NotKept::Data)?;
+    let own = delivery.attributes().filter(|(name, _)| !is_of_dead_letter(name));
+    let (source, id) = identify(delivery).ok_or(NotKept::Unnamed)?;
+    Ok(DeadLetterEntry {
+        reason: text(REASON),
+        consumer: text(CONSUMER),
+        key: text(KEY),
+        source_message_id: text(SOURCE_MESSAGE_ID),
+        message_id: delivery.message_id().map(str::to_owned),
+        subscription: subscription(text(SUBSCRIPTION_PROJECT), text(SUBSCRIPTION)),
+        attempts: text(DELIVERY_COUNT).and_then(|count| count.parse().ok()),
+        published_at: text(PUBLISH_TIME).and_then(|time| parse_time(&time)),
+        attributes: own.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        ordering_key: delivery.ordering_key().map(str::to_owned),
+        ..DeadLetterEntry::new(id, source, Some(data), now)
+    })
+}
+
+/// Stores a dead letter. If there is one already, returns it instead. But if the message was redriven and then
+/// dead-lettered again (`published` is later), it replaces the old one.
+pub async fn receive(
+    store: &Store,
+    letter: DeadLetterEntry,
+    published: Option<DateTime<Utc>>,
+) -> Result<Option<DeadLetterEntry>, StoreError> {
+    let at = Space::Letters.entry(store, &letter.id);
+    let at = at.ok_or_else(|| StoreError::refused("the id of a dead letter is invalid"))?;
+    let written = upsert(at, letter.into(), |found| {
+        let redriven = found.redriven.as_ref().map(|redriven| redriven.at);
+        // Release 0.1.0 lists a large message without its data.
+        let is_outdated = (found.is_open() && !found.has_data())
+            || redriven.zip(published).is_some_and(|(redriven, published)| published > redriven);
+        if is_outdated { Merge::Replace } else { Merge::Leave }
+    });
+    let Upserted { record, is_new } = written.await?;
+    if record.event.is_open() {
+        Marker::of_letter(&record.event.id).write(store, DEAD_LETTER_TTL).await?;
+    }
+    Ok((!is_new).then_some(record.event.letter))
+}
+
+/// Who gave up on the message, and the dead letter's id.
+///
+/// The id is made from the original message, because a handler's dead letter may be published twice under two
+/// message ids. It includes the publish time, because a restarted Pub/Sub emulator repeats message ids.
+/// Pub/Sub doesn't report the original id of a message that it forwards, so each forwarded message is a dead
+/// letter of its own.
+fn identify(delivery: &Delivery) -> Option<(Source, String)> {
+    let text = |name| delivery.attribute(name).unwrap_or_default().to_owned();
+    let is_given = |name| !text(name).trim().is_empty();
+    let event = || delivery.event().map(|event| format!("{}#{}", event.source(), event.id()));
+    let message = delivery.message_id().map(str::to_owned).or_else(event);
+    let (source, parts) = if is_given(CONSUMER) {
+        let message = if is_given(SOURCE_MESSAGE_ID) { text(SOURCE_MESSAGE_ID) } else { message? };
+        (Source::Handler, vec![text(CONSUMER), text(KEY), message, text(PUBLISH_TIME)])
+    } else if is_given(SUBSCRIPTION) {
+        (Source::Attempts, vec![text(SUBSCRIPTION_PROJECT), text(SUBSCRIPTION), message?, text(PUBLISH_TIME)])
+    } else {
+        // Another program published it.
+        let time = delivery.publish_time().map(|time| time.to_rfc3339()).unwrap_or_default();
+        (Source::Attempts, vec![delivery.subscription().unwrap_or_default().to_owned(), message?, time])
+    };
+    Some((source, records::id_of(&[vec![source.to_string()], parts].concat())))
+}
+
+fn subscription(project: Option<String>, name: Option<String>) -> Option<String> {
+    match (project, name?) {
+        (Some(project), name) if !name.contains('/') => {
+            Some(format!("projects/{project}/subscriptions/{name}"))
+        }
+        (_, name) => Some(name),
+    }
+}
+
+fn parse_time(text: &str) -> Option<DateTime<Utc>> {
+    DateTime::parse_from_rfc3339(text).ok().map(|time| time.to_utc())
+}

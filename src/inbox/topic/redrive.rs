@@ -1,0 +1,278 @@
+//! `Redrive`: publishes a dead letter again.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::document;
+use crate::follow::{End, Follow};
+use crate::inbox::error::RedriveError;
+use crate::inbox::reopen::{Via, reopen};
+use crate::inbox::state::Rerun;
+use crate::inbox::storage::letter::{DeadLetterEntry, DeadLetterState, Republished};
+use crate::inbox::storage::lock::with_lock;
+use crate::inbox::storage::records::{self, EventRecord, Space};
+use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES, Message, PublishError, Publisher};
+use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
+use pushonce_core::key::Key;
+use pushonce_core::lease::{Entry, Status};
+use pushonce_core::store::record::Progress;
+use pushonce_core::store::{Store, Stored};
+use pushonce_core::time::{micros, within};
+
+/// The time limit for publishing.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A prepared redrive. [`to`](Self::to) runs it.
+///
+/// A redrive resets the rejected key (or the message would be skipped as a duplicate), sets the task to
+/// `processing`, publishes the message, and marks the dead letter as redriven. The message keeps its data,
+/// ordering key and attributes, and gets the attribute `pushonce-redriven-from`. Its run resumes after the
+/// finished steps. If a redrive fails or
+/// crashes, redrive again. Only one call at a time can work on a dead letter.
+#[derive(Debug)]
+#[must_use = "nothing happens before `to`"]
+#[doc(alias = "replay")]
+pub struct Redrive {
+    store: Store,
+    id: String,
+    follow: Option<Arc<dyn Follow>>,
+    dry_run: bool,
+    from_start: bool,
+}
+
+/// The result of a redrive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Redriven {
+    /// This call published the message.
+    Published(Republished),
+    /// An earlier call published the message. Nothing changed.
+    Before(Republished),
+    /// The result of a dry run, which changes nothing.
+    WouldPublish {
+        /// The topic.
+        topic: String,
+        /// The rejected key that would be reset, if any.
+        key: Option<Key>,
+        /// The task that would be set to `processing`, if any. Always `None` without
+        /// [`follow`](Redrive::follow).
+        task: Option<String>,
+        /// The length of the data in bytes.
+        bytes: u64,
+    },
+}
+
+impl Redrive {
+    pub(crate) fn new(store: Store, id: String) -> Self {
+        Self { store, id, follow: None, dry_run: false, from_start: false }
+    }
+
+    /// Sets the message's task to `processing`. Pass `Submitter::tasks` of `pushonce-submit`.
+    #[doc(alias = "track")]
+    pub fn follow(mut self, follow: impl Follow) -> Self {
+        self.follow = Some(Arc::new(follow));
+        self
+    }
+
+    /// Publishes even if the message's key has lost its history, so that all of its steps run. Steps that are still
+    /// recorded are skipped in any case.
+    pub fn from_start(mut self) -> Self {
+        self.from_start = true;
+        self
+    }
+
+    /// Only returns what would happen.
+    pub fn dry_run(mut self) -> Self {
+        self.dry_run = true;
+        self
+    }
+
+    /// Publishes the message to `topic`: the original one, or any other.
+    ///
+    /// # Errors
+    /// [`RedriveError`]. Each variant says whether the message was published, and what to do.
+    pub async fn to(self, publisher: &Arc<dyn Publisher>, topic: &str) -> Result<Redriven, RedriveError> {
+        let Self { store, id, follow, dry_run, from_start } = self;
+        if Space::Letters.entry(&store, &id).is_none() {
+            return Err(RedriveError::Unknown { id });
+        }
+        let (publisher, topic) = (publisher.clone(), topic.to_owned());
+        let work = RedriveJob {
+            store: store.clone(),
+            id: id.clone(),
+            follow,
+            publisher,
+            topic,
+            dry_run,
+            from_start,
+        };
+        if dry_run {
+            // A dry run must not write, so it takes no lock.
+            return work.run().await;
+        }
+        with_lock(&store, &id, work.run()).await?
+    }
+}
+
+/// A redrive that runs.
+struct RedriveJob {
+    store: Store,
+    id: String,
+    follow: Option<Arc<dyn Follow>>,
+    publisher: Arc<dyn Publisher>,
+    topic: String,
+    dry_run: bool,
+    from_start: bool,
+}
+
+impl RedriveJob {
+    async fn run(self) -> Result<Redriven, RedriveError> {
+        let record = self.read().await?;
+        let entry = &record.event.letter;
+        if let Some(before) = &entry.redriven {
+            return Ok(Redriven::Before(before.clone()));
+        }
+        let (key, resumed) = self.reopen_key(&record).await?;
+        let task = self.task(entry).await?;
+        if self.dry_run {
+            let task = task.map(|(_, task)| task.to_owned());
+            return Ok(Redriven::WouldPublish { topic: self.topic, key, task, bytes: entry.data_len });
+        }
+        if let Some((follow, task)) = task {
+            follow.redriven(task).await.map_err(RedriveError::Follow)?;
+        }
+        let message_id = match self.publish(&message(entry, resumed.as_ref())).await {
+            Ok(message_id) => message_id,
+            Err(error) if error.may_have_published() => return Err(RedriveError::Unanswered(error)),
+            Err(publish) => return Err(fail_task_again(task, publish).await),
+        };
+        self.mark_redriven(&record, message_id).await
+    }
+
+    /// The dead letter, unless it can't be redriven.
+    async fn read(&self) -> Result<EventRecord, RedriveError> {
+        let id = self.id.clone();
+        match records::find(&self.store, &id).await?.filter(|found| !found.event.progress.is_done) {
+            None => Err(RedriveError::Unknown { id }),
+            Some(found) if found.event.state == DeadLetterState::Discarded => {
+                Err(RedriveError::Discarded { id })
+            }
+            Some(found) if !found.event.has_data() => {
+                Err(RedriveError::TooLarge { id, bytes: found.event.data_len })
+            }
+            Some(found) => found.with_payload().await?.ok_or(RedriveError::Unknown { id }),
+        }
+    }
+
+    /// Returns the key if it was rejected and is reset, or would be without a dry run, and again if it has steps to
+    /// resume after.
+    async fn reopen_key(&self, record: &EventRecord) -> Result<(Option<Key>, Option<Key>), RedriveError> {
+        let (event, Some(key)) = (&record.event, record.event.named_key()) else { return Ok((None, None)) };
+        let rejected =
+            |stored: &Stored| stored.record.receipt.as_ref().and_then(|receipt| receipt.message.clone());
+        // Any publisher can set the attributes that name a key, so its record must confirm a dead letter of a topic.
+        let is_confirmed = |stored: &Stored| match Status::of(stored) {
+            // The last holder may still record a rejection.
+            Status::Lapsed => false,
+            _ if record.is_in(Space::Requests) || !stored.record.is_rejected() => true,
+            _ => rejected(stored).is_some_and(|id| Some(&*id) == event.source_message_id.as_deref()),
+        };
+        let at = Entry { store: self.store.clone(), key: key.clone() };
+        let (rerun, found) =
+            reopen(&at, event, Via::Redrive, |stored| !self.dry_run && is_confirmed(stored)).await?;
+        let (status, message) = (found.as_ref().map(Status::of), found.as_ref().and_then(rejected));
+        let is_finished = |stored: &Stored| {
+            stored.record.receipt.as_ref().is_some_and(|receipt| receipt.progress != Progress::Rejected)
+        };
+        match (rerun, &found, status) {
+            (Rerun::Done, ..) | (_, _, Some(Status::Started { .. })) => {
+                Err(RedriveError::Done { key, message: message.as_deref().map(str::to_owned) })
+            }
+            (_, _, Some(Status::Held { left })) => Err(RedriveError::Held { key, left }),
+            (_, Some(stored), Some(Status::Done { .. })) if is_finished(stored) => {
+                Err(RedriveError::Superseded { key })
+            }
+            (Rerun::Gone | Rerun::Superseded, ..) if !self.from_start => {
+                Err(RedriveError::HistoryGone { key })
+            }
+            (Rerun::Resume, Some(stored), _) if is_confirmed(stored) => {
+                let resumed = (!stored.record.data.is_empty()).then(|| key.clone());
+                Ok((stored.record.is_rejected().then_some(key), resumed))
+            }
+            (Rerun::Resume, _, Some(Status::Lapsed)) => Err(RedriveError::Unproven { key }),
+            (Rerun::Resume, _, Some(Status::Done { .. })) if message.is_none() => {
+                Err(RedriveError::Unproven { key })
+            }
+            _ => Ok((None, None)),
+        }
+    }
+
+    /// The message's task, if the task's record confirms that it belongs to this message.
+    async fn task<'a>(
+        &'a self,
+        entry: &'a DeadLetterEntry,
+    ) -> Result<Option<(&'a dyn Follow, &'a str)>, RedriveError> {
+        let Some(follow) = self.follow.as_deref() else { return Ok(None) };
+        let id = entry.attributes.get(follow.attribute()).filter(|id| !id.trim().is_empty());
+        let (Some(id), Some(data)) = (id, &entry.data) else { return Ok(None) };
+        let is_known = follow.knows(id, data).await.map_err(RedriveError::Follow)?;
+        Ok(is_known.then_some((follow, id)))
+    }
+
+    async fn publish(&self, message: &Message) -> Result<Arc<str>, PublishError> {
+        let published = within(PUBLISH_TIMEOUT, pin!(self.publisher.publish(&self.topic, message))).await;
+        let what = || format!("no response within {PUBLISH_TIMEOUT:?}");
+        published.unwrap_or_else(|| Err(PublishError::Unanswered { what: what(), source: None }))
+    }
+
+    /// Marks the dead letter as redriven.
+    async fn mark_redriven(
+        self,
+        record: &EventRecord,
+        message_id: Arc<str>,
+    ) -> Result<Redriven, RedriveError> {
+        let (message_id, now) = (message_id.to_string(), micros(self.store.clock().wall()));
+        let republished =
+            Republished { message_id: message_id.clone(), topic: self.topic, at: document::time(now) };
+        let is_request = record.is_from_route();
+        let marked = record.update(|event, _| {
+            (event.state, event.redriven) = (DeadLetterState::Redriven, Some(republished.clone()));
+            if is_request {
+                // The copy's success then makes it done.
+                (event.progress.since_us, event.progress.last_arrival_us) = (Some(now), Some(now));
+            }
+        });
+        match marked.await {
+            Ok(_) => Ok(Redriven::Published(republished)),
+            Err(source) => Err(RedriveError::NotMarked { message_id, source }),
+        }
+    }
+}
+
+/// Marks the task as failed again, because its message was not published.
+async fn fail_task_again(task: Option<(&dyn Follow, &str)>, publish: PublishError) -> RedriveError {
+    let Some((follow, task)) = task else { return RedriveError::NotPublished(publish) };
+    match follow.ended(task, End::DeadLettered).await {
+        Ok(()) => RedriveError::NotPublished(publish),
+        Err(follow) => RedriveError::NotSetBack { publish, follow },
+    }
+}
+
+/// The message to publish.
+fn message(entry: &DeadLetterEntry, resumed: Option<&Key>) -> Message {
+    let mut attributes = entry.attributes.clone();
+    let from = entry.source_message_id.as_ref().unwrap_or(&entry.id);
+    // Pub/Sub would reject a message with one more attribute.
+    if attributes.len() < MAX_ATTRIBUTES || attributes.contains_key(REDRIVEN_FROM) {
+        attributes.insert(REDRIVEN_FROM.to_owned(), from.clone());
+    }
+    // The copy gets another message id, so a key that is one must travel with it.
+    if let Some(key) = resumed.map(Key::in_full).filter(|key| key.len() <= MAX_VALUE_BYTES)
+        && attributes.len() < MAX_ATTRIBUTES
+    {
+        attributes.insert(REDRIVEN_KEY.to_owned(), key);
+    }
+    let data = entry.data.clone().unwrap_or_default();
+    Message { data, attributes, ordering_key: entry.ordering_key.clone() }
+}

@@ -1,0 +1,83 @@
+//! Chooses the key of a stored event, whose route may derive another one today.
+
+use crate::inbox::state::{Rerun, rerun};
+use crate::inbox::storage::event::StoredEvent;
+use crate::inbox::storage::records::read_key;
+use pushonce_core::__private::Windows;
+use pushonce_core::key::Key;
+use pushonce_core::store::{Store, StoreError, Stored};
+
+/// The event under one key.
+pub(super) struct Candidate {
+    pub(super) key: Key,
+    pub(super) rerun: Rerun,
+    stored: Option<Stored>,
+}
+
+impl Candidate {
+    pub(super) async fn read(
+        store: &Store,
+        key: Option<Key>,
+        event: &StoredEvent,
+    ) -> Result<Option<Self>, StoreError> {
+        let Some(key) = key else { return Ok(None) };
+        let stored = read_key(store, &key).await?;
+        let is_stored_key = event.work_key().as_ref() == Some(&key);
+        let rerun =
+            if stored.is_none() && !is_stored_key { Rerun::Fresh } else { rerun(stored.as_ref(), event) };
+        Ok(Some(Self { key, rerun, stored }))
+    }
+
+    pub(super) fn has_record(&self) -> bool {
+        self.stored.is_some()
+    }
+
+    /// Whether the event's success under another key may complete this one, without ending other work.
+    pub(super) fn can_be_alias(&self, event: &StoredEvent) -> bool {
+        let claimed_by = self.stored.as_ref().and_then(|stored| Windows::of(&stored.record).claimed_by);
+        self.rerun == Rerun::Fresh
+            || (self.rerun == Rerun::Resume && claimed_by.map(|tag| tag.name) == event.name())
+    }
+
+    async fn count_steps(&self, store: &Store) -> Result<usize, StoreError> {
+        let Some(stored) = &self.stored else { return Ok(0) };
+        Ok(store.steps(&self.key, &stored.record).await?.len())
+    }
+}
+
+pub(super) enum Choice {
+    Done,
+    /// The key that it was stored with, which keeps its steps and effect ids.
+    Stored,
+    /// Today's key, or none if the rule finds none.
+    Derived,
+    /// It has history under the stored key, and a run has today's.
+    Wait(std::time::Duration),
+    /// No key has its history. A sender's copy is new work, and a replay must start over.
+    StartOver,
+}
+
+pub(super) async fn choose(
+    store: &Store,
+    stored: Option<&Candidate>,
+    derived: Option<&Candidate>,
+) -> Result<Choice, StoreError> {
+    use Rerun::{Done, Fresh, Gone, Held, Lost, Resume, Superseded};
+    Ok(match (stored.map(|found| found.rerun), derived.map(|found| found.rerun)) {
+        (Some(Done), _) | (_, Some(Done)) => Choice::Done,
+        (Some(Held { .. } | Lost), _) => Choice::Stored,
+        (_, Some(Lost)) => Choice::Derived,
+        (Some(Resume), Some(Held { left })) => Choice::Wait(left),
+        (Some(Resume), Some(Resume)) => match stored.zip(derived) {
+            Some((stored, derived))
+                if derived.count_steps(store).await? > stored.count_steps(store).await? =>
+            {
+                Choice::Derived
+            }
+            _ => Choice::Stored,
+        },
+        (Some(Resume), _) | (Some(Fresh), None) => Choice::Stored,
+        (Some(Gone | Superseded), _) | (_, Some(Gone | Superseded)) => Choice::StartOver,
+        (Some(Fresh) | None, _) => Choice::Derived,
+    })
+}

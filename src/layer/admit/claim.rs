@@ -1,0 +1,105 @@
+//! Claims an event's key, with what the layer adds to its record.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+
+use super::copy;
+use super::keeper::Keeper;
+use crate::delivery::Trace;
+use crate::layer::config::Config;
+use crate::layer::read::key::Event;
+use pushonce_core::__private::{Acquired, ClaimOptions, Retain, TrackedEvent, Tracking, Windows, acquire};
+use pushonce_core::lease::RunError;
+use pushonce_core::task::{Caller, outlive_caller};
+use pushonce_core::verbs::Job;
+
+pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: &HeaderMap) -> ClaimOptions {
+    let delivery = &event.delivery;
+    let trace = Trace::of(headers).or_else(|| Trace::of_publisher(delivery));
+    let retain = match delivery.attempt() {
+        _ if config.keeps_requests => Retain::OnClaim,
+        // Pub/Sub counts attempts only for a subscription with a dead-letter topic.
+        Some(_) if config.sender.is_none() => Retain::OnFailure,
+        _ => Retain::OnRejection,
+    };
+    let tracked = config.allows_replay.then(|| {
+        let replayed = keeper.record.as_ref().filter(|_| keeper.is_replay);
+        Arc::new(TrackedEvent {
+            tag: copy::tag(delivery),
+            request: (config.keeps_requests || keeper.record.is_some()).then(|| keeper.id(event)),
+            arrival: replayed.map_or_else(|| keeper.arrival(), |record| record.event.arrivals()[1]),
+        })
+    });
+    let is_checked = event.job.as_ref().is_some_and(|job| job.digest.is_some());
+    ClaimOptions {
+        is_admitted: event.is_admitted,
+        canonical_digest: is_checked.then(|| delivery.canonical_digest(headers)).flatten().map(Box::new),
+        tracking: Some(Tracking {
+            trace_id: trace.map(|trace| trace.id_bytes()),
+            stores_errors: config.stores_errors,
+            is_replay: delivery.is_replay(),
+            retain,
+            event: tracked,
+        }),
+        defers: false,
+    }
+}
+
+/// Claims the key, and shows meanwhile that the event waits.
+pub(super) async fn claim(
+    job: &Job,
+    keeper: &Keeper,
+    caller: &mut Caller,
+    options: &ClaimOptions,
+) -> Result<Acquired, RunError> {
+    tokio::select! {
+        biased;
+        acquired = acquire(job, caller, options) => Ok(acquired?),
+        never = keeper.heartbeat() => match never {},
+    }
+}
+
+/// Takes note of what the claimed record says about other events.
+pub(super) fn inspect(acquired: &Acquired, keeper: &mut Keeper, event: &Event) {
+    if !acquired.record().may_have_requests() {
+        return;
+    }
+    let Windows { claimed_by, steps_by, requests, .. } = Windows::of(acquired.record());
+    keeper.siblings = requests;
+    if steps_by
+        .zip(claimed_by)
+        .is_some_and(|(steps, own)| steps.name != own.name && steps.payload != own.payload)
+    {
+        tracing::warn!(
+            target: "pushonce::layer::keeper",
+            key = event.key().map(ToString::to_string),
+            "this run resumes after the steps of another event with another payload: if they are different work, add \
+             what tells them apart to the key rule, or set `payload_check`"
+        );
+    }
+}
+
+/// Today's key of an event that runs under an earlier one.
+pub(in crate::layer) struct Alias {
+    pub(super) job: Job,
+    pub(super) options: ClaimOptions,
+}
+
+impl Alias {
+    /// Makes the event's late copies duplicates. Returns false if the key has no result yet.
+    pub(super) async fn complete(self) -> bool {
+        let Self { job, options } = self;
+        outlive_caller(|mut caller| async move {
+            match acquire(&job, &mut caller, &options).await.map_err(RunError::from) {
+                Ok(acquired) => {
+                    acquired.run(&job, Box::new(|_| Box::pin(async { Ok(()) }))).await.uncertain.is_none()
+                }
+                Err(error) => {
+                    matches!(error, RunError::Skipped(pushonce_core::lease::Skip::Duplicate { .. }))
+                }
+            }
+        })
+        .await
+    }
+}

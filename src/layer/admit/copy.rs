@@ -1,0 +1,163 @@
+//! Builds the stored copy of an event, and decides what counts as the same event.
+//!
+//! An event's id leaves out its key, so that a retry still finds its request after the key rule has changed. It has the
+//! key's inputs beside the payload, so that tenants stay apart. Two events that differ only in their payloads, and
+//! have different keys, collide: the later one takes a second id.
+
+use std::time::Duration;
+
+use http::request::Parts;
+use sha2::{Digest as _, Sha256};
+
+use crate::delivery::{Delivery, Shape};
+use crate::document::time;
+use crate::inbox::storage::event::{Progress, StoredEvent};
+use crate::inbox::storage::letter::{DeadLetterEntry, Source};
+use crate::inbox::storage::records::id_of;
+use crate::inbox::storage::request::{Format, StoredRequest, full_uri};
+use crate::key_rule::TENANT;
+use crate::layer::config::Config;
+use crate::layer::options::PayloadCheck;
+use crate::layer::read::key::Event;
+use pushonce_core::__private::{EventTag, event_name, short_digest};
+use pushonce_core::key::{Key, join};
+
+/// What is kept of a request's head while the handler has it.
+pub(super) struct Head {
+    parts: Parts,
+    has_headers: bool,
+}
+
+impl Head {
+    pub(super) fn of(config: &Config, delivery: &Delivery, head: &Parts, has_parameters: bool) -> Self {
+        // An envelope has the whole message, so the usual push is spared a copy of its headers.
+        let has_headers = config.stores_dead_letters()
+            && (delivery.shape() != Shape::Wrapped
+                || config.allows_replay
+                || has_parameters
+                || !config.fields.is_empty());
+        if has_headers {
+            return Self { parts: head.clone(), has_headers };
+        }
+        let (mut parts, ()) = http::Request::new(()).into_parts();
+        (parts.method, parts.uri) = (head.method.clone(), full_uri(head).clone());
+        Self { parts, has_headers }
+    }
+}
+
+pub(super) fn tag(delivery: &Delivery) -> EventTag {
+    let payload = short_digest(&delivery.digest().unwrap_or_else(|_| Sha256::digest(delivery.body()).into()));
+    EventTag { name: delivery.note().message.as_deref().map_or_else(|| payload.clone(), event_name), payload }
+}
+
+pub(super) fn key_tag(key: &Key) -> String {
+    event_name(key.text())
+}
+
+/// Whether a success with another payload makes the route nack this one.
+pub(super) fn needs_own_payload(config: &Config, event: &Event) -> bool {
+    config.check == PayloadCheck::Refuse
+        || (config.check != PayloadCheck::Off && config.is_keyed_by_id(event.task_id.as_deref()))
+}
+
+/// The event as it is first stored, under its first id.
+pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -> StoredEvent {
+    let (delivery, EventTag { name, payload }) = (&event.delivery, tag(&event.delivery));
+    let mut request =
+        StoredRequest::capture(&head.parts, delivery, &config.field_policy, config.sender.as_deref());
+    request.omitted.extend((!head.has_headers).then(|| "header:*".to_owned()));
+    if event.is_undecoded {
+        request.format = Format::Push;
+    }
+    let attributes = delivery
+        .attributes()
+        .filter(|(name, _)| request.omitted_attributes.iter().all(|omitted| omitted != name));
+    let progress = Progress {
+        fingerprint: Some(event_name(&join(&[
+            request.path.clone(),
+            request.query.clone().unwrap_or_default(),
+            payload.clone(),
+        ]))),
+        key_tag: event.key().map(key_tag),
+        rule: config.rule_tag(),
+        checked_digest: (config.check != PayloadCheck::Off).then_some(payload),
+        needs_own_payload: needs_own_payload(config, event),
+        since_us: Some(arrival),
+        last_arrival_us: Some(arrival),
+        is_unrun: true,
+        is_unkeyed: event.job.is_none() && !event.is_unguarded,
+        name: Some(name.clone()),
+        ..Progress::default()
+    };
+    let id = id_of(
+        &[
+            vec!["event".to_owned(), config.consumer.to_string(), name],
+            key_inputs(config, event, &head.parts),
+        ]
+        .concat(),
+    );
+    let letter = DeadLetterEntry {
+        consumer: Some(config.consumer.to_string()),
+        key: event.key().map(|key| key.text().to_owned()),
+        source_message_id: delivery.note().message.as_deref().map(str::to_owned),
+        subscription: delivery.subscription().map(str::to_owned),
+        attempts: delivery.attempt(),
+        published_at: delivery.publish_time(),
+        attributes: attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        ordering_key: delivery.ordering_key().map(str::to_owned),
+        request: Some(Box::new(request)),
+        ..DeadLetterEntry::new(id, Source::Unfinished, delivery.data().ok(), time(arrival))
+    };
+    StoredEvent { progress, ..letter.into() }
+}
+
+/// What the key can depend on, beside the event's id and payload.
+fn key_inputs(config: &Config, event: &Event, head: &Parts) -> Vec<String> {
+    let delivery = &event.delivery;
+    let fields = config.key.fields();
+    let mut inputs: Vec<String> =
+        fields.iter().map(|field| delivery.field(field).unwrap_or_default().to_owned()).collect();
+    inputs.extend([head.method.to_string(), delivery.subscription().unwrap_or_default().to_owned()]);
+    inputs.extend(delivery.event().map(|event| event.source().to_owned()));
+    if !matches!(delivery.shape(), Shape::Event | Shape::Unwrapped) {
+        let mut attributes: Vec<_> = delivery.attributes().collect();
+        attributes.sort_unstable();
+        inputs.extend(attributes.into_iter().flat_map(|(name, value)| [name.to_owned(), value.to_owned()]));
+        return inputs;
+    }
+    // These attributes are headers, some of which differ in each retry.
+    let value = |name: &str| delivery.attribute(name).unwrap_or_default().to_owned();
+    inputs.extend([value(TENANT), value("task-scope"), event.task_id.clone().unwrap_or_default()]);
+    match config.key.attributes() {
+        Some(names) => inputs.extend(names.iter().map(|name| value(name))),
+        None => inputs.extend(event.key().map(key_tag)),
+    }
+    inputs
+}
+
+/// The id that the copy takes if another event has its first.
+pub(super) fn second_id(copy: &StoredEvent) -> String {
+    let Progress { key_tag, fingerprint, .. } = &copy.progress;
+    let parts = [Some(&copy.id), key_tag.as_ref(), fingerprint.as_ref()];
+    id_of(&parts.into_iter().flatten().cloned().collect::<Vec<_>>())
+}
+
+/// Whether what was found under one of the copy's ids is the same event. A retry may have another payload, but
+/// after the ttl that is a reused id.
+pub(super) fn is_same(found: &StoredEvent, copy: &StoredEvent, ttl: Duration) -> bool {
+    let (theirs, own) = (&found.progress, &copy.progress);
+    if theirs.fingerprint.is_none() {
+        // Release 0.1.1 has stored it, under an id that is made of the key.
+        let digest = |event: &StoredEvent| event.request.as_ref().map(|request| request.digest.clone());
+        return found.source_message_id == copy.source_message_id
+            && (copy.source_message_id.is_some() || digest(found) == digest(copy));
+    }
+    let is_late = (copy.received_at - found.received_at).to_std().is_ok_and(|age| age >= ttl);
+    let is_refused = theirs
+        .checked_digest
+        .as_ref()
+        .zip(own.checked_digest.as_ref())
+        .is_some_and(|(one, other)| one != other);
+    theirs.fingerprint == own.fingerprint
+        || (own.key_tag.is_some() && theirs.key_tag == own.key_tag && !is_refused && !is_late)
+}

@@ -1,0 +1,339 @@
+//! Decides whether an event runs, and under which key.
+
+use std::time::Duration;
+
+use http::request::Parts;
+
+use super::choice::{Candidate, Choice, choose};
+use super::claim::{self, Alias};
+use super::copy;
+use super::keeper::Keeper;
+use crate::inbox::reopen::{Via, reopen};
+use crate::inbox::state::{Rerun, assess};
+use crate::inbox::storage::records::{EventRecord, read_key};
+use crate::layer::config::Config;
+use crate::layer::read::key::{Event, job_under};
+use crate::layer::read::replay::Replaying;
+use crate::layer::rejection::{Rejection, ReplayRefusal};
+use crate::layer::task_tracking;
+use pushonce_core::__private::{Acquired, ClaimOptions, NotAcquired, Windows, acquire};
+use pushonce_core::key::{Key, split};
+use pushonce_core::lease::{RunError, Skip};
+use pushonce_core::store::record::{Progress, Verb};
+use pushonce_core::task::Caller;
+use pushonce_core::verbs::{Job, Settings};
+
+/// An extension by which the proxy says that no handler can run now.
+#[derive(Debug, Clone, Copy)]
+pub struct ServiceDown;
+
+pub(in crate::layer) struct Gate<'a> {
+    pub(in crate::layer) config: &'a Config,
+    pub(in crate::layer) event: &'a mut Event,
+    pub(in crate::layer) head: &'a Parts,
+    pub(in crate::layer) keeper: &'a mut Keeper,
+    pub(in crate::layer) caller: &'a mut Caller,
+    pub(in crate::layer) alias: &'a mut Option<Box<Alias>>,
+}
+
+/// The claims of the run, or `None` if it has no key.
+type Admitted = Result<Option<Acquired>, Rejection>;
+
+impl Gate<'_> {
+    /// Admits a sender's delivery. `rejection` is why it can't run, if that is known already.
+    pub(in crate::layer) async fn admit(mut self, rejection: Option<Rejection>) -> Admitted {
+        let mut rejection = rejection.or_else(|| self.check_service().err());
+        if rejection.is_none() && self.event.task_id.is_some() {
+            rejection = Box::pin(self.check_task()).await.err();
+        }
+        if self.config.stores_requests() {
+            return Box::pin(self.admit_stored(rejection)).await;
+        }
+        rejection.map_or(Ok(()), Err)?;
+        let Some(job) = &self.event.job else { return Ok(None) };
+        let options = ClaimOptions { defers: self.config.stores_dead_letters(), ..self.options() };
+        match acquire(job, self.caller, &options).await {
+            Ok(acquired) => Ok(Some(acquired)),
+            Err(NotAcquired::Failed(error)) if !self.config.allows_replay => Err(error.into()),
+            Err(not_acquired) => Box::pin(self.claim_again(Some(not_acquired))).await,
+        }
+    }
+
+    async fn admit_stored(&mut self, rejection: Option<Rejection>) -> Admitted {
+        let store = &self.config.store;
+        let permit = if self.event.is_admitted { None } else { Some(store.admit().await?) };
+        self.event.is_admitted = true;
+        if let Some(why) = rejection {
+            let is_open =
+                self.keeper.store_arrival(self.event, Some(self.config.error_to_store(&why))).await?;
+            return Err(if is_open { why } else { Rejection::Discarded });
+        }
+        // A mark can't be taken back, and a lease isn't renewed while chunks are written.
+        let is_concurrent =
+            self.config.settings.verb != Verb::AtMostOnce && self.keeper.copy(self.event).fits()?;
+        let options = ClaimOptions { defers: true, ..self.options() };
+        let (event, keeper) = (&*self.event, &mut *self.keeper);
+        let stored = async move {
+            let _permit = permit;
+            keeper.store_arrival(event, None).await
+        };
+        // A wait for the entity can be long, and the request's heartbeat begins when it is stored.
+        let job = event.job.as_ref().filter(|job| is_concurrent && job.entity.is_none());
+        let (stored, first) = match job {
+            Some(job) => tokio::join!(stored, async { Some(acquire(job, self.caller, &options).await) }),
+            None => (stored.await, None),
+        };
+        let has_same_key = self
+            .keeper
+            .record
+            .as_ref()
+            .is_none_or(|record| record.event.work_key().as_ref() == self.event.key());
+        let first = match first {
+            Some(Ok(acquired)) if matches!(stored, Ok(true)) && has_same_key && acquired.is_fresh() => {
+                return Ok(Some(acquired));
+            }
+            Some(Ok(acquired)) => {
+                acquired.give_back().await;
+                None
+            }
+            Some(Err(not_acquired)) => Some(not_acquired).filter(|_| has_same_key),
+            None => None,
+        };
+        if !stored? {
+            return Err(Rejection::Discarded);
+        }
+        if !has_same_key {
+            self.choose_key(None).await?;
+        }
+        let Some(job) = self.event.job.as_ref().filter(|_| first.is_none()) else {
+            return if self.event.job.is_some() { self.claim_again(first).await } else { Ok(None) };
+        };
+        let options = ClaimOptions { defers: true, ..self.options() };
+        let acquired = tokio::select! {
+            biased;
+            acquired = acquire(job, self.caller, &options) => acquired,
+            never = self.keeper.heartbeat() => match never {},
+        };
+        match acquired {
+            Ok(acquired) => Ok(Some(acquired)),
+            Err(not_acquired) => self.claim_again(Some(not_acquired)).await,
+        }
+    }
+
+    /// Continues after a first claim that has found the key taken, or with a history of stored requests.
+    async fn claim_again(&mut self, first: Option<NotAcquired>) -> Admitted {
+        let previous = match first {
+            Some(NotAcquired::Failed(error)) => return Err(self.account_for_skip(error).await),
+            Some(NotAcquired::Deferred(previous)) => Some(previous),
+            None => None,
+        };
+        if !self.keeper.find_earlier(self.event).await? {
+            return Err(Rejection::Discarded);
+        }
+        let (Some(job), options) = (&self.event.job, self.options()) else { return Ok(None) };
+        let acquired = match claim::claim(job, self.keeper, self.caller, &options).await {
+            Ok(acquired) => acquired,
+            Err(error) => return Err(self.account_for_skip(error).await),
+        };
+        // Until the claim, a listing could take the request for a part of the key's last success, and delete it.
+        let has_succeeded = previous
+            .and_then(|previous| previous.record.receipt)
+            .is_some_and(|receipt| receipt.progress == Progress::Finished);
+        if has_succeeded && self.config.stores_requests() {
+            let stored = self.keeper.store_arrival(self.event, None).await;
+            if !matches!(stored, Ok(true)) || !acquired.is_fresh() {
+                acquired.give_back().await;
+                let late = RunError::Skipped(Skip::InProgress { left: Duration::ZERO });
+                return Err(if stored? { late.into() } else { Rejection::Discarded });
+            }
+        }
+        claim::inspect(&acquired, self.keeper, self.event);
+        Ok(Some(acquired))
+    }
+
+    /// An event that is acked as the duplicate of a rejected one is stored, unless that one stands for it.
+    async fn account_for_skip(&mut self, error: RunError) -> Rejection {
+        let RunError::Skipped(Skip::Duplicate { receipt: Some(receipt), conflict }) = &error else {
+            return error.into();
+        };
+        let is_nacked = *conflict && copy::needs_own_payload(self.config, self.event);
+        if receipt.progress != Progress::Rejected || is_nacked || !self.config.allows_replay {
+            return error.into();
+        }
+        let has_same_id = receipt.message.is_some() && receipt.message == self.event.delivery.note().message;
+        self.store_unless_copy(has_same_id).await.err().unwrap_or_else(|| error.into())
+    }
+
+    async fn store_unless_copy(&mut self, has_same_id: bool) -> Result<(), Rejection> {
+        let rejected = match self.event.key().filter(|_| !has_same_id) {
+            Some(key) => read_key(&self.config.store, key)
+                .await?
+                .and_then(|stored| Windows::of(&stored.record).claimed_by),
+            None => None,
+        };
+        if has_same_id
+            || rejected.is_some_and(|rejected| rejected.payload == copy::tag(&self.event.delivery).payload)
+        {
+            if let Some(own) = self.keeper.record.take().filter(|_| self.keeper.is_new) {
+                own.delete().await?;
+            }
+        } else if self.keeper.find_earlier(self.event).await? {
+            self.keeper.store_duplicate(self.event).await?;
+        }
+        Ok(())
+    }
+
+    /// Admits a replay. `underived` is why today's rule finds no key.
+    pub(in crate::layer) async fn admit_replay(
+        mut self,
+        replaying: Replaying,
+        underived: Option<Rejection>,
+    ) -> Admitted {
+        let Replaying { record, from_start } = replaying;
+        // Another replay may have had the lock of an event without a key.
+        let record = EventRecord::read(record.at).await?.filter(|record| !record.event.progress.is_done);
+        let record = record.ok_or(Rejection::Done)?;
+        let stored = &record.event;
+        if !stored.is_open() {
+            return Err(ReplayRefusal::Closed.into());
+        }
+        if let (None, Rerun::Held { left }) = (&stored.key, assess(None, Some(&record)).rerun) {
+            return Err(RunError::Skipped(Skip::InProgress { left }).into());
+        }
+        let needs_key = stored.key.is_none() && stored.progress.is_unkeyed;
+        underived
+            .filter(|why| needs_key || matches!(why, Rejection::Run(RunError::Store(_))))
+            .map_or(Ok(()), Err)?;
+        // The same rule can't always rebuild a key, which may have a prefix that only the sender's request explains.
+        let is_same_rule = match &stored.progress.rule {
+            Some(rule) => self.config.rule_tag().as_ref() == Some(rule),
+            None => (stored.key.as_deref().and_then(split).zip(self.event.key()))
+                .is_some_and(|(parts, derived)| parts.contains(&derived.text())),
+        };
+        if stored.key.is_some() && is_same_rule {
+            self.event.job.take_if(|job| stored.work_key().as_ref() != Some(&job.entry.key));
+        }
+        self.keeper.record = Some(Box::new(record));
+        self.check_service()?;
+        self.choose_key(Some(from_start)).await?;
+        if let Some(follow) = &self.config.follow {
+            task_tracking::reopen(&**follow, &self.event.delivery).await?;
+        }
+        self.check_task().await?;
+        let (Some(job), options) = (&self.event.job, self.options()) else { return Ok(None) };
+        let acquired = claim::claim(job, self.keeper, self.caller, &options).await?;
+        claim::inspect(&acquired, self.keeper, self.event);
+        Ok(Some(acquired))
+    }
+
+    /// Replaces the event's job, which has today's key. `from_start` is `None` for a sender's delivery.
+    async fn choose_key(&mut self, from_start: Option<bool>) -> Result<(), Rejection> {
+        let Some(stored_event) = self.keeper.open_record().map(|record| record.event.clone()) else {
+            return Ok(());
+        };
+        let (config, store) = (self.config, &self.config.store);
+        let stored_key = stored_event.work_key().map(|key| key.in_logs(config.key_in_logs));
+        let derived_key = self.event.key().filter(|key| Some(*key) != stored_key.as_ref()).cloned();
+        let (stored, derived) = tokio::try_join!(
+            Candidate::read(store, stored_key, &stored_event),
+            Candidate::read(store, derived_key, &stored_event)
+        )?;
+        // Only a route that keeps requests remembers a success beyond its ttl, and the sender was free to retry.
+        let age = (crate::document::time(self.keeper.arrival()) - stored_event.received_at)
+            .to_std()
+            .unwrap_or_default();
+        let may_be_forgotten = !config.keeps_requests
+            && !stored_event.is_given_up()
+            && age >= config.settings.ttl
+            && derived.as_ref().is_some_and(|derived| !derived.has_record());
+        let choice = choose(store, stored.as_ref(), derived.as_ref()).await?;
+        if from_start == Some(false)
+            && (may_be_forgotten || matches!(choice, Choice::StartOver))
+            && !matches!(choice, Choice::Done)
+        {
+            return Err(ReplayRefusal::HistoryGone.into());
+        }
+        if let Some(job) = &self.event.job
+            && derived.as_ref().is_some_and(|derived| derived.can_be_alias(&stored_event))
+            && matches!(choice, Choice::Done | Choice::Stored)
+        {
+            let settings = Settings { wait: Duration::ZERO, verb: Verb::Lock, ..job.settings };
+            let job = Job {
+                entry: job.entry.clone(),
+                settings,
+                digest: job.digest,
+                note: job.note.clone(),
+                entity: None,
+            };
+            *self.alias = Some(Box::new(Alias { job, options: self.options() }));
+        }
+        let chosen = match (choice, stored, derived) {
+            (Choice::Done, ..) => {
+                self.event.is_done = true;
+                return Err(Rejection::Done);
+            }
+            (Choice::Wait(left), ..) => return Err(RunError::Skipped(Skip::InProgress { left }).into()),
+            (Choice::Stored, stored, _) => stored,
+            (Choice::StartOver, Some(stored), _) if from_start.is_some() && stored.rerun == Rerun::Gone => {
+                Some(stored)
+            }
+            (Choice::StartOver, stored, derived) if from_start.is_some() => {
+                let named = stored_event.named_key().or(derived.or(stored).map(|candidate| candidate.key));
+                return self.take_own_key(named).await;
+            }
+            (_, _, derived) => {
+                if let Some(derived) = &derived {
+                    self.keeper.rebind(&derived.key, false).await?;
+                }
+                derived
+            }
+        };
+        let Some(chosen) = chosen else { return Ok(()) };
+        self.use_key(chosen.key)?;
+        if let (Some(job), true) = (&self.event.job, from_start.is_some()) {
+            match reopen(&job.entry, &stored_event, Via::Replay, |_| true).await?.0 {
+                Rerun::Done => return Err(Rejection::Done),
+                Rerun::Lost => return Err(ReplayRefusal::Lost.into()),
+                Rerun::Superseded => return Err(ReplayRefusal::HistoryGone.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The later work keeps its record, its steps and its effect ids.
+    async fn take_own_key(&mut self, named: Option<Key>) -> Result<(), Rejection> {
+        if let Some(named) = named {
+            self.keeper.rebind(&named, true).await?;
+        }
+        let own = self.keeper.open_record().filter(|record| record.event.progress.has_own_key);
+        let own = own.and_then(|record| record.event.work_key()).ok_or(ReplayRefusal::HistoryGone)?;
+        self.use_key(own)
+    }
+
+    fn use_key(&mut self, key: Key) -> Result<(), Rejection> {
+        self.event.has_derived_key = self.event.key() == Some(&key);
+        self.event.job = Some(job_under(self.config, &self.event.delivery, key)?);
+        Ok(())
+    }
+
+    fn check_service(&self) -> Result<(), Rejection> {
+        let is_down = self.config.settings.verb == Verb::AtMostOnce
+            && self.head.extensions.get::<ServiceDown>().is_some();
+        if is_down { Err(Rejection::ServiceDown) } else { Ok(()) }
+    }
+
+    fn check_task(&self) -> impl Future<Output = Result<(), Rejection>> + Send + '_ {
+        let (follow, event) = (&self.config.follow, &*self.event);
+        async move {
+            let (Some(follow), Some(id), Some(job)) = (follow, &event.task_id, &event.job) else {
+                return Ok(());
+            };
+            task_tracking::check_wanted(&**follow, id, &job.entry, &event.delivery).await
+        }
+    }
+
+    fn options(&self) -> ClaimOptions {
+        claim::options(self.config, self.event, self.keeper, &self.head.headers)
+    }
+}

@@ -1,0 +1,9 @@
+//! Admits an event: stores its request if the route keeps them, and claims its key. `finish.rs` updates the request when
+//! the result is known.
+
+mod choice;
+pub(super) mod claim;
+mod copy;
+pub(super) mod finish;
+pub(super) mod gate;
+pub(super) mod keeper;

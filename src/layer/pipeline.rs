@@ -1,0 +1,276 @@
+//! Takes a guarded request through its four stages: read, admit, run, respond.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use axum_core::extract::DefaultBodyLimit;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{HeaderValue, Request, Response};
+use http_body::Body;
+use tower_service::Service;
+use tracing::{Instrument as _, Span};
+
+use super::admit::gate::Gate;
+use super::admit::keeper::Keeper;
+use super::config::{Config, Mode};
+use super::read::key::Event;
+use super::read::replay::{Replaying, read_replay};
+use super::read::request::{Arrived, Content, read_events, read_push};
+use super::rejection::Rejection;
+use super::respond::build::respond;
+use super::respond::consumer_collision::{self, Route};
+use super::respond::path_collision;
+use super::respond::reply::Reply;
+use super::run::work::run;
+use super::{span, task_tracking};
+use crate::delivery::{Delivery, Origin};
+use crate::inbox::storage::grant::GRANT_HEADER;
+use crate::inbox::storage::lock::{LockError, with_lock};
+use pushonce_core::lease::{RunError, Skip};
+use pushonce_core::outcome::Outcome;
+use pushonce_core::store::{BoxError, BoxFuture};
+use pushonce_core::task::{Caller, outlive_caller};
+
+/// How many events of a batch run at a time.
+const BATCH_CONCURRENCY: usize = 16;
+/// The default limit of axum's extractors, in bytes.
+const AXUM_LIMIT: usize = 2_000_000;
+
+#[derive(Clone)]
+pub(super) struct Pipeline {
+    pub(super) config: Arc<Config>,
+    pub(super) route: Arc<Route>,
+    pub(super) span: Span,
+}
+
+/// How an event has come.
+enum Via {
+    Sender,
+    /// In a batch, and the handler's service has failed to become ready.
+    Unready,
+    Replay(Box<Replaying>),
+}
+
+pub(super) async fn handle_request<S, B, R>(
+    pipeline: Pipeline,
+    ready: S,
+    request: Request<B>,
+    caller: Caller,
+) -> Response<Bytes>
+where
+    S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send>
+        + Clone
+        + Send
+        + 'static,
+    B: Body<Error: Into<BoxError>> + From<Bytes> + Send + 'static,
+    R: Body<Error: Into<BoxError>> + Send + 'static,
+{
+    let (config, (mut head, body)) = (&pipeline.config, request.into_parts());
+    // Its grant authenticates a replay. The rare paths are boxed, to keep the future of a push small.
+    if head.headers.keys().any(|name| name == GRANT_HEADER) {
+        return match Box::pin(read_replay(config, &mut head, body)).await {
+            Ok((delivery, replaying)) => {
+                Box::pin(pipeline.handle_replay(ready, head, delivery, replaying, caller)).await
+            }
+            Err(why) => pipeline.reject(why),
+        };
+    }
+    if let Some(auth) = &config.auth
+        && let Err(response) = Box::pin(auth.admit(&mut head)).await
+    {
+        return response;
+    }
+    let arrived = match &config.sender {
+        None => read_push(config, head, body).await,
+        Some(sender) => match Box::pin(read_events(&**sender, config, &mut head, body)).await {
+            Ok(Content::Handshake(response)) => return response,
+            Ok(Content::Events { events, body_length }) => match <[Delivery; 1]>::try_from(events) {
+                Ok([event]) => Ok(Arrived::of_sender(head, event, body_length)),
+                Err(events) => {
+                    return Box::pin(pipeline.handle_batch(ready, head, events, body_length)).await;
+                }
+            },
+            Err(why) => Err(why),
+        },
+    };
+    match arrived {
+        Ok(arrived) => pipeline.handle_event(ready, arrived, Via::Sender, caller).await,
+        Err(why) => pipeline.reject(why),
+    }
+}
+
+impl Pipeline {
+    fn reject(&self, why: Rejection) -> Response<Bytes> {
+        respond(&self.config, None, None, Reply::rejected(&self.config, why))
+    }
+
+    /// The sender gets one response for the whole batch, and sends all of it again if one event is not done.
+    async fn handle_batch<S, B, R>(
+        self,
+        ready: S,
+        head: Parts,
+        events: Vec<Delivery>,
+        body_length: usize,
+    ) -> Response<Bytes>
+    where
+        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send>
+            + Clone
+            + Send
+            + 'static,
+        B: From<Bytes> + Send + 'static,
+        R: Body<Error: Into<BoxError>> + Send + 'static,
+    {
+        // The ready instance may hold a permit, for which its clones would wait.
+        let fresh = ready.clone();
+        drop(ready);
+        let responses = stream::iter(events).map(move |event| {
+            let (span, mut ready) = (span::open(&self.config, &head.headers), fresh.clone());
+            let (pipeline, arrived) = (
+                Self { span: span.clone(), ..self.clone() },
+                Arrived::of_sender(head.clone(), event, body_length),
+            );
+            outlive_caller(|caller| {
+                async move {
+                    let is_ready = poll_fn(|context| ready.poll_ready(context)).await.is_ok();
+                    pipeline
+                        .handle_event(
+                            ready,
+                            arrived,
+                            if is_ready { Via::Sender } else { Via::Unready },
+                            caller,
+                        )
+                        .await
+                }
+                .instrument(span)
+            })
+        });
+        responses.buffer_unordered(BATCH_CONCURRENCY).fold(Response::default(), first_failure).await
+    }
+
+    async fn handle_replay<S, B, R>(
+        self,
+        ready: S,
+        head: Parts,
+        delivery: Delivery,
+        replaying: Replaying,
+        caller: Caller,
+    ) -> Response<Bytes>
+    where
+        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
+        B: From<Bytes> + Send + 'static,
+        R: Body<Error: Into<BoxError>> + Send + 'static,
+    {
+        let stored = &replaying.record.event;
+        let (id, has_key) = (stored.id.clone(), stored.key.is_some());
+        let arrived =
+            Arrived::new(head, delivery.with_origin(Origin::Replay { received_at: stored.received_at }));
+        let handled: BoxFuture<'static, _> =
+            Box::pin(self.clone().handle_event(ready, arrived, Via::Replay(Box::new(replaying)), caller));
+        if has_key {
+            return handled.await;
+        }
+        // Without a key, only this lock keeps two replays from both running it.
+        with_lock(&self.config.store, &id, handled).await.unwrap_or_else(|error| {
+            self.reject(Rejection::Run(match error {
+                LockError::InProgress { left } => RunError::Skipped(Skip::InProgress { left }),
+                LockError::Store(error) => RunError::Store(error),
+                LockError::Interrupted(error) => RunError::Work(error),
+            }))
+        })
+    }
+
+    async fn handle_event<S, B, R>(
+        self,
+        ready: S,
+        arrived: Arrived,
+        via: Via,
+        mut caller: Caller,
+    ) -> Response<Bytes>
+    where
+        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
+        B: From<Bytes> + Send + 'static,
+        R: Body<Error: Into<BoxError>> + Send + 'static,
+    {
+        let (config, Arrived { head, delivery, undecoded, buffered: _buffered }) = (&*self.config, arrived);
+        let mut event = Event { is_undecoded: undecoded.is_some(), ..Event::new(delivery) };
+        let rejection = match undecoded {
+            None => event.derive_keys(config, &head).await.err(),
+            undecoded => undecoded,
+        };
+        let has_parameters = consumer_collision::register_route(&self.route, &config.consumer, &head);
+        // With an `Idempotency-Key`, the receipt has the path.
+        let path =
+            (has_parameters && config.mode == Mode::Events).then(|| path_collision::fingerprint(&head));
+
+        let (mut keeper, mut alias) = (Keeper::new(&self.config, &event, &head, has_parameters), None);
+        span::record_delivery(&self.span, &head.headers, &event.delivery, event.key());
+        let gate = Gate {
+            config,
+            event: &mut event,
+            head: &head,
+            keeper: &mut keeper,
+            caller: &mut caller,
+            alias: &mut alias,
+        };
+        let admitted = match via {
+            Via::Sender => gate.admit(rejection).await,
+            Via::Unready => Box::pin(gate.admit(Some(Rejection::NotReady))).await,
+            Via::Replay(replaying) => Box::pin(gate.admit_replay(*replaying, rejection)).await,
+        };
+
+        let (lease, (mut reply, fate)) = match admitted {
+            Ok(acquired) => {
+                let request = handler_request(config, &event.delivery, head);
+                let finished = run(config, &event, &mut keeper, acquired, (ready, request)).await;
+                (finished.lease.clone(), Reply::from_run(config, &event, finished))
+            }
+            Err(why) => (None, Reply::not_admitted(config, &self.route, &event, why)),
+        };
+
+        let event = Arc::new(event);
+        if let Some(update) = keeper.finish(&event, fate, lease.as_ref(), alias) {
+            Box::pin(update).await;
+        }
+        match path.zip(event.key()) {
+            Some((path, key)) if lease.is_some() => path_collision::note_run(key, path),
+            Some((path, key))
+                if reply.verdict.outcome == Outcome::Duplicate && !event.delivery.is_replay() =>
+            {
+                path_collision::check_duplicate(config, key, path);
+            }
+            _ => {}
+        }
+        if let Some(job) = event.job.as_ref().filter(|_| config.mode == Mode::Api) {
+            reply = Box::pin(reply.with_large_body(&job.entry)).await;
+        }
+        if let (Some(follow), Some(id)) = (&config.follow, &event.task_id)
+            && let Some(end) = reply.end.clone()
+            && let Err(error) = Box::pin(task_tracking::record_end(follow, id, end, reply.recorded)).await
+        {
+            reply = reply.task_not_updated(error);
+        }
+        respond(config, Some(&event), lease.as_ref(), reply)
+    }
+}
+
+/// The request for the handler: the same body, and the decoded delivery as an extension.
+fn handler_request<B: From<Bytes>>(config: &Config, delivery: &Delivery, head: Parts) -> Request<B> {
+    let body = delivery.body();
+    let mut request = Request::from_parts(head, B::from(body.clone()));
+    request.extensions_mut().insert(delivery.clone());
+    config.add_unguarded_lease(request.extensions_mut());
+    if body.len() > AXUM_LIMIT {
+        // The layer has already checked the size.
+        DefaultBodyLimit::disable().apply(&mut request);
+    }
+    // Unwrapped pushes may have no content type. axum's `Json` would return 415, and nack the message forever.
+    request.headers_mut().entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+    request
+}
+
+async fn first_failure(one: Response<Bytes>, other: Response<Bytes>) -> Response<Bytes> {
+    if one.status().is_success() { other } else { one }
+}

@@ -1,0 +1,195 @@
+//! Derives the keys of an event.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use http::request::Parts;
+
+use super::isolation;
+use crate::delivery::Delivery;
+use crate::inbox::reopen::reopen_for_redriven;
+use crate::key_rule::{CONTINUED_KEY, KeyRule};
+use crate::layer::config::Config;
+use crate::layer::rejection::{Rejection, Unkeyed};
+use crate::layer::task_tracking;
+use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
+use pushonce_core::key::{Consumer, InvalidKey, Key, join};
+use pushonce_core::lease::{Entry, Note, RunError};
+use pushonce_core::store::StoreError;
+use pushonce_core::store::record::Verb;
+use pushonce_core::verbs::{Job, SERIALIZE_WAIT, Settings};
+
+/// A decoded delivery from any sender, with its keys.
+pub(in crate::layer) struct Event {
+    pub(in crate::layer) delivery: Delivery,
+    /// The guarded run; `None` for an event without a key.
+    pub(in crate::layer) job: Option<Job>,
+    /// The id of the message's task, if the layer has a [`Follow`](crate::layer::Follow).
+    pub(in crate::layer) task_id: Option<String>,
+    /// Whether it has passed admission control, because it called the store before its claim.
+    pub(in crate::layer) is_admitted: bool,
+    /// Whether it has no key, and may run without one.
+    pub(in crate::layer) is_unguarded: bool,
+    pub(in crate::layer) is_undecoded: bool,
+    /// False if it runs under the key of an earlier rule, or one of its own.
+    pub(in crate::layer) has_derived_key: bool,
+    /// Whether its stored request was found done under one of its keys.
+    pub(in crate::layer) is_done: bool,
+}
+
+impl Event {
+    pub(in crate::layer) fn new(delivery: Delivery) -> Self {
+        Self {
+            delivery,
+            job: None,
+            task_id: None,
+            is_admitted: false,
+            is_unguarded: false,
+            is_undecoded: false,
+            has_derived_key: true,
+            is_done: false,
+        }
+    }
+
+    pub(in crate::layer) fn key(&self) -> Option<&Key> {
+        self.job.as_ref().map(|job| &job.entry.key)
+    }
+
+    /// Derives the keys by today's rules.
+    pub(in crate::layer) async fn derive_keys(
+        &mut self,
+        config: &Config,
+        head: &Parts,
+    ) -> Result<(), Rejection> {
+        if !config.fields.is_empty() {
+            self.delivery = self.delivery.clone().with_fields(&config.fields, head);
+        }
+        let delivery = &self.delivery;
+        let id = config.follow.as_deref().and_then(|follow| task_tracking::task_id(follow, delivery));
+        self.task_id = id.map(str::to_owned);
+        let Some(key) = find_key(config, &head.method, delivery, id)? else {
+            self.is_unguarded = true;
+            return Ok(());
+        };
+        let mut job = job_under(config, delivery, key)?;
+        let is_isolated = isolation::applies_to(delivery) && continued_key(config, delivery).is_none();
+        let is_redriven = delivery.attribute(REDRIVEN_FROM).is_some() && !delivery.is_replay();
+        if is_isolated || is_redriven || id.is_some() {
+            let _permit = Box::pin(config.store.admit()).await?;
+            self.is_admitted = true;
+            if is_isolated {
+                let key = Box::pin(isolation::isolate(config, delivery, id, job.entry.key.clone())).await?;
+                job.entry = Arc::new(Entry { store: config.store.clone(), key });
+            }
+            if is_redriven {
+                job.entry = Box::pin(resume_redriven(config, delivery, id, job.entry.clone())).await?;
+            }
+        }
+        self.job = Some(job);
+        Ok(())
+    }
+}
+
+/// `None` if the message has no key and the layer allows that. A message without an entity is rejected, because it could
+/// run at the same time as others of its entity.
+fn find_key(
+    config: &Config,
+    method: &Method,
+    delivery: &Delivery,
+    task_id: Option<&str>,
+) -> Result<Option<Key>, Rejection> {
+    if config.is_disabled {
+        return Ok(None);
+    }
+    if delivery.is_unidentified()
+        && config.serialize.is_none()
+        && config.key.find(delivery, task_id)?.is_none()
+    {
+        config.warn_once(
+            "a signed request has no id, so it runs without deduplication: unless it is a handshake or a command, check \
+             the sender's `id` and the key rule",
+        );
+        return Ok(None);
+    }
+    let text = match continued_key(config, delivery) {
+        Some(key) => Some(Cow::Borrowed(key)),
+        // If the rule finds no key, the id of the message's task is the key.
+        None => config.key.find(delivery, task_id)?.or(task_id.map(Cow::Borrowed)),
+    };
+    let Some(text) = text else {
+        entity_job(config, delivery, &delivery.note())?;
+        return if config.allow_unguarded {
+            Ok(None)
+        } else {
+            Err(Unkeyed::new(delivery, "key", &config.key).into())
+        };
+    };
+    // An update or a deletion is no duplicate of the POST with the same id.
+    let text =
+        if config.adds_method(method) { join(&[method.to_string(), text.into_owned()]).into() } else { text };
+    Ok(Some(Key::new(config.consumer.clone(), text).map_err(RunError::Key)?))
+}
+
+/// The guarded run of a message under this key, with its entity under `serialize`.
+pub(in crate::layer) fn job_under(config: &Config, delivery: &Delivery, key: Key) -> Result<Job, Rejection> {
+    let note = delivery.note();
+    let entity = entity_job(config, delivery, &note)?;
+    let digest = config.compares_payloads().then(|| delivery.digest()).transpose()?;
+    Ok(Job { entity, ..new_job(config, key, config.settings, digest, note) })
+}
+
+fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Option<Box<Job>>, Rejection> {
+    let Some(rule) = &config.serialize else { return Ok(None) };
+    let text =
+        rule.find(delivery, None)?.ok_or_else(|| Unkeyed::new(delivery, "entity for `serialize`", rule))?;
+    let key = entity_key(rule, &config.consumer, text.into_owned()).map_err(RunError::Key)?;
+    let wait = if config.settings.wait.is_zero() { Duration::ZERO } else { SERIALIZE_WAIT };
+    let settings =
+        Settings { verb: Verb::Mutex, wait: config.serialize_wait.unwrap_or(wait), ..config.settings };
+    Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
+}
+
+/// The key under which a redriven message resumes after its steps. Any publisher can name a key, so its record must
+/// confirm the redrive.
+async fn resume_redriven(
+    config: &Config,
+    delivery: &Delivery,
+    task_id: Option<&str>,
+    own: Arc<Entry>,
+) -> Result<Arc<Entry>, StoreError> {
+    if !config.key.uses_message_id(delivery, task_id) || task_id.is_some() {
+        return reopen_for_redriven(&own).await.map(|()| own);
+    }
+    let named = delivery.attribute(REDRIVEN_KEY).and_then(|key| text_of(config, key));
+    let Some(key) = named.and_then(|text| Key::new(config.consumer.clone(), text).ok()) else {
+        return Ok(own);
+    };
+    let key = key.in_logs(config.key_in_logs);
+    let is_confirmed = config.store.inspect(&key).await?.is_some_and(|found| found.record.is_redriven());
+    Ok(if is_confirmed { Arc::new(Entry { store: config.store.clone(), key }) } else { own })
+}
+
+/// The text of `consumer:text`, if the consumer is this layer's.
+fn text_of<'a>(config: &Config, key: &'a str) -> Option<&'a str> {
+    key.strip_prefix(config.consumer.as_str())?.strip_prefix(':').filter(|text| !text.is_empty())
+}
+
+/// The key that an earlier slice of this work has passed on.
+fn continued_key<'a>(config: &Config, delivery: &'a Delivery) -> Option<&'a str> {
+    config.next_slices.as_ref()?;
+    text_of(config, delivery.attribute(CONTINUED_KEY)?)
+}
+
+fn new_job(config: &Config, key: Key, settings: Settings, digest: Option<[u8; 32]>, note: Note) -> Job {
+    let key = key.in_logs(config.key_in_logs);
+    let entry = Arc::new(Entry { store: config.store.clone(), key });
+    Job { entry, settings, digest, note, entity: None }
+}
+
+/// The entity's key. Its consumer is reserved, so that it can't be equal to the key of a message.
+fn entity_key(rule: &KeyRule, consumer: &Consumer, text: String) -> Result<Key, InvalidKey> {
+    let scope = rule.scope_name().unwrap_or(consumer.as_str()).to_owned();
+    Key::new(Consumer::reserved("serialize"), join(&[scope, text]))
+}

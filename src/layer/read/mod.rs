@@ -1,0 +1,6 @@
+//! Reads a request: authenticates it, decodes its events, and derives their keys.
+
+mod isolation;
+pub(super) mod key;
+pub(super) mod replay;
+pub(super) mod request;

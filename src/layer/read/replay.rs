@@ -1,0 +1,105 @@
+//! Redeems the grant of a replay, and rebuilds the stored request.
+
+use chrono::SecondsFormat;
+use http::request::Parts;
+use http::{HeaderName, HeaderValue};
+use http_body::Body;
+
+use crate::body::{self, Limits};
+use crate::delivery::Delivery;
+use crate::inbox::storage::event::{Grant, StoredEvent};
+use crate::inbox::storage::grant::{self, GRANT_HEADER};
+use crate::inbox::storage::records::EventRecord;
+use crate::inbox::storage::request::{Format, StoredRequest, Supplied, full_uri};
+use crate::layer::config::Config;
+use crate::layer::rejection::{Rejection, ReplayRefusal};
+use pushonce_core::lease::RunError;
+use pushonce_core::store::BoxError;
+
+const RECEIVED_AT: HeaderName = HeaderName::from_static("pushonce-received-at");
+const MAX_SUPPLIED_BYTES: usize = 256 * 1024;
+
+/// The stored event that a delivery replays.
+pub(in crate::layer) struct Replaying {
+    pub(in crate::layer) record: EventRecord,
+    pub(in crate::layer) from_start: bool,
+}
+
+/// Replaces the headers and the query of `head`. Nothing else of the replay's own request reaches the handler.
+pub(in crate::layer) async fn read_replay<B>(
+    config: &Config,
+    head: &mut Parts,
+    body: B,
+) -> Result<(Delivery, Replaying), Rejection>
+where
+    B: Body<Error: Into<BoxError>>,
+{
+    let (grant, record, secret) = redeem(config, head).await?;
+    let event = &record.event;
+    let is_here = |request: &&StoredRequest| {
+        request.method == head.method.as_str()
+            && (grant.has_moved || request.target_path() == full_uri(head).path())
+            && event.consumer.as_deref() == Some(config.consumer.as_str())
+    };
+    let request = event.request.as_deref().filter(is_here).ok_or(ReplayRefusal::OtherRoute)?;
+    let supplied = read_supplied(&grant, &secret, body).await?;
+    let delivery = restore(event, request, &supplied, head)?;
+    if let Some(sender) = &config.sender {
+        request.sign(&**sender, head, &delivery, config.store.clock().wall());
+    }
+    let received_at = HeaderValue::try_from(event.received_at.to_rfc3339_opts(SecondsFormat::Micros, true));
+    head.headers.extend(received_at.ok().map(|time| (RECEIVED_AT, time)));
+    Ok((delivery, Replaying { record, from_start: grant.from_start }))
+}
+
+async fn redeem(config: &Config, head: &Parts) -> Result<(Grant, EventRecord, String), Rejection> {
+    if !config.allows_replay || config.is_disabled {
+        return Err(ReplayRefusal::NotAllowed.into());
+    }
+    let value = head.headers.get(GRANT_HEADER).and_then(|value| value.to_str().ok());
+    let (at, secret) =
+        value.and_then(|value| grant::parse(&config.store, value)).ok_or(ReplayRefusal::InvalidGrant)?;
+    if !config.replay_lookups.try_take() {
+        return Err(ReplayRefusal::RateLimited.into());
+    }
+    let _permit = config.store.admit().await.map_err(RunError::Store)?;
+    let (grant, record) =
+        grant::redeem(at, secret).await.map_err(RunError::Store)?.ok_or(ReplayRefusal::InvalidGrant)?;
+    config.replay_lookups.refund();
+    Ok((grant, record, secret.to_owned()))
+}
+
+/// The body is read only if the grant names it.
+async fn read_supplied<B>(grant: &Grant, secret: &str, body: B) -> Result<Supplied, Rejection>
+where
+    B: Body<Error: Into<BoxError>>,
+{
+    if !grant.has_body() {
+        return Ok(Supplied::default());
+    }
+    let (body, _) = body::read(body, Limits::of("the limit of supplied values", MAX_SUPPLIED_BYTES)).await?;
+    let body = std::str::from_utf8(&body).ok().filter(|body| grant.allows_body(secret, body));
+    Ok(body.and_then(|body| serde_json::from_str(body).ok()).ok_or(ReplayRefusal::InvalidGrant)?)
+}
+
+fn restore(
+    event: &StoredEvent,
+    request: &StoredRequest,
+    supplied: &Supplied,
+    head: &mut Parts,
+) -> Result<Delivery, Rejection> {
+    let body = request.body(event.data.as_ref());
+    request.restore_head(head, &body, supplied);
+    Ok(match request.format {
+        Format::Push => Delivery::decode(&head.headers, body)?,
+        Format::Bare => Delivery::bare(body),
+        Format::Event => {
+            let restored =
+                supplied.headers.iter().filter(|(name, _)| request.omitted_attributes.contains(name));
+            let attributes = restored.map(|(name, value)| (name, value)).chain(&event.attributes);
+            let delivery =
+                Delivery::new(event.source_message_id.as_deref(), body).with_attempt(event.attempts);
+            attributes.fold(delivery, |delivery, (name, value)| delivery.with_attribute(name, value))
+        }
+    })
+}

@@ -1,0 +1,100 @@
+//! Writes the log line of a delivery, and calls the hooks.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use chrono::{DateTime, SecondsFormat};
+use tracing::Level;
+
+use crate::delivery::Delivery;
+use crate::layer::config::Config;
+use crate::layer::report::Report;
+use pushonce_core::chain::{OneLine, chain};
+use pushonce_core::lease::Lease;
+use pushonce_core::outcome::Verdict;
+use pushonce_core::store::record::Receipt;
+
+/// Log filters and alerts depend on it.
+const TARGET: &str = "pushonce::layer::report";
+
+pub(super) fn log(config: &Config, verdict: Verdict, report: &Report<'_>) {
+    let message_id = report.delivery.and_then(Delivery::message_id).map(|id| report.id_shown(id));
+    let completed_by = report.receipt().and_then(|receipt| receipt.message.as_deref());
+    let completed_by = completed_by.map(|id| report.id_shown(id));
+    // A macro, because `tracing` needs a constant level.
+    macro_rules! event {
+        ($level:expr) => {
+            tracing::event!(
+                target: TARGET,
+                $level,
+                event = report.outcome.name(),
+                status = report.status,
+                handler_status = report.handler_status,
+                consumer = %report.consumer,
+                key = report.key_shown(),
+                message_id = message_id.as_deref(),
+                subscription = report.delivery.and_then(Delivery::subscription),
+                delivery_attempt = report.delivery.and_then(Delivery::attempt),
+                message_age_seconds = report.message_age().map(seconds),
+                fence = report.lease.map(Lease::fence),
+                history = report.history().map(|(name, _)| name),
+                runs = report.history().map(|(_, runs)| runs),
+                lease_left_seconds = report.lease.map(|lease| seconds(lease.left())),
+                completed_by = completed_by.as_deref(),
+                completed_by_subscription = report.receipt().and_then(|receipt| receipt.delivery.as_deref()),
+                completed_at = report.receipt().map(at),
+                step = report.failed_step(),
+                replay = report.delivery.is_some_and(Delivery::is_replay).then_some(true),
+                error = report.error_shown(),
+                "{}",
+                Line(report),
+            )
+        };
+    }
+    match verdict.level() {
+        Level::ERROR => event!(Level::ERROR),
+        Level::WARN => event!(Level::WARN),
+        Level::INFO => event!(Level::INFO),
+        _ => event!(Level::DEBUG),
+    }
+    for (outcome, hook) in &config.hooks {
+        if *outcome != report.outcome {
+            continue;
+        }
+        let failed = match catch_unwind(AssertUnwindSafe(|| hook(report))) {
+            Ok(Ok(())) => continue,
+            Ok(Err(error)) => chain(&*error),
+            Err(panic) => pushonce_core::verbs::panic_message(&*panic),
+        };
+        let failed = report.hidden_in(&failed);
+        tracing::warn!(target: TARGET, outcome = %report.outcome, failed, "a hook failed; the response stays the same");
+    }
+}
+
+/// The message of the log line: `failed orders:po-1: the handler returned 500`.
+struct Line<'a>(&'a Report<'a>);
+
+impl fmt::Display for Line<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.outcome.name())?;
+        if let Some(key) = self.0.key_shown() {
+            write!(f, " {}", OneLine(&key))?;
+        }
+        match self.0.error_shown() {
+            Some(error) => write!(f, ": {}", OneLine(&error)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Seconds, rounded down to the millisecond.
+fn seconds(time: Duration) -> f64 {
+    Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)).as_secs_f64()
+}
+
+/// When the key was completed.
+fn at(receipt: &Receipt) -> String {
+    let time = i64::try_from(receipt.at).ok().and_then(DateTime::from_timestamp_micros);
+    time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Micros, true)
+}

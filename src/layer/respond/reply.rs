@@ -1,0 +1,232 @@
+//! Maps the result of a run to the HTTP response. `docs/answers.md` has the same as a table.
+
+use bytes::Bytes;
+use http::header::RETRY_AFTER;
+use http::{Response, StatusCode};
+
+use super::consumer_collision::{self, Route};
+use crate::follow::End;
+use crate::layer::admit::finish::Fate;
+use crate::layer::config::{Config, Mode};
+use crate::layer::options::PayloadCheck;
+use crate::layer::read::key::Event;
+use crate::layer::rejection::Rejection;
+use crate::layer::run::end::{Finished, RunEnd};
+use crate::layer::stored_response;
+use pushonce_core::chain::chain;
+use pushonce_core::lease::{Entry, RunError, Skip};
+use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
+use pushonce_core::store::BoxError;
+use pushonce_core::store::record::{Progress, Verb};
+use pushonce_core::verbs::Uncertain;
+
+/// The largest `Retry-After`, in seconds: the longest backoff of Pub/Sub.
+const MAX_RETRY_AFTER: u64 = 600;
+
+/// The response to a push, and the reason for it.
+pub(in crate::layer) struct Reply {
+    pub(in crate::layer) verdict: Verdict,
+    pub(in crate::layer) response: Response<Bytes>,
+    /// The status that the handler returned.
+    pub(in crate::layer) handler_status: Option<StatusCode>,
+    pub(in crate::layer) error: Option<BoxError>,
+    /// The final result of the work, if it has one.
+    pub(in crate::layer) end: Option<End>,
+    /// Whether the end is recorded, so that a redelivery does not run the handler.
+    pub(in crate::layer) recorded: bool,
+    /// Whether the sender must not replace the status.
+    pub(in crate::layer) has_own_status: bool,
+}
+
+impl Reply {
+    fn new(verdict: Verdict, error: impl Into<BoxError>) -> Self {
+        let (response, error) = (Response::default(), Some(error.into()));
+        Self {
+            verdict,
+            response,
+            handler_status: None,
+            error,
+            end: None,
+            recorded: true,
+            has_own_status: false,
+        }
+    }
+
+    /// For a request that is handled without a run.
+    pub(in crate::layer) fn rejected(config: &Config, why: Rejection) -> Self {
+        // `IdempotencyKey` would return 422, which blames the request's body.
+        let has_own_status = matches!(why, Rejection::Unowned(_)) && config.mode == Mode::Api;
+        Self { has_own_status, ..Self::new(why.verdict(), why) }
+    }
+
+    /// For an event that was not admitted.
+    pub(in crate::layer) fn not_admitted(
+        config: &Config,
+        route: &Route,
+        event: &Event,
+        why: Rejection,
+    ) -> (Self, Fate) {
+        let is_closed = matches!(why, Rejection::Unwanted { .. });
+        let reply = match why {
+            Rejection::Done => return (Self::rejected(config, why), Fate::Duplicate),
+            Rejection::Discarded => return (Self::rejected(config, why), Fate::Unchanged),
+            Rejection::Run(RunError::Skipped(skip)) => Self::skipped(config, route, event, skip),
+            Rejection::Run(error) => Self::new(outcome_of(&error), error),
+            why => Self::rejected(config, why),
+        };
+        let fate = match (&reply.end, reply.verdict.outcome) {
+            _ if is_closed => Fate::Succeeded,
+            (Some(End::Completed(_)), _) => Fate::Duplicate,
+            (Some(End::DeadLettered), _) => Fate::Unchanged,
+            // This says nothing about the event, and must not hide its last error.
+            _ if event.delivery.is_replay() => Fate::Unchanged,
+            (_, Outcome::InProgress | Outcome::Lost) => Fate::Failed { error: String::new(), has_run: false },
+            _ => reply.failed(config, None, false),
+        };
+        (reply, fate)
+    }
+
+    pub(in crate::layer) fn from_run(config: &Config, event: &Event, finished: Finished) -> (Self, Fate) {
+        let Finished { end, lease, handler_status, diagnosis } = finished;
+        let dead_letter = |status| Verdict::new(Outcome::DeadLettered, status);
+        let reply = match end {
+            RunEnd::Succeeded { response, result, uncertain } => {
+                let outcome = match uncertain {
+                    _ if event.job.is_none() => Outcome::Unguarded,
+                    None => Outcome::Ran,
+                    Some(_) => Outcome::Uncertain,
+                };
+                // Pub/Sub acks only some of the successes, so it gets 200 for each.
+                let status = if config.mode == Mode::Api { response.status() } else { StatusCode::OK };
+                Self {
+                    verdict: Verdict::new(outcome, status),
+                    response,
+                    handler_status,
+                    error: uncertain
+                        .map(|why| format!("done, but not recorded, so it may run again: {why}").into()),
+                    end: Some(End::Completed(result)),
+                    recorded: uncertain.is_none(),
+                    has_own_status: false,
+                }
+            }
+            RunEnd::FailedAfterCommit { error, result } => {
+                Self { end: Some(End::Completed(result)), ..Self::new(outcome_of(&*error), error) }
+            }
+            RunEnd::Failed { error, verdict, response } => Self { response, ..Self::new(verdict, error) },
+            RunEnd::GivenUp { error, uncertain: None } => {
+                Self { end: Some(End::DeadLettered), ..Self::new(dead_letter(StatusCode::OK), error) }
+            }
+            RunEnd::GivenUp { error, uncertain: Some(uncertain) } => {
+                let (status, why) = match uncertain {
+                    // The message is in the topic. A nack would publish it again.
+                    Uncertain::Unrecorded => (StatusCode::OK, "but not recorded yet"),
+                    // Another run has the key, and its result counts.
+                    Uncertain::FencedOut => {
+                        (StatusCode::INTERNAL_SERVER_ERROR, "but another run has the key now")
+                    }
+                };
+                let error = format!(
+                    "sent to the dead letters, {why}: {}",
+                    error.source().map(chain).unwrap_or_default()
+                );
+                let end = status.is_success().then_some(End::DeadLettered);
+                Self { recorded: false, end, ..Self::new(dead_letter(status), error) }
+            }
+            RunEnd::NotGivenUp(error) => Self::new(dead_letter(StatusCode::INTERNAL_SERVER_ERROR), error),
+            RunEnd::Continued(error) => Self::new(Verdict::new(Outcome::Continued, StatusCode::OK), error),
+            RunEnd::Aborted(error) => Self::new(outcome_of(&error), error),
+        };
+        let fate = match &reply.end {
+            Some(End::Completed(_)) => Fate::Succeeded,
+            Some(_) => Fate::GivenUp,
+            None if reply.verdict.outcome == Outcome::Continued => Fate::Continued,
+            None => reply.failed(config, diagnosis, lease.is_some() || event.job.is_none()),
+        };
+        let reply = Self { handler_status, ..reply };
+        // `at_most_once` marked the key before the work began, so there is no second run.
+        if config.settings.verb == Verb::AtMostOnce && lease.is_some() && !reply.verdict.status.is_success() {
+            let verdict = Verdict::new(Outcome::Lost, reply.verdict.status);
+            return (Self { verdict, end: Some(End::Lost), recorded: true, ..reply }, fate);
+        }
+        (reply, fate)
+    }
+
+    fn failed(&self, config: &Config, diagnosis: Option<String>, has_run: bool) -> Fate {
+        let error = diagnosis.or_else(|| Some(chain(&**self.error.as_ref()?))).unwrap_or_default();
+        Fate::Failed { error: config.text_to_store(&error), has_run }
+    }
+
+    fn skipped(config: &Config, route: &Route, event: &Event, skip: Skip) -> Self {
+        let by_message_id = config.is_keyed_by_id(event.task_id.as_deref());
+        let (verdict, end) = match &skip {
+            Skip::InProgress { .. } => (outcome_of(&skip), None),
+            // A message id names one message. Another payload is another message, and its work is not done yet.
+            Skip::Duplicate { conflict: true, .. } if by_message_id => {
+                (Verdict::new(Outcome::Conflict, StatusCode::INTERNAL_SERVER_ERROR), None)
+            }
+            // Without a receipt, neither payload has been handled, so nothing may be acked.
+            Skip::Duplicate { conflict: true, receipt }
+                if config.check == PayloadCheck::Refuse || receipt.is_none() =>
+            {
+                (Verdict::new(Outcome::Conflict, StatusCode::CONFLICT), None)
+            }
+            // The run that did the work may have crashed before it updated its task.
+            Skip::Duplicate { receipt, .. } => match receipt.as_ref().map(|receipt| receipt.progress) {
+                // An earlier run marked the key and did not finish. `at_most_once` does not run it again.
+                Some(Progress::Started) => {
+                    (Verdict::new(Outcome::Lost, StatusCode::NO_CONTENT), Some(End::Lost))
+                }
+                Some(Progress::Rejected) => (outcome_of(&skip), Some(End::DeadLettered)),
+                Some(Progress::Finished) | None => {
+                    let result = receipt.as_ref().and_then(|receipt| receipt.result.clone());
+                    (outcome_of(&skip), Some(End::Completed(result)))
+                }
+            },
+        };
+        if let Skip::Duplicate { receipt: Some(receipt), .. } = &skip
+            && !by_message_id
+        {
+            consumer_collision::log_other_source(&config.consumer, receipt, &event.delivery);
+        }
+        if let Skip::Duplicate { receipt, conflict: false } = &skip
+            && config.mode == Mode::Api
+            && verdict.outcome == Outcome::Duplicate
+        {
+            let response =
+                stored_response::to_response(receipt.as_ref().and_then(|receipt| receipt.result.as_ref()));
+            let (status, verdict) = (response.status(), verdict.with_status(response.status()));
+            return Self { response, end, handler_status: Some(status), ..Self::new(verdict, skip) };
+        }
+        let mut response = Response::default();
+        match &skip {
+            Skip::InProgress { left } => {
+                let seconds = left.as_secs().saturating_add(1).min(MAX_RETRY_AFTER);
+                response.headers_mut().insert(RETRY_AFTER, seconds.into());
+            }
+            Skip::Duplicate { receipt, .. } => {
+                let done_by = receipt.as_ref().and_then(|receipt| receipt.delivery.as_deref());
+                consumer_collision::log_once(&config.consumer, route, done_by, event.delivery.subscription());
+            }
+        }
+        Self { response, end, ..Self::new(verdict, skip) }
+    }
+
+    /// Reads the body of a replayed response from its chunks.
+    pub(in crate::layer) async fn with_large_body(mut self, entry: &Entry) -> Self {
+        match stored_response::load_body(entry, &mut self.response).await {
+            Ok(()) => self,
+            Err(error) => Self::new(outcome_of(&error), error),
+        }
+    }
+
+    /// The task could not be updated. A nack brings a redelivery, which tries again. If the end is not recorded the
+    /// redelivery would repeat the work, so the response stays.
+    pub(in crate::layer) fn task_not_updated(self, error: BoxError) -> Self {
+        if self.recorded {
+            let verdict = Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE);
+            return Self { handler_status: self.handler_status, ..Self::new(verdict, error) };
+        }
+        let before = self.error.map(|error| format!("{}; and ", chain(&*error))).unwrap_or_default();
+        Self { error: Some(format!("{before}{}", chain(&*error)).into()), ..self }
+    }
+}

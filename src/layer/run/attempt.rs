@@ -1,0 +1,55 @@
+//! Describes a run for the attempts that its key records.
+
+use bytes::Bytes;
+use http::Response;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+
+use super::handler::{HandlerFailed, Unsuccessful};
+use crate::form::media_type;
+use pushonce_core::__private::Diagnosis;
+use pushonce_core::chain::{chain, find};
+use pushonce_core::lease::{DeadLetter, Lease};
+use pushonce_core::outcome::outcome_of;
+
+/// How much of a failed response's body stands in for an error.
+const MAX_EXCERPT_BYTES: usize = 200;
+
+/// The proxy's error for a 5xx, which says less than the failed step or the response does.
+#[derive(Debug, thiserror::Error)]
+#[error("the service failed, and its own log says why")]
+pub struct ServiceFailed;
+
+pub(super) fn diagnose(lease: Option<&Lease>, unsuccessful: &Unsuccessful) -> Diagnosis {
+    let (step, error) = (lease.and_then(Lease::failed_step), unsuccessful.error());
+    let step_error = step.as_ref().and_then(|step| step.error.clone());
+    let failed = match unsuccessful {
+        Unsuccessful::Responded(failed) => Some(&**failed),
+        _ => None,
+    };
+    let outcome = failed.map_or_else(|| outcome_of(error), HandlerFailed::verdict).outcome;
+    let cause = match failed {
+        Some(failed) if find::<ServiceFailed>(failed).is_some() => None,
+        Some(failed) => std::error::Error::source(failed).map(chain),
+        None => Some(chain(error)),
+    };
+    // The handler may have tolerated the step's error, and failed for another reason.
+    let is_unrelated =
+        cause.as_ref().zip(step_error.as_ref()).is_some_and(|(cause, step)| !cause.contains(step));
+    let error = (DeadLetter::find(error).map(|letter| letter.reason))
+        .or(step_error.filter(|_| cause.is_none()))
+        .or(cause)
+        .or_else(|| Some(format!("{error}: {}", excerpt(&failed?.response)?)))
+        .unwrap_or_else(|| error.to_string());
+    Diagnosis { outcome, step: step.filter(|_| !is_unrelated).map(|step| step.name), error }
+}
+
+/// The beginning of a 5xx's plain text or JSON. A 4xx often quotes the request.
+fn excerpt(response: &Response<Bytes>) -> Option<String> {
+    let media = response.headers().get(CONTENT_TYPE).and_then(|media| media.to_str().ok()).map(media_type);
+    let is_text = response.status().is_server_error()
+        && media.is_none_or(|media| media == "text/plain" || media.ends_with("json"));
+    let start = &response.body()[..response.body().len().min(MAX_EXCERPT_BYTES)];
+    let text = start.utf8_chunks().next()?.valid().trim();
+    (is_text && !text.is_empty() && !response.headers().contains_key(CONTENT_ENCODING))
+        .then(|| text.to_owned())
+}

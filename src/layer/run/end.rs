@@ -1,0 +1,58 @@
+//! `RunEnd`: how a run has ended.
+
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use serde_json::Value;
+
+use pushonce_core::lease::{Lease, RunError};
+use pushonce_core::outcome::Verdict;
+use pushonce_core::store::BoxError;
+use pushonce_core::verbs::Uncertain;
+
+pub(in crate::layer) struct Finished {
+    pub(in crate::layer) end: RunEnd,
+    /// `None` if the event has no key, or its handler never began.
+    pub(in crate::layer) lease: Option<Lease>,
+    /// The status that the handler returned.
+    pub(in crate::layer) handler_status: Option<StatusCode>,
+    /// The error as an operator should read it, if the handler has returned one.
+    pub(in crate::layer) diagnosis: Option<String>,
+}
+
+pub(in crate::layer) enum RunEnd {
+    Succeeded {
+        response: Response<Bytes>,
+        result: Option<Value>,
+        uncertain: Option<Uncertain>,
+    },
+    /// The handler committed its key, and then failed.
+    FailedAfterCommit {
+        error: BoxError,
+        result: Option<Value>,
+    },
+    /// The handler failed, and may run again.
+    Failed {
+        error: BoxError,
+        verdict: Verdict,
+        response: Response<Bytes>,
+    },
+    /// The event is stored or published as a dead letter.
+    GivenUp {
+        error: BoxError,
+        uncertain: Option<Uncertain>,
+    },
+    /// It should be a dead letter, but that was not confirmed.
+    NotGivenUp(BoxError),
+    /// Its next slice is published.
+    Continued(BoxError),
+    /// The store, a shutdown or the handler's own transaction has decided.
+    Aborted(RunError),
+}
+
+/// What has become of a handler that did not succeed, before its key is settled.
+pub(super) enum Stop {
+    Failed { verdict: Verdict, response: Response<Bytes> },
+    GivenUp,
+    NotGivenUp,
+    Continued,
+}

@@ -1,0 +1,123 @@
+//! Turns a message into a dead letter, if its handler rejects it or it has failed too often.
+
+use chrono::SecondsFormat;
+
+use super::end::Stop;
+use super::handler::Unsuccessful;
+use super::republish::{InvalidMessage, RepublishError, copy_message, prove, publish};
+use crate::inbox::storage::letter::Source;
+use crate::layer::admit::keeper::Keeper;
+use crate::layer::config::Config;
+use crate::layer::read::key::Event;
+use crate::publish::{MAX_VALUE_BYTES, Message};
+use crate::pubsub::dead_letter::{
+    CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
+    SUBSCRIPTION_PROJECT,
+};
+use pushonce_core::chain::chain;
+use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
+use pushonce_core::store::BoxError;
+
+/// Fails if a run that could not give up by itself has reached `max_failures`.
+pub(super) async fn check_failures(
+    config: &Config,
+    event: &Event,
+    lease: &Lease,
+) -> Result<(), Unsuccessful> {
+    let is_due = matches!(lease.history(), History::Unknown { .. }) && !event.delivery.is_replay();
+    match config.max_failures {
+        Some(max) if is_due && lease.failed_runs().await >= max => Err(Unsuccessful::TooManyFailures),
+        _ => Ok(()),
+    }
+}
+
+/// Returns what has become of the message unless it has simply failed, and the error for its lease. `counts` is whether
+/// this failure counts toward `max_failures`.
+pub(super) async fn give_up_if_due(
+    config: &Config,
+    event: &Event,
+    keeper: &mut Keeper,
+    lease: Option<&Lease>,
+    failed: Unsuccessful,
+    counts: bool,
+) -> (Option<Stop>, BoxError) {
+    let failures = match lease.filter(|_| counts && config.max_failures.is_some()) {
+        Some(lease) => lease
+            .failed_runs()
+            .await
+            .saturating_add((!matches!(failed, Unsuccessful::TooManyFailures)).into()),
+        None => 0,
+    };
+    let failed = failed.into_error();
+    let (source, reason) = match DeadLetter::find(&*failed) {
+        _ if config.dead_letters.is_none() && !config.stores_dead_letters() => return (None, failed),
+        Some(letter) => (Source::Handler, letter.reason),
+        None if config.max_failures.is_some_and(|max| failures >= max) => {
+            (Source::Failures, format!("gave up after {failures} failed runs"))
+        }
+        None => return (None, failed),
+    };
+    match give_up(config, event, keeper, lease, source, truncate_reason(&reason)).await {
+        Ok(()) => (Some(Stop::GivenUp), Rejected { source: failed }.into()),
+        Err(NotOurs::Committed) => (None, failed),
+        Err(NotOurs::Unknown(why)) => (
+            Some(Stop::NotGivenUp),
+            RepublishError { what: "not sent to the dead letters", why, source: failed }.into(),
+        ),
+    }
+}
+
+/// A run that has lost its key stores and publishes nothing.
+async fn give_up(
+    config: &Config,
+    event: &Event,
+    keeper: &mut Keeper,
+    lease: Option<&Lease>,
+    source: Source,
+    reason: &str,
+) -> Result<(), NotOurs> {
+    let not_stored = |error| NotOurs::Unknown(chain(&error));
+    if let Some(lease) = lease.filter(|_| config.stores_dead_letters()) {
+        lease.retain_for_dead_letter(&keeper.id(event)).await;
+    }
+    let limit = prove(lease).await?;
+    if let Some(lease) = lease {
+        lease.retain_steps().await.map_err(not_stored)?;
+    }
+    if config.stores_dead_letters() {
+        keeper.give_up(event, source, reason).await.map_err(not_stored)?;
+    }
+    let Some((publisher, topic)) = &config.dead_letters else { return Ok(()) };
+    publish(&**publisher, topic, dead_letter(config, event, reason), limit).await
+}
+
+/// The dead letter: the message with the attributes that Pub/Sub adds to a dead letter, and ours.
+fn dead_letter(config: &Config, event: &Event, reason: &str) -> Result<Message, InvalidMessage> {
+    let delivery = &event.delivery;
+    let note = delivery.note();
+    let (project, subscription) = delivery.subscription().and_then(split_subscription).unzip();
+    let published = delivery.publish_time().map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, false));
+    let set = [
+        (DELIVERY_COUNT, Some(delivery.attempt().unwrap_or(1).to_string())),
+        (SUBSCRIPTION, subscription.map(str::to_owned)),
+        (SUBSCRIPTION_PROJECT, project.map(str::to_owned)),
+        (PUBLISH_TIME, published),
+        (REASON, Some(reason.to_owned())),
+        (CONSUMER, Some(config.consumer.to_string())),
+        (KEY, event.key().map(|key| key.text().to_owned())),
+        (SOURCE_MESSAGE_ID, note.message.map(|id| id.to_string())),
+    ];
+    copy_message(delivery, set.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))))
+}
+
+/// Splits the full name of a subscription into its project and its short name.
+fn split_subscription(full: &str) -> Option<(&str, &str)> {
+    full.strip_prefix("projects/")?.split_once("/subscriptions/")
+}
+
+/// Cuts a reason to the length that an attribute can have.
+fn truncate_reason(reason: &str) -> &str {
+    let boundary = |end: &usize| reason.is_char_boundary(*end);
+    let end = (0..=MAX_VALUE_BYTES.min(reason.len())).rev().find(boundary);
+    &reason[..end.unwrap_or_default()]
+}

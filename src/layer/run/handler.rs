@@ -1,0 +1,206 @@
+//! Calls the wrapped service once, and reads its response to the end.
+
+use std::error::Error;
+use std::fmt;
+use std::pin::pin;
+
+use axum_core::response::IntoResponse as _;
+use bytes::{Buf as _, BufMut as _, Bytes};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::{HeaderValue, Request, Response, StatusCode};
+use http_body::Body;
+use http_body_util::BodyExt as _;
+use tower_service::Service;
+
+use crate::ack::{Failure, HandlerResult};
+use crate::extract::layer_guards;
+use crate::layer::config::{Config, Mode};
+use crate::layer::stored_response::{self, Retryable};
+use pushonce_core::chain::chain;
+use pushonce_core::lease::{Cause, Continued, Lease, StepError};
+use pushonce_core::outcome::{Outcome, Verdict};
+use pushonce_core::store::BoxError;
+
+/// The remedy for a handler that ends in a bare `?` on a `lock` whose work was done before.
+const DONE_INSIDE: &str = "a `lock` inside the handler was done before: wrap it in `unless_done` to go on";
+
+/// The size limit of a handler's response, whose body Pub/Sub ignores.
+const RESPONSE_LIMIT: usize = 1024 * 1024;
+
+/// Calls the handler and reads its response to the end, because a streamed body may do work. If responses are replayed, each
+/// final one is a success that duplicates get again, except a [`Failure`](crate::Failure).
+pub(super) async fn call<S, B, R>(
+    mut ready: S,
+    mut request: Request<B>,
+    lease: Option<Lease>,
+    config: &Config,
+) -> Result<Response<Bytes>, Unsuccessful>
+where
+    S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>>,
+    R: Body<Error: Into<BoxError>>,
+{
+    layer_guards();
+    if let Some(lease) = &lease {
+        request.extensions_mut().insert(lease.clone());
+    }
+    let response = ready.call(request).await.map_err(|error| Unsuccessful::Error(error.into()))?;
+    let (parts, body) = response.into_parts();
+    let replays_responses = config.mode == Mode::Api;
+    // A client needs the whole response, and the work is done.
+    let limit = if replays_responses { usize::MAX } else { config.response_limit.unwrap_or(RESPONSE_LIMIT) };
+    let body = read_to_end(body, limit)
+        .await
+        .map_err(|error| Unsuccessful::Error(format!("the handler's response: {}", chain(&*error)).into()))?;
+    let mut response = Response::from_parts(parts, Bytes::new());
+    match body {
+        Some(body) => *response.body_mut() = body,
+        None => {
+            tracing::warn!(target: "pushonce::layer::handler", limit, "the body of the handler's response is too large, and is not passed on");
+            stored_response::omit_body(response.headers_mut());
+        }
+    }
+    let status = response.status();
+    // A `Failure` can have the status 204, if another key inside the handler was a duplicate. It is still a failure.
+    let is_retryable = response.extensions().get::<Verdict>().is_some()
+        || response.extensions().get::<Retryable>().is_some()
+        || (!status.is_success() && lease.as_ref().and_then(Lease::rejection).is_some())
+        || (status.is_server_error() && lease.as_ref().is_some_and(Lease::has_failed_step));
+    if replays_responses && stored_response::is_final(status) && !is_retryable {
+        if let Some(lease) = &lease {
+            Box::pin(stored_response::store(lease, &response, config.settings.ttl)).await;
+        }
+        return Ok(response);
+    }
+    if !status.is_success() || is_retryable {
+        if let Some(letter) = lease.as_ref().and_then(Lease::rejection) {
+            response.extensions_mut().extend(Failure::new(letter).into_response().into_parts().0.extensions);
+        }
+        return Err(Unsuccessful::Responded(Box::new(HandlerFailed::new(response))));
+    }
+    if let (Some(HandlerResult(result)), Some(lease)) = (response.extensions_mut().remove(), &lease) {
+        match lease.set_result(result) {
+            // A failure would repeat the work.
+            Err(error) if error.is::<StepError>() => {
+                tracing::error!(target: "pushonce::layer::handler", %error, "the key is done without a result");
+            }
+            set => set.map_err(Unsuccessful::Error)?,
+        }
+    }
+    Ok(response)
+}
+
+/// Reads a body to its end. `None` if it is longer than `limit`.
+async fn read_to_end<R: Body<Error: Into<BoxError>>>(
+    body: R,
+    limit: usize,
+) -> Result<Option<Bytes>, BoxError> {
+    let (mut body, mut whole) = (pin!(body), Some(Vec::new()));
+    loop {
+        // An endless body that is always ready must not keep the time limit from ending the work.
+        if whole.is_none() {
+            tokio::task::yield_now().await;
+        }
+        let Some(frame) = body.frame().await else { return Ok(whole.map(Bytes::from)) };
+        let Ok(data) = frame.map_err(Into::into)?.into_data() else { continue };
+        match &mut whole {
+            Some(whole) if data.remaining() <= limit - whole.len() => whole.put(data),
+            _ => whole = None,
+        }
+    }
+}
+
+/// Why a handler has no success.
+pub(super) enum Unsuccessful {
+    Responded(Box<HandlerFailed>),
+    /// The service or its response's body has failed.
+    Error(BoxError),
+    /// It was not called, because the last of its runs never reported back and `max_failures` is reached.
+    TooManyFailures,
+    /// It was dropped between two steps.
+    SliceEnded,
+}
+
+impl Unsuccessful {
+    pub(super) fn error(&self) -> &(dyn Error + 'static) {
+        match self {
+            Self::Responded(failed) => &**failed,
+            Self::Error(error) => &**error,
+            Self::TooManyFailures => &TooManyFailures,
+            Self::SliceEnded => &Continued,
+        }
+    }
+
+    pub(super) fn into_error(self) -> BoxError {
+        match self {
+            Self::Responded(failed) => failed,
+            Self::Error(error) => error,
+            Self::TooManyFailures => TooManyFailures.into(),
+            Self::SliceEnded => Continued.into(),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the last run crashed, panicked or timed out, and `max_failures` is reached")]
+struct TooManyFailures;
+
+/// The handler did not return a success.
+pub(super) struct HandlerFailed {
+    pub(super) status: StatusCode,
+    pub(super) response: Response<Bytes>,
+    cause: Option<Cause>,
+    /// What to change in the program, if that is known.
+    remedy: Option<&'static str>,
+}
+
+impl HandlerFailed {
+    fn new(mut response: Response<Bytes>) -> Self {
+        let cause = response.extensions().get::<Cause>().cloned();
+        let found = response.extensions().get::<Verdict>().map(|verdict| verdict.outcome);
+        let remedy = matches!(found, Some(Outcome::Duplicate | Outcome::Conflict)).then_some(DONE_INSIDE);
+        if let Some(remedy) = remedy {
+            *response.body_mut() = Bytes::from_static(remedy.as_bytes());
+            response.headers_mut().remove(CONTENT_LENGTH);
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+        }
+        Self { status: response.status(), response, cause, remedy }
+    }
+
+    /// The outcome, and the status to return: 4xx and 5xx as they are, otherwise 500.
+    pub(super) fn verdict(&self) -> Verdict {
+        let failing = self.status.is_client_error() || self.status.is_server_error();
+        let status = if failing { self.status } else { StatusCode::INTERNAL_SERVER_ERROR };
+        let plain = Verdict::new(Outcome::Failed, status);
+        self.response.extensions().get::<Verdict>().map_or(plain, |found| inner_verdict(*found, status))
+    }
+}
+
+/// The outcome for the layer of an error inside the handler. A duplicate or an outage inside the handler is a failure
+/// of the handler, because it says nothing about the layer's own key.
+pub(super) fn inner_verdict(found: Verdict, status: StatusCode) -> Verdict {
+    match found.outcome {
+        Outcome::InProgress | Outcome::Misuse => found,
+        _ => Verdict::new(Outcome::Failed, status),
+    }
+}
+
+impl fmt::Debug for HandlerFailed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HandlerFailed").field("status", &self.status).field("cause", &self.cause).finish()
+    }
+}
+
+impl fmt::Display for HandlerFailed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.remedy {
+            Some(remedy) => f.write_str(remedy),
+            None => write!(f, "the handler returned {}", self.status),
+        }
+    }
+}
+
+impl Error for HandlerFailed {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.cause.as_ref().map(|cause| &**cause.0 as &(dyn Error + 'static))
+    }
+}

@@ -1,0 +1,9 @@
+//! Runs the handler under the event's claims, and says how that ended.
+
+pub(super) mod attempt;
+pub(super) mod end;
+mod give_up;
+pub(super) mod handler;
+mod republish;
+mod slices;
+pub(super) mod work;

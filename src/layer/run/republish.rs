@@ -1,0 +1,89 @@
+//! Publishes a message again on behalf of a run that still has its key.
+
+use std::time::Duration;
+
+use crate::delivery::{BadData, Delivery};
+use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES, Message, Publisher};
+use pushonce_core::chain::chain;
+use pushonce_core::lease::{Lease, NotOurs};
+use pushonce_core::store::BoxError;
+use pushonce_core::time::{NoAnswer, answer_within};
+
+/// The time limit of a publish, even if the lease is longer.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Proves that the run still has its key, and returns the time limit of a publish.
+pub(super) async fn prove(lease: Option<&Lease>) -> Result<Duration, NotOurs> {
+    match lease {
+        None => Ok(PUBLISH_TIMEOUT),
+        Some(lease) => Ok(lease.prove().await?.min(PUBLISH_TIMEOUT)),
+    }
+}
+
+/// Publishes once.
+pub(super) async fn publish(
+    publisher: &dyn Publisher,
+    topic: &str,
+    message: Result<Message, InvalidMessage>,
+    limit: Duration,
+) -> Result<(), NotOurs> {
+    let publish = async || Ok::<_, BoxError>(publisher.publish(topic, &message?).await?);
+    Err(NotOurs::Unknown(match answer_within(limit, publish).await {
+        Ok(Ok(_)) => return Ok(()),
+        Ok(Err(error)) => chain(&*error),
+        Err(NoAnswer::Panicked) => "the publisher panicked".to_owned(),
+        Err(NoAnswer::TimedOut) => format!("the publisher did not respond within {limit:?}"),
+    }))
+}
+
+/// The topic or the store did not confirm the message. The delivery is nacked, as after any failure.
+#[derive(Debug, thiserror::Error)]
+#[error("{what}: {why}")]
+pub(super) struct RepublishError {
+    pub(super) what: &'static str,
+    pub(super) why: String,
+    /// The handler's error.
+    pub(super) source: BoxError,
+}
+
+pub(super) fn copy_message(
+    delivery: &Delivery,
+    set: impl IntoIterator<Item = (String, String)>,
+) -> Result<Message, InvalidMessage> {
+    let own = delivery.attributes().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let message = Message {
+        data: delivery.data()?,
+        attributes: own.chain(set).collect(),
+        ordering_key: delivery.ordering_key().map(str::to_owned),
+    };
+    check_limits(&message)?;
+    Ok(message)
+}
+
+fn check_limits(message: &Message) -> Result<(), InvalidMessage> {
+    let count = message.attributes.len();
+    if count > MAX_ATTRIBUTES {
+        return Err(InvalidMessage::Many { count });
+    }
+    match message.attributes.iter().find(|(_, value)| value.len() > MAX_VALUE_BYTES) {
+        Some((name, value)) => Err(InvalidMessage::Long { name: name.clone(), length: value.len() }),
+        None => Ok(()),
+    }
+}
+
+/// Pub/Sub would reject the message. Nothing was published.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidMessage {
+    #[error(
+        "it would have {count} attributes, and Pub/Sub allows {MAX_ATTRIBUTES}; \
+         the subscription's own dead-letter policy must forward it"
+    )]
+    Many { count: usize },
+    #[error(
+        "its attribute `{name}` would have {length} bytes, and Pub/Sub allows {MAX_VALUE_BYTES}; \
+         the subscription's own dead-letter policy must forward it"
+    )]
+    Long { name: String, length: usize },
+    #[error(transparent)]
+    Data(#[from] BadData),
+}

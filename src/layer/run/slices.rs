@@ -1,0 +1,55 @@
+//! Ends a delivery between two steps, and publishes the rest of its work.
+
+use bytes::Bytes;
+use http::{Response, StatusCode};
+
+use super::end::Stop;
+use super::handler::Unsuccessful;
+use super::republish::{InvalidMessage, RepublishError, copy_message, prove, publish};
+use crate::key_rule::CONTINUED_KEY;
+use crate::layer::config::Config;
+use crate::layer::read::key::Event;
+use crate::publish::Message;
+use pushonce_core::lease::{Continued, Lease, NotOurs};
+use pushonce_core::outcome::{Outcome, Verdict};
+use pushonce_core::store::BoxError;
+
+/// The response of the handler. If it stops between two steps because the slice is over, it is dropped.
+pub(super) async fn until_next_slice(
+    handler: impl Future<Output = Result<Response<Bytes>, Unsuccessful>>,
+    lease: &Lease,
+) -> Result<Response<Bytes>, Unsuccessful> {
+    tokio::select! {
+        biased;
+        result = handler => result,
+        () = lease.rested() => Err(Unsuccessful::SliceEnded),
+    }
+}
+
+pub(super) async fn publish_next_slice(
+    config: &Config,
+    event: &Event,
+    lease: Option<&Lease>,
+) -> (Stop, BoxError) {
+    let Some((publisher, topic)) = &config.next_slices else { return (Stop::Continued, Continued.into()) };
+    let published =
+        async { publish(&**publisher, topic, next_slice(config, event), prove(lease).await?).await };
+    match published.await {
+        Ok(()) | Err(NotOurs::Committed) => (Stop::Continued, Continued.into()),
+        Err(NotOurs::Unknown(why)) => {
+            let verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR);
+            let error =
+                RepublishError { what: "not published for the next slice", why, source: Continued.into() };
+            (Stop::Failed { verdict, response: Response::default() }, error.into())
+        }
+    }
+}
+
+/// The same message, with an attribute for the key of its steps. If the layer's rule finds the key in the copy, the
+/// attribute has only the consumer, because a key can be too long for an attribute.
+fn next_slice(config: &Config, event: &Event) -> Result<Message, InvalidMessage> {
+    // A replay may run under a key that the rule doesn't find.
+    let key = event.key().filter(|_| config.key.is_of_delivery() || !event.has_derived_key);
+    let text = key.map(pushonce_core::key::Key::text).unwrap_or_default();
+    copy_message(&event.delivery, [(CONTINUED_KEY.to_owned(), format!("{}:{text}", config.consumer))])
+}

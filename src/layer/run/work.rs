@@ -1,0 +1,156 @@
+//! The work under an event's lease: the handler, and what follows its failure.
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use http_body::Body;
+use tower_service::Service;
+
+use super::attempt::diagnose;
+use super::end::{Finished, RunEnd, Stop};
+use super::give_up::{check_failures, give_up_if_due};
+use super::handler::{Unsuccessful, call, inner_verdict};
+use super::slices::{publish_next_slice, until_next_slice};
+use crate::layer::admit::keeper::Keeper;
+use crate::layer::config::Config;
+use crate::layer::read::key::Event;
+use pushonce_core::__private::Acquired;
+use pushonce_core::chain::chain;
+use pushonce_core::lease::{AfterCommit, DeadLetter, Lease, RunError};
+use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
+use pushonce_core::store::BoxError;
+use pushonce_core::verbs::{Ran, unguarded};
+
+/// What the work knows of its own end. The lease only gets an error.
+#[derive(Default)]
+struct Stopped {
+    stop: Option<Stop>,
+    handler_status: Option<StatusCode>,
+    diagnosis: Option<String>,
+}
+
+pub(in crate::layer) async fn run<S, B, R>(
+    config: &Config,
+    event: &Event,
+    keeper: &mut Keeper,
+    acquired: Option<Acquired>,
+    (ready, request): (S, Request<B>),
+) -> Finished
+where
+    S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
+    B: Send + 'static,
+    R: Body<Error: Into<BoxError>> + Send + 'static,
+{
+    let mut stopped = Stopped::default();
+    let heartbeat = acquired.is_none().then(|| Box::pin(keeper.heartbeat()));
+    let work = async |lease: Option<Lease>| {
+        let (lease, keeper, stopped) = (lease.as_ref(), keeper, &mut stopped);
+        let checked = match lease {
+            Some(lease) if config.max_failures.is_some() => {
+                Box::pin(check_failures(config, event, lease)).await
+            }
+            _ => Ok(()),
+        };
+        let result = call(ready, request, lease.cloned(), config);
+        let result = match (checked, lease) {
+            (Err(failed), _) => Err(failed),
+            (_, Some(lease)) if config.next_slices.is_some() => {
+                Box::pin(until_next_slice(result, lease)).await
+            }
+            _ => result.await,
+        };
+        match result {
+            Ok(response) => Ok(response),
+            Err(failed) => Err(Box::pin(stop(config, event, keeper, lease, failed, stopped)).await),
+        }
+    };
+    let ran = match acquired.zip(event.job.as_ref()) {
+        Some((acquired, job)) => {
+            acquired.run(job, config.legacy.wrap(Box::new(|lease| Box::pin(work(Some(lease)))))).await
+        }
+        // Boxed, because it is rare and would make every future larger.
+        None => {
+            let ran = Box::pin(unguarded(
+                &config.consumer,
+                config.store.clock(),
+                config.settings.time_limit,
+                Box::pin(work(None)),
+            ));
+            tokio::select! {
+                biased;
+                ran = ran => ran,
+                Some(never) = async { Some(heartbeat?.await) } => match never {},
+            }
+        }
+    };
+    finished(ran, stopped)
+}
+
+/// Returns the error by which the lease settles the key.
+async fn stop(
+    config: &Config,
+    event: &Event,
+    keeper: &mut Keeper,
+    lease: Option<&Lease>,
+    mut failed: Unsuccessful,
+    stopped: &mut Stopped,
+) -> BoxError {
+    if matches!(failed, Unsuccessful::SliceEnded) {
+        let (stop, error) = publish_next_slice(config, event, lease).await;
+        stopped.stop = Some(stop);
+        return error;
+    }
+    let diagnosis = diagnose(lease, &failed);
+    let counts = diagnosis.outcome != Outcome::InProgress;
+    stopped.diagnosis = Some(diagnosis.error.clone());
+    lease.inspect(|lease| lease.diagnose(diagnosis));
+    if let Unsuccessful::Responded(handler) = &mut failed {
+        stopped.handler_status = Some(handler.status);
+        stopped.stop = Some(Stop::Failed {
+            verdict: handler.verdict(),
+            response: std::mem::take(&mut handler.response),
+        });
+    }
+    let (stop, error) = give_up_if_due(config, event, keeper, lease, failed, counts).await;
+    stopped.stop = stop.or(stopped.stop.take());
+    error
+}
+
+fn finished(Ran { lease, result, uncertain }: Ran<Response<Bytes>>, stopped: Stopped) -> Finished {
+    let (mut handler_status, value) = (stopped.handler_status, lease.as_ref().and_then(Lease::result));
+    let end = match (result, stopped.stop) {
+        (Ok(response), _) => {
+            handler_status = Some(response.status());
+            RunEnd::Succeeded { response, result: value, uncertain }
+        }
+        (Err(RunError::Work(error)), _) if error.is::<AfterCommit>() => {
+            RunEnd::FailedAfterCommit { error, result: value }
+        }
+        (Err(RunError::Work(error)), Some(Stop::GivenUp)) => RunEnd::GivenUp { error, uncertain },
+        (Err(RunError::Work(error)), Some(Stop::NotGivenUp)) => RunEnd::NotGivenUp(error),
+        (Err(RunError::Work(error)), Some(Stop::Continued)) => RunEnd::Continued(error),
+        (Err(RunError::Work(error)), Some(Stop::Failed { verdict, response })) => {
+            let error = match DeadLetter::find(&*error) {
+                Some(_) => format!(
+                    "this route stores no dead letters, and has no topic for them: {}",
+                    chain(&*error)
+                )
+                .into(),
+                None => error,
+            };
+            RunEnd::Failed { error, verdict, response }
+        }
+        (Err(RunError::Work(error)), None) => {
+            let verdict = match outcome_of(&*error) {
+                // A panic or the time limit.
+                found @ Verdict { outcome: Outcome::Failed, .. } => found,
+                found => inner_verdict(found, StatusCode::INTERNAL_SERVER_ERROR),
+            };
+            RunEnd::Failed { error, verdict, response: Response::default() }
+        }
+        (Err(error), _) => {
+            handler_status = None;
+            RunEnd::Aborted(error)
+        }
+    };
+    Finished { end, lease, handler_status, diagnosis: stopped.diagnosis }
+}
