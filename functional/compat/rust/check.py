@@ -8,7 +8,8 @@ from promises import declared_paths, describe, is_kept, split_conditions
 from workspace import Workspace, document
 
 HERE = Path(__file__).resolve().parent
-RELEASED = HERE / "0473ef0.txt"
+# Each has what its release added.
+RELEASES = [HERE / "0473ef0.txt", HERE / "bbd02d8.txt"]
 ADDED = HERE / "added.txt"
 
 
@@ -35,7 +36,7 @@ def main() -> int:
         return 0
 
     added = ADDED.read_text().splitlines()
-    recorded = {*RELEASED.read_text().splitlines(), *added}
+    recorded = {*(line for release in RELEASES for line in release.read_text().splitlines()), *added}
     current = describe(Workspace(document(HERE.parents[2]), declared_paths(recorded)))
     broken, new = find_missing(recorded, current), find_missing(current, recorded)
     if broken:
