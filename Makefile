@@ -76,8 +76,8 @@ soak: ## loads SQLite and Redis for 30 minutes, checks that memory and open file
 	$(TESTS) --release --test services -- --nocapture --test-threads=1 soak::
 	functional/plot/run functional/plot/soak.py target/soak functional/tests/services/soak/soak.png
 
-simulate: ## runs the seeded simulation only
-	PUSHONCE_TEST_LONG=1 $(TESTS) --test proofs -- --nocapture simulation::
+simulate: ## runs the seeded simulation and the ledger test only
+	PUSHONCE_TEST_LONG=1 $(TESTS) --test proofs -- --nocapture simulation:: ledger::
 
 # WRITE=1 updates functional/tests/stores/faults/matrix/faults.md.
 faults: ## makes each fault at each call of each step on each store, and prints the fault matrix

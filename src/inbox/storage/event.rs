@@ -37,6 +37,9 @@ pub(crate) struct Progress {
     /// A hash of the key rule at the time, unless that was a closure.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) rule: Option<String>,
+    /// Hashes of the headers and attributes that this rule has read, by name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) key_inputs: Vec<(String, String)>,
     /// It was rejected before it had a key, so it must not run without one.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) is_unkeyed: bool,

@@ -140,6 +140,10 @@ impl StoredRequest {
         request
     }
 
+    pub(crate) fn header(&self, wanted: &str) -> Option<&str> {
+        self.headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
+    }
+
     pub(crate) fn has_hidden_parameter(&self) -> bool {
         self.path.contains('{')
     }

@@ -39,6 +39,13 @@ impl Candidate {
             || (self.rerun == Rerun::Resume && claimed_by.map(|tag| tag.name) == event.name())
     }
 
+    fn has_steps_of_another(&self, event: &StoredEvent) -> bool {
+        self.stored.as_ref().filter(|stored| !stored.record.data.is_empty()).is_some_and(|stored| {
+            let Windows { steps_by, claimed_by, .. } = Windows::of(&stored.record);
+            steps_by.or(claimed_by).is_some_and(|tag| Some(tag.name) != event.name())
+        })
+    }
+
     async fn count_steps(&self, store: &Store) -> Result<usize, StoreError> {
         let Some(stored) = &self.stored else { return Ok(0) };
         Ok(store.steps(&self.key, &stored.record).await?.len())
@@ -59,12 +66,19 @@ pub(super) enum Choice {
 
 pub(super) async fn choose(
     store: &Store,
+    event: &StoredEvent,
     stored: Option<&Candidate>,
     derived: Option<&Candidate>,
 ) -> Result<Choice, StoreError> {
     use Rerun::{Done, Fresh, Gone, Held, Lost, Resume, Superseded};
     Ok(match (stored.map(|found| found.rerun), derived.map(|found| found.rerun)) {
         (Some(Done), _) | (_, Some(Done)) => Choice::Done,
+        // The new rule may have been made to tell the two apart.
+        (Some(Resume | Held { .. }), Some(Fresh))
+            if stored.is_some_and(|stored| stored.has_steps_of_another(event)) =>
+        {
+            Choice::StartOver
+        }
         (Some(Held { .. } | Lost), _) => Choice::Stored,
         (_, Some(Lost)) => Choice::Derived,
         (Some(Resume), Some(Held { left })) => Choice::Wait(left),

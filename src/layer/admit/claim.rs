@@ -27,6 +27,7 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
         let replayed = keeper.record.as_ref().filter(|_| keeper.is_replay);
         Arc::new(TrackedEvent {
             tag: copy::tag(delivery),
+            has_earlier_key: !event.has_derived_key,
             request: (config.keeps_requests || keeper.record.is_some()).then(|| keeper.id(event)),
             arrival: replayed.map_or_else(|| keeper.arrival(), |record| record.event.arrivals()[1]),
         })

@@ -1,21 +1,19 @@
 //! Builds the stored copy of an event, and decides what counts as the same event.
 //!
-//! An event's id leaves out its key, so that a retry still finds its request after the key rule has changed. It has the
-//! key's inputs beside the payload, so that tenants stay apart. Two events that differ only in their payloads, and
-//! have different keys, collide: the later one takes a second id.
+//! An event's id doesn't depend on the key rule, so that a retry still finds its request after the rule has changed. Two
+//! events with one id and different keys, such as those of two tenants, collide: the later one takes a second id.
 
 use std::time::Duration;
 
 use http::request::Parts;
 use sha2::{Digest as _, Sha256};
 
-use crate::delivery::{Delivery, Shape};
+use crate::delivery::{Delivery, Field, Shape, path_params};
 use crate::document::time;
 use crate::inbox::storage::event::{Progress, StoredEvent};
 use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::records::id_of;
 use crate::inbox::storage::request::{Format, StoredRequest, full_uri};
-use crate::key_rule::TENANT;
 use crate::layer::config::Config;
 use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
@@ -89,13 +87,7 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
         name: Some(name.clone()),
         ..Progress::default()
     };
-    let id = id_of(
-        &[
-            vec!["event".to_owned(), config.consumer.to_string(), name],
-            key_inputs(config, event, &head.parts),
-        ]
-        .concat(),
-    );
+    let id = first_id(config, delivery, name, &request, &head.parts);
     let letter = DeadLetterEntry {
         consumer: Some(config.consumer.to_string()),
         key: event.key().map(|key| key.text().to_owned()),
@@ -108,31 +100,46 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
         request: Some(Box::new(request)),
         ..DeadLetterEntry::new(id, Source::Unfinished, delivery.data().ok(), time(arrival))
     };
-    StoredEvent { progress, ..letter.into() }
+    let inputs =
+        key_input_names(config).into_iter().filter_map(|name| Some((key_input(&letter, &name)?, name)));
+    let key_inputs = inputs.map(|(value, name)| (name, value)).collect();
+    StoredEvent { progress: Progress { key_inputs, ..progress }, ..letter.into() }
 }
 
-/// What the key can depend on, beside the event's id and payload.
-fn key_inputs(config: &Config, event: &Event, head: &Parts) -> Vec<String> {
-    let delivery = &event.delivery;
-    let fields = config.key.fields();
-    let mut inputs: Vec<String> =
-        fields.iter().map(|field| delivery.field(field).unwrap_or_default().to_owned()).collect();
-    inputs.extend([head.method.to_string(), delivery.subscription().unwrap_or_default().to_owned()]);
-    inputs.extend(delivery.event().map(|event| event.source().to_owned()));
+fn first_id(
+    config: &Config,
+    delivery: &Delivery,
+    name: String,
+    request: &StoredRequest,
+    head: &Parts,
+) -> String {
+    let mut parts = vec!["event".to_owned(), config.consumer.to_string(), name, request.method.clone()];
+    parts.extend(path_params(head).map(|_| request.path.clone()));
+    parts.extend(delivery.subscription().map(str::to_owned));
+    parts.extend(delivery.event().map(|event| event.source().to_owned()));
+    // Otherwise the attributes are headers, some of which differ in each retry.
     if !matches!(delivery.shape(), Shape::Event | Shape::Unwrapped) {
         let mut attributes: Vec<_> = delivery.attributes().collect();
         attributes.sort_unstable();
-        inputs.extend(attributes.into_iter().flat_map(|(name, value)| [name.to_owned(), value.to_owned()]));
-        return inputs;
+        parts.extend(attributes.into_iter().flat_map(|(name, value)| [name.to_owned(), value.to_owned()]));
     }
-    // These attributes are headers, some of which differ in each retry.
-    let value = |name: &str| delivery.attribute(name).unwrap_or_default().to_owned();
-    inputs.extend([value(TENANT), value("task-scope"), event.task_id.clone().unwrap_or_default()]);
-    match config.key.attributes() {
-        Some(names) => inputs.extend(names.iter().map(|name| value(name))),
-        None => inputs.extend(event.key().map(key_tag)),
-    }
-    inputs
+    id_of(&parts)
+}
+
+/// The headers and attributes that today's rule reads.
+fn key_input_names(config: &Config) -> Vec<String> {
+    let headers = config.key.fields().into_iter().filter_map(|field| match field {
+        Field::Header(name) => Some(name),
+        _ => None,
+    });
+    let names = headers.chain(config.key.attributes().unwrap_or_default());
+    names.map(|name| name.to_ascii_lowercase()).collect()
+}
+
+/// A hash of the header or attribute with this name.
+fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
+    let value = letter.request.as_ref()?.header(name).or(letter.attributes.get(name).map(String::as_str));
+    Some(event_name(value.unwrap_or_default()))
 }
 
 /// The id that the copy takes if another event has its first.
@@ -158,6 +165,14 @@ pub(super) fn is_same(found: &StoredEvent, copy: &StoredEvent, ttl: Duration) ->
         .as_ref()
         .zip(own.checked_digest.as_ref())
         .is_some_and(|(one, other)| one != other);
-    theirs.fingerprint == own.fingerprint
-        || (own.key_tag.is_some() && theirs.key_tag == own.key_tag && !is_refused && !is_late)
+    if theirs.key_tag.is_some() && theirs.key_tag == own.key_tag {
+        return theirs.fingerprint == own.fingerprint || (!is_refused && !is_late);
+    }
+    // With different keys, they are one event only if neither rule can tell them apart.
+    let agrees = |one: &StoredEvent, other: &StoredEvent| {
+        (one.progress.key_inputs.iter())
+            .all(|(name, value)| key_input(other, name).is_none_or(|given| given == *value))
+    };
+    let has_same_rule = theirs.rule == own.rule && theirs.key_tag.is_some() && own.key_tag.is_some();
+    theirs.fingerprint == own.fingerprint && !has_same_rule && agrees(found, copy) && agrees(copy, found)
 }

@@ -70,7 +70,7 @@ impl Keeper {
         let limit = if self.is_replay { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
         let (mut keeper, event, has_lease) = (self, event.clone(), lease.is_some());
         let update = async move {
-            let must_stay = matches!(fate, Fate::Succeeded | Fate::Duplicate) && !complete(alias).await;
+            let must_stay = (matches!(fate, Fate::Succeeded) || event.is_done) && !complete(alias).await;
             let updated = match fate {
                 _ if must_stay => Ok(()),
                 Fate::Succeeded => Box::pin(keeper.delete_succeeded(&event, has_history)).await,

@@ -246,16 +246,21 @@ impl Gate<'_> {
             && !stored_event.is_given_up()
             && age >= config.settings.ttl
             && derived.as_ref().is_some_and(|derived| !derived.has_record());
-        let choice = choose(store, stored.as_ref(), derived.as_ref()).await?;
+        let choice = choose(store, &stored_event, stored.as_ref(), derived.as_ref()).await?;
         if from_start == Some(false)
             && (may_be_forgotten || matches!(choice, Choice::StartOver))
             && !matches!(choice, Choice::Done)
         {
             return Err(ReplayRefusal::HistoryGone.into());
         }
+        let restarts_stored = from_start.is_some()
+            && matches!(choice, Choice::StartOver)
+            && stored.as_ref().is_some_and(|stored| stored.rerun == Rerun::Gone);
+        let is_derived_free =
+            derived.as_ref().is_some_and(|derived| matches!(derived.rerun, Rerun::Fresh | Rerun::Resume));
         if let Some(job) = &self.event.job
             && derived.as_ref().is_some_and(|derived| derived.can_be_alias(&stored_event))
-            && matches!(choice, Choice::Done | Choice::Stored)
+            && (matches!(choice, Choice::Done | Choice::Stored) || restarts_stored)
         {
             let settings = Settings { wait: Duration::ZERO, verb: Verb::Lock, ..job.settings };
             let job = Job {
@@ -274,10 +279,8 @@ impl Gate<'_> {
             }
             (Choice::Wait(left), ..) => return Err(RunError::Skipped(Skip::InProgress { left }).into()),
             (Choice::Stored, stored, _) => stored,
-            (Choice::StartOver, Some(stored), _) if from_start.is_some() && stored.rerun == Rerun::Gone => {
-                Some(stored)
-            }
-            (Choice::StartOver, stored, derived) if from_start.is_some() => {
+            (Choice::StartOver, stored, _) if restarts_stored => stored,
+            (Choice::StartOver, stored, derived) if from_start.is_some() && !is_derived_free => {
                 let named = stored_event.named_key().or(derived.or(stored).map(|candidate| candidate.key));
                 return self.take_own_key(named).await;
             }

@@ -119,7 +119,10 @@ impl Keeper {
 
     /// Looks under the event's other ids, and continues with what it finds. Returns false if it was discarded.
     pub(super) async fn find_earlier(&mut self, event: &Event) -> Result<bool, StoreError> {
-        if self.record.is_some() && !self.is_new {
+        // A concurrent copy may have created the record, and not have looked yet.
+        let is_unchecked =
+            |own: &EventRecord| self.is_new || (own.event.progress.is_unrun && !self.is_replay);
+        if self.record.as_deref().is_some_and(|own| !is_unchecked(own)) {
             return Ok(true);
         }
         let (store, copy) = (self.config.store.clone(), self.copy(event));
@@ -130,7 +133,8 @@ impl Keeper {
             futures_util::future::try_join_all(places.iter().map(|(space, id)| space.read(&store, id)))
                 .await?;
         let is_earlier = |found: &EventRecord| {
-            copy::is_same(&found.event, copy, self.config.settings.ttl) && (found.event.is_open() || found.event.is_final_tombstone())
+            copy::is_same(&found.event, copy, self.config.settings.ttl)
+                && (found.event.is_open() || found.event.is_final_tombstone())
         };
         let Some(found) = found.into_iter().flatten().find(is_earlier) else { return Ok(true) };
         let is_open = found.event.is_open();
@@ -226,7 +230,9 @@ impl Keeper {
         let places: Vec<_> = self.record.iter().map(|known| known.at.clone()).chain(places).collect();
         let (count, mut written) = (places.len(), None);
         for (index, at) in places.into_iter().enumerate() {
-            let is_own = |found: &StoredEvent| index + 1 == count || copy::is_same(found, copy, self.config.settings.ttl);
+            let is_own = |found: &StoredEvent| {
+                index + 1 == count || copy::is_same(found, copy, self.config.settings.ttl)
+            };
             let mut fresh = copy.clone();
             at.key.text().clone_into(&mut fresh.id);
             change(&mut fresh);

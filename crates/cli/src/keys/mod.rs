@@ -163,7 +163,7 @@ impl Keys {
         };
         let (word, left, text) = match done {
             Reset::Freed => {
-                ("freed", None, "is free: its work runs again with the next delivery. If its message was acked, publish it again".to_owned())
+                ("freed", None, "is free: its work runs again with the next delivery or replay. If its message was acked and is not stored, publish it again".to_owned())
             }
             Reset::Free => ("free", None, "was free already".to_owned()),
             Reset::Held { left } => {

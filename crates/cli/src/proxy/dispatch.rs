@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::header::{ALLOW, CONTENT_LENGTH, UPGRADE, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, StatusCode};
+use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::__private::{Front, respond_to_probe};
 use pushonce::store::BoxFuture;
 use tower_service::Service as _;
@@ -24,6 +25,7 @@ use crate::BoxError;
 const NO_ROUTE: &str = "no route has this path and method: add one, or use --pass-through";
 const ALIAS: &str =
     "no route has this path, and the service could take it for a guarded one: spell it as its route does";
+const MOVED: &str = "no route has the path of this replay: if it has moved, use `pushonce replay --path`";
 const OTHER_METHOD: &str = "no route has this method on this path: see `guard-methods` and `allow-methods`";
 const UNGUARDED_EVENT: &str =
     "this looks like a push or a webhook, but it has no route, so it is not deduplicated";
@@ -100,6 +102,9 @@ impl Dispatcher {
         match (self.paths.find(path), self.unrouted) {
             (Match::Route(index), _) => self.dispatch_method(&self.endpoints[index], request, peer),
             (Match::Alias, _) => ready(self.reject(&request, StatusCode::NOT_FOUND, ALIAS)),
+            (Match::Unrouted, _) if request.headers().contains_key(GRANT_HEADER) => {
+                ready(self.reject(&request, StatusCode::NOT_FOUND, MOVED))
+            }
             (Match::Unrouted, Unrouted::PassThrough) => {
                 if method == Method::POST && is_event(request.headers()) {
                     self.log.warn(method, path, UNGUARDED_EVENT);

@@ -38,6 +38,8 @@ pub struct TrackedEvent {
     pub request: Option<String>,
     /// In microseconds since the Unix epoch.
     pub arrival: u64,
+    /// Whether the key is not the one that today's rule derives.
+    pub has_earlier_key: bool,
 }
 
 /// When a key starts to live as long as a dead letter.
@@ -107,6 +109,7 @@ impl Tracking {
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
             windows.claim(self.event.as_ref().map(|event| event.tag.clone()), arrival, !next.data.is_empty());
             self.event.iter().flat_map(|event| &event.request).for_each(|id| windows.add_request(id));
+            windows.is_exclusive = self.event.as_ref().is_some_and(|event| event.has_earlier_key);
             windows.write(next);
         }
         if self.retain == Retain::OnClaim {

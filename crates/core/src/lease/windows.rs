@@ -52,6 +52,10 @@ pub struct Windows {
     /// The event that recorded the first of the steps, if that is another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub steps_by: Option<EventTag>,
+    /// That claim has used the key of an earlier rule. Its success stands for no other event, because today's rule may
+    /// tell them apart.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_exclusive: bool,
     /// The ids of the stored requests that a success may delete.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<String>,
@@ -95,6 +99,9 @@ impl Windows {
                 _ => receipt.at.saturating_add(ttl).min(record.written),
             };
             let claimed_by = windows.claimed_by.take().map(|event| event.name);
+            if std::mem::take(&mut windows.is_exclusive) {
+                windows.from_us = until_us;
+            }
             windows.successes.push(Success {
                 from_us: (if is_earlier { 0 } else { windows.from_us }).max(receipt.at.saturating_sub(ttl)),
                 at_us: receipt.at,

@@ -59,7 +59,7 @@ impl World {
             (account.settled_at, account.was_discarded) = (Some(now), true);
             // After a new key rule an event may have two requests, and each needs its own decision.
             let is_last = requests.iter().all(|request| request.event != row.event);
-            if row.is_dead_letter && is_last && account.done_at.is_none() {
+            if row.is_dead_letter && is_last && !account.may_miss_request && account.done_at.is_none() {
                 account.discarded_at.get_or_insert(now);
                 book.seen.insert("discard".to_owned());
             }

@@ -48,6 +48,8 @@ pub(super) struct Account {
     /// a replay can derive, or after the ttl.
     pub(super) may_stay_open: bool,
     rule: Option<Rule>,
+    /// Whether a copy may not find its request: under a new rule, if the route keeps no requests or another tenant has its id.
+    pub(super) may_miss_request: bool,
     pub(super) was_stored: bool,
     pub(super) last_stored: Duration,
     /// When a run of it recorded its success.
@@ -113,6 +115,7 @@ impl Book {
             keys: BTreeSet::new(),
             may_stay_open: false,
             rule: None,
+            may_miss_request: false,
             was_stored: false,
             last_stored: Duration::ZERO,
             done_at: None,
@@ -126,6 +129,7 @@ impl Book {
     pub(super) fn note_arrival(&mut self, event: usize) {
         let (now, route) = (self.now(), self.route);
         let account = &mut self.accounts[event];
+        account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
         let key = route.key(&account.event);
         // After the ttl, under another key or without one, a copy is new work.
         let is_known = key.as_ref().is_some_and(|key| {
@@ -142,6 +146,7 @@ impl Book {
     pub(super) fn note_reset(&mut self, key: &str, drops_steps: bool) {
         for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {
             account.discarded_at = None;
+            account.settled_at = account.settled_at.max(account.done_at);
             if account.done_at.take().is_some() || drops_steps {
                 account.recorded.clear();
             }
@@ -188,7 +193,11 @@ impl Book {
     }
 
     pub(super) fn note_effect(&mut self, process: &Process, run: &Run, step: &'static str) {
-        if process.is_replay && !process.from_start && self.accounts[run.event].recorded.contains(step) {
+        if process.is_replay
+            && !process.from_start
+            && run.key.is_some()
+            && self.accounts[run.event].recorded.contains(step)
+        {
             self.violate(
                 Invariant::NotRepeated,
                 run.event,
@@ -207,6 +216,13 @@ impl Book {
         match run.key.clone().zip(run.fence) {
             Some(claim) => drop(self.finished.insert(claim, run.event)),
             None => self.accounts[run.event].settled_at = Some(self.now()),
+        }
+    }
+
+    /// A sender's copy that claims a key without steps is new work, even if its handler never begins.
+    pub(super) fn note_claim(&mut self, event: usize, record: &Record) {
+        if record.data.is_empty() && record.state == State::Claimed {
+            self.accounts[event].recorded.clear();
         }
     }
 

@@ -41,6 +41,8 @@ pub(super) struct Process {
     pub(super) plant: Option<Plant>,
     /// When it started, by the book's time.
     pub(super) started: Duration,
+    /// The event that its sender delivers.
+    pub(super) delivers: Option<usize>,
     pub(super) is_replay: bool,
     /// Whether an operator has accepted that recorded steps run again.
     pub(super) from_start: bool,
@@ -125,6 +127,11 @@ impl Backend for Process {
             let swap = self.memory.swap(key, seen, next).await?;
             if matches!(swap, Swap::Written(_)) {
                 self.book.lock().unwrap().note_write(key, next);
+                if let Some(event) =
+                    self.delivers.filter(|_| next.runs > 0 && key.consumer().as_str() == "shop")
+                {
+                    self.book.lock().unwrap().note_claim(event, next);
+                }
                 if let Some(plant) = self.plant {
                     plant.after_write(self, key, next).await;
                 }

@@ -90,6 +90,7 @@ impl World {
             book: self.book.clone(),
             plant: self.plant,
             started: self.clock.monotonic(),
+            delivers: None,
             is_replay: false,
             from_start: false,
             fault: Mutex::new(fault),
@@ -130,12 +131,27 @@ impl World {
     fn deploy(&self) {
         let (rule, mut book) = (self.draw(Route::draw_rule), self.book());
         // These rules would make two tenants' events one.
-        if matches!(rule, Rule::EventId | Rule::Order) && book.accounts.iter().any(|account| account.event.tenant != "acme") {
+        if matches!(rule, Rule::EventId | Rule::Order)
+            && book.accounts.iter().any(|account| account.event.tenant != "acme")
+        {
             return;
         }
-        book.route.rule = rule;
-        // Only a stored request leads to the steps under an earlier key.
-        book.accounts.iter_mut().filter(|account| !account.was_stored).for_each(|account| account.recorded.clear());
+        let (old, keeps) = (std::mem::replace(&mut book.route.rule, rule), book.route.keeps);
+        let changes_ids = old != rule && !keeps;
+        let shared: Vec<_> = book
+            .accounts
+            .iter()
+            .filter(|account| account.event.tenant != "acme")
+            .map(|account| account.event.id.clone())
+            .collect();
+        for account in &mut book.accounts {
+            account.may_miss_request |= changes_ids || (old != rule && shared.contains(&account.event.id));
+            account.discarded_at.take_if(|_| account.may_miss_request);
+            // Only a stored request leads to the steps under an earlier key.
+            if !account.was_stored && old != rule {
+                account.recorded.clear();
+            }
+        }
         book.log(format!("deploy with the rule {rule:?}"));
     }
 
@@ -212,7 +228,7 @@ impl World {
     }
 
     async fn deliver(&self, number: usize, bug: Bug, fault: Option<Fault>) {
-        let process = Arc::new(self.process(fault));
+        let process = Arc::new(Process { delivers: Some(number), ..self.process(fault) });
         let (route, event) = {
             let mut book = self.book();
             book.note_arrival(number);
@@ -239,7 +255,10 @@ impl World {
         let account = &mut book.accounts[number];
         account.may_have_orphans |= fault.is_some() && event.is_large;
         let is_discarded = account.discarded_at.is_some_and(|at| at < process.started);
-        if is_owed && !is_discarded && !(account.was_discarded && outcome == "duplicate") {
+        // Without kept requests, a copy neither renews a dead letter nor overrides a discard.
+        let is_copy = outcome == "duplicate" || (!route.keeps && outcome == "unkeyed");
+        let is_known = account.was_discarded || (!route.keeps && account.was_stored);
+        if is_owed && !is_discarded && !(is_copy && is_known) {
             account.owed.push(process.started);
         }
         if is_discarded && route.keeps && fault.is_none() && status >= 300 {

@@ -157,8 +157,8 @@ async fn the_first_screen_reads_only_the_failures(site: &Site) {
     let (relay, entities) = count_entities(host.clone()).await;
     *host = relay;
     assert_eq!(asked.lines(&["keys", "list", "--state", "failed"]).await.len(), 5);
-    // A marker, a dead letter and a key for each.
-    assert_eq!(entities.swap(0, Ordering::SeqCst), 15);
+    // A stored request and a key for each.
+    assert_eq!(entities.swap(0, Ordering::SeqCst), 10);
     assert_eq!(asked.lines(&["keys", "list", "--state", "failed", "--scan"]).await.len(), 5);
     assert!(entities.load(Ordering::SeqCst) > 200);
 }
