@@ -53,7 +53,7 @@ export const isFromScan = (failure) => unindexed?.has(identify(failure)) ?? fals
 export function describeCoverage() {
   return unindexed
     ? `The last scan added ${count(unindexed.size, 'failure')} that the index doesn't have.`
-    : 'Crashed runs and older records are not in the index of failures. A scan finds them.';
+    : 'Crashed runs without a stored request are not in the index of failures. A scan finds them.';
 }
 
 export function scanForFailuresButton() {

@@ -5,7 +5,7 @@ import { readOne } from './cli.js';
 import { checkbox, confirm, inform } from './dialog.js';
 import { fill, h } from './dom.js';
 import { count, messageOf } from './format.js';
-import { isReplaying, startReplay } from './replay.js';
+import { describeOmitted, isReplaying, startReplay } from './replay.js';
 import { settings } from './settings.js';
 import { button, command } from './widgets.js';
 
@@ -17,7 +17,7 @@ function dryRun(id) {
   /** @type {Promise<ReplayReport | null>} */
   const report = readOne(['replay', '--dry-run', '--', id]);
   report.then(
-    (report) => fill(result, `Dry run: ${report?.detail ?? 'it is already done'}`),
+    (report) => fill(result, `Dry run: ${report?.detail ?? 'it is already done'}`, report && describeOmitted(report)),
     (error) => fill(result, `The dry run failed: ${messageOf(error)}`),
   );
   return result;
@@ -40,7 +40,7 @@ function ask(ids) {
     body: [
       h('p', {}, 'A replay runs under the original key and resumes after the finished steps. Deploy the fix first.'),
       ids.length === 1 ? dryRun(ids[0]) : h('label', {}, 'Replays per second, oldest first', rate),
-      checkbox('fromStart', 'If a key has no record any more, run all of its steps again'),
+      checkbox('fromStart', 'If a key has lost its history, run all of its steps again'),
     ],
     verb: 'Replay',
     style: 'primary',

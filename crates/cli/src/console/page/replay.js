@@ -18,6 +18,9 @@ let isRunning = false;
 
 export const isReplaying = () => isRunning;
 
+/** @param {ReplayReport} report */
+export const describeOmitted = ({ omitted }) => (omitted.length ? `. It lacks ${omitted.join(', ')}` : '');
+
 addEventListener('beforeunload', (event) => {
   if (isRunning) event.preventDefault();
 });
@@ -26,6 +29,9 @@ class Progress {
   /** @type {Map<ReplayReport['outcome'], number>} */
   #outcomes = new Map();
   #finished = 0;
+  /** @type {Set<string>} */
+  #omitted = new Set();
+  #lacks = h('p', { class: 'soft' });
   #title = h('h2', { role: 'status' });
   #counts = h('p', { class: 'summary' });
   #problems = h('ul', { class: 'problems' });
@@ -42,7 +48,7 @@ class Progress {
     });
     fill(this.#title, `Replaying ${count(total, 'request')}`);
     const top = h('div', { class: 'top' }, this.#title, this.#counts, fill(this.#actions, stop));
-    fill(byId('replay'), top, this.#bar, this.#problems).hidden = false;
+    fill(byId('replay'), top, this.#bar, this.#lacks, this.#problems).hidden = false;
     scrollTo(0, 0);
   }
 
@@ -55,6 +61,8 @@ class Progress {
       badge(`${number(size)} ${name.replace('-', ' ')}`, TONES[name]),
     );
     fill(this.#counts, `${number(this.#finished)} of ${number(this.#bar.max)}`, ...badges);
+    for (const name of report.omitted) this.#omitted.add(name);
+    if (this.#omitted.size) fill(this.#lacks, `Replayed without what was not stored: ${[...this.#omitted].join(', ')}`);
     if (TONES[outcome] === 'good') return forgetScanned(report);
     if (this.#problems.childElementCount >= MAX_LISTED_PROBLEMS) return;
     this.#problems.append(

@@ -18,7 +18,7 @@ export interface Failure extends Named {
   since: string | null;
   last_at: string | null;
   is_running: boolean;
-  dead_letter: { id: string; can_replay: boolean } | null;
+  dead_letter: { id: string; can_replay: boolean; received_at: string } | null;
 }
 
 export interface Attempt {
@@ -70,6 +70,7 @@ export interface Letter {
   state: string;
   source: string;
   route?: string;
+  omitted?: string[];
   reason?: string;
   consumer?: string;
   key?: string;
@@ -90,6 +91,7 @@ export interface ReplayReport extends Named {
   id: string;
   outcome: 'succeeded' | 'already-done' | 'would-replay' | 'failed' | 'refused';
   detail: string | null;
+  omitted: string[];
 }
 
 export interface Column<Row> {

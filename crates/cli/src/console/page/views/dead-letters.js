@@ -19,6 +19,7 @@ const SOURCES = {
   attempts: 'Pub/Sub used up its delivery attempts',
   handler: 'The handler rejected it',
   failures: "It reached the route's maximum of failed runs",
+  duplicate: 'It was acked because another event with its key was rejected',
   unfinished: "A kept request that hasn't succeeded yet",
 };
 
@@ -107,6 +108,7 @@ function details(letter) {
     ['Handler', letter.consumer],
     ['Key', key && h('a', { class: 'mono', href: keyHref(named(letter)) }, key)],
     ['Route', mono(letter.route)],
+    ['Not stored', mono(letter.omitted?.join(', '))],
     ['Message', mono(letter.source_message_id)],
     ['Subscription', mono(letter.subscription)],
     ['Ordering key', mono(letter.ordering_key)],

@@ -28,7 +28,7 @@ const COLUMNS = [
 
 /** @param {Failure[]} failures */
 function replayableIds(failures) {
-  const began = (/** @type {Failure} */ failure) => Date.parse(failure.since ?? '') || 0;
+  const began = (/** @type {Failure} */ failure) => Date.parse(failure.dead_letter?.received_at ?? '') || 0;
   return failures
     .flatMap((failure) => (failure.dead_letter?.can_replay ? [{ id: failure.dead_letter.id, at: began(failure) }] : []))
     .sort((a, b) => a.at - b.at)

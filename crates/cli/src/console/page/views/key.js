@@ -26,7 +26,7 @@ function resetButton(key) {
       'keys',
       'reset',
       ...(isHeld ? ['--force'] : []),
-      ...(fromStart ? ['--from-start'] : []),
+      ...(fromStart ? ['--drop-steps'] : []),
       '--',
       keyArgument(key),
     ],
