@@ -57,8 +57,9 @@ test-packages: ## installs those packages outside the checkout, and tests them w
 test-install: ## installs the CLI from git, and builds the first service from the crate archives
 	functional/install/check
 
-side-by-side: ## runs the last release and this build on one store
-	functional/compat/side-by-side
+side-by-side: ## runs each release and this build on one store
+	functional/compat/side-by-side bbd02d8
+	functional/compat/side-by-side 0473ef0
 
 functional: ## runs the tests with servers whose names contain TEST: make functional TEST=name
 	functional/with-servers $(TESTS) --test stores --test services -- $(if $(PUSHONCE_TEST_LONG),,--skip=::the_newest_) $(TEST)

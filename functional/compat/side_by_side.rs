@@ -7,11 +7,12 @@ mod proxy;
 use std::future::ready;
 use std::path::PathBuf;
 
+use functional::process::plain;
 use functional::programs::program;
 use functional::site::Site;
 use futures_util::future::join_all;
 use pushonce::{Lease, PermanentFailure, RunError, lock};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::proxy::{Proxy, header, outcome, post, push};
 
@@ -25,6 +26,7 @@ functional::on_servers! {
     {
         the_current_build_follows_the_release
         the_release_follows_the_current_build
+        the_dead_letters_of_the_release_are_listed_and_replayed
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
     }
@@ -42,10 +44,14 @@ async fn the_release_follows_the_current_build(site: &Site) {
     share_store(site, [program("pushonce"), release()]).await;
 }
 
-async fn start(site: &Site, [first, second]: [PathBuf; 2]) -> [Proxy; 2] {
+async fn start(site: &Site, programs: [PathBuf; 2]) -> [Proxy; 2] {
+    start_with(site, programs, ROUTES).await
+}
+
+async fn start_with(site: &Site, [first, second]: [PathBuf; 2], routes: &str) -> [Proxy; 2] {
     let variables = site.variables();
     let mut variables: Vec<_> = variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    variables.push(("PUSHONCE_ROUTES", ROUTES));
+    variables.push(("PUSHONCE_ROUTES", routes));
     [Proxy::start(&first, &[], &variables).await, Proxy::start(&second, &[], &variables).await]
 }
 
@@ -103,6 +109,59 @@ async fn check_stored_responses(first: &Proxy, second: &Proxy) {
     assert_eq!((replay.status().as_u16(), replay.body()), (201, original.body()));
     assert_eq!(replay.headers()["idempotent-replayed"], "true");
     assert_eq!(outcome(&second.send(call("b")).await), (422, "conflict"));
+}
+
+/// Runs the current CLI, and returns its JSON lines.
+async fn operate(site: &Site, arguments: &str) -> Vec<Value> {
+    let mut command = plain(&program("pushonce"));
+    command.args(arguments.split(' ')).args(["--json", "--emulator"]).envs(site.variables());
+    let output = command.output().await.unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+async fn the_dead_letters_of_the_release_are_listed_and_replayed(site: &Site) {
+    let routes = "route = [
+        { consumer = 'dead', path = '/dead', key = '/id', allow-replay = true, max-failures = 1 },
+        { consumer = 'kept', path = '/kept', key = '/id', keep-requests = true },
+    ]";
+    let [release, current] = start_with(site, [release(), program("pushonce")], routes).await;
+    // A large body and a large step value are stored in chunks.
+    let events = [("/dead", 1), ("/dead", 100_000), ("/kept", 1), ("/kept", 100_000)].map(|(path, size)| {
+        let text = "x".repeat(size);
+        (path, json!({ "id": format!("po-{size}"), "note": text }).to_string(), json!(text))
+    });
+    let mut effect_ids = Vec::new();
+    for (path, body, value) in &events {
+        let run = release.hold(post(path, &[], body)).await;
+        assert_eq!(run.step("POST", "charge", "").await.0, 201);
+        assert_eq!(run.step("PUT", "charge", &value.to_string()).await.0, 204);
+        effect_ids.push(run.request.headers()["pushonce-effect-id"].clone());
+        let expected = if *path == "/dead" { (200, "dead-lettered") } else { (500, "failed") };
+        assert_eq!(outcome(&run.finish(500).await), expected);
+    }
+    assert_eq!(operate(site, "dead-letters list").await.len(), events.len());
+
+    let arguments = format!("replay --all --concurrency 1 --url http://127.0.0.1:{}", current.port);
+    let serve = async {
+        for ((path, body, value), effect_id) in events.iter().zip(&effect_ids) {
+            let (request, status) = current.arrivals.lock().await.recv().await.unwrap();
+            assert!(request.uri() == *path && request.body() == body, "{}", request.uri());
+            assert_eq!(request.headers()["pushonce-effect-id"], effect_id);
+            assert!(proxy::step(&request, "POST", "charge", "").await == (200, value.clone()));
+            status.send(200).unwrap();
+        }
+    };
+    let both = async { tokio::join!(operate(site, &arguments), serve).0 };
+    let replayed = tokio::time::timeout(proxy::TIMEOUT, both).await.expect("each event is replayed");
+    assert_eq!(replayed.iter().map(|line| &line["outcome"]).collect::<Vec<_>>(), ["succeeded"; 4]);
+    assert_eq!(operate(site, "dead-letters list").await, [Value::Null; 0]);
+    for (path, body, _) in &events {
+        for proxy in [&release, &current] {
+            assert_eq!(outcome(&proxy.send(post(path, &[], body)).await).1, "duplicate");
+        }
+    }
 }
 
 /// It must neither repeat these steps nor drop them from the record.

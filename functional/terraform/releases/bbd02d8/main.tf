@@ -6,7 +6,6 @@ module "defaults" {
   project = "shop-prod"
   region  = "europe-west1"
   image   = "images/orders"
-
 }
 
 module "eventarc" {
@@ -70,6 +69,37 @@ module "sidecar" {
   alerts       = false
 }
 
+module "firestore" {
+  source = "./terraform"
+
+  project               = "shop-prod"
+  region                = "europe-west1"
+  image                 = "images/orders"
+  name                  = "firestore"
+  store                 = "firestore://shop-data/shop?collection=keys"
+  grant_store_access    = true
+  cloud_sql_instances   = ["shop-data:europe-west1:orders"]
+  secret_environment    = { API_KEY = { secret = "projects/shop-prod/secrets/key" } }
+  secret_files          = { "/secrets/redis/ca.pem" = { secret = "projects/shop-prod/secrets/ca" } }
+  service_roles         = ["roles/cloudtasks.enqueuer"]
+  publish_topics        = ["projects/shop-prod/topics/tasks"]
+  service_max_instances = 10
+  create_service_agents = true
+  alerts                = false
+}
+
+module "bucket" {
+  source = "./terraform"
+
+  project            = "shop-prod"
+  region             = "europe-west1"
+  image              = "images/orders"
+  name               = "bucket"
+  store              = "gs://shop-keys"
+  grant_store_access = true
+  alerts             = false
+}
+
 module "sizing" {
   source = "./terraform/modules/sizing"
 
@@ -87,10 +117,12 @@ module "sizing" {
 
 output "modules" {
   value = {
-    defaults = module.defaults
-    eventarc = module.eventarc
-    orders   = module.orders
-    sizing   = module.sizing
-    sidecar  = module.sidecar
+    defaults  = module.defaults
+    eventarc  = module.eventarc
+    orders    = module.orders
+    sizing    = module.sizing
+    sidecar   = module.sidecar
+    firestore = module.firestore
+    bucket    = module.bucket
   }
 }

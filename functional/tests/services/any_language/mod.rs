@@ -1,6 +1,7 @@
 //! `pushonce proxy` in front of services in other languages, as real processes.
 
 mod examples;
+mod faithful_replay;
 mod forwarding;
 mod guarded_paths;
 mod health;

@@ -24,8 +24,8 @@ type Arrival = (Request<Bytes>, oneshot::Sender<u16>);
 pub(crate) struct Proxy {
     pub(crate) process: Process,
     pub(crate) pubsub: FakePubSub,
-    port: u16,
-    arrivals: Mutex<mpsc::UnboundedReceiver<Arrival>>,
+    pub(crate) port: u16,
+    pub(crate) arrivals: Mutex<mpsc::UnboundedReceiver<Arrival>>,
 }
 
 impl Proxy {
@@ -103,13 +103,8 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Makes a call of the step protocol. A body that is not JSON is returned as `null`.
     pub(crate) async fn step(&self, method: &str, name: &str, body: &str) -> (u16, Value) {
-        let url: Uri = header(self.request.headers(), "pushonce-steps").parse().unwrap();
-        let request = Request::builder().method(method).uri(format!("{}/{name}", url.path()));
-        let to = client::local(url.port_u16().unwrap());
-        let response = client::send(to, request.body(body.to_owned().into()).unwrap()).await.unwrap();
-        (response.status().as_u16(), serde_json::from_slice(response.body()).unwrap_or_default())
+        step(&self.request, method, name, body).await
     }
 
     /// Lets the service return this status, and returns what the sender gets.
@@ -117,6 +112,15 @@ impl Run {
         self.status.send(status).unwrap();
         self.response.await.unwrap().unwrap()
     }
+}
+
+/// Makes a call of the step protocol. A body that is not JSON is returned as `null`.
+pub(crate) async fn step(run: &Request<Bytes>, method: &str, name: &str, body: &str) -> (u16, Value) {
+    let url: Uri = header(run.headers(), "pushonce-steps").parse().unwrap();
+    let request = Request::builder().method(method).uri(format!("{}/{name}", url.path()));
+    let to = client::local(url.port_u16().unwrap());
+    let response = client::send(to, request.body(body.to_owned().into()).unwrap()).await.unwrap();
+    (response.status().as_u16(), serde_json::from_slice(response.body()).unwrap_or_default())
 }
 
 pub(crate) fn post(path: &str, headers: &[(&str, &str)], body: &str) -> Request<Bytes> {
