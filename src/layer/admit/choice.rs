@@ -39,6 +39,11 @@ impl Candidate {
             || (self.rerun == Rerun::Resume && claimed_by.map(|tag| tag.name) == event.name())
     }
 
+    /// A retry claims today's key before it finds its request, and gives that claim back.
+    fn is_unused(&self) -> bool {
+        self.rerun == Rerun::Fresh || self.stored.as_ref().is_none_or(|stored| stored.record.data.is_empty())
+    }
+
     fn has_steps_of_another(&self, event: &StoredEvent) -> bool {
         self.stored.as_ref().filter(|stored| !stored.record.data.is_empty()).is_some_and(|stored| {
             let Windows { steps_by, claimed_by, .. } = Windows::of(&stored.record);
@@ -74,8 +79,9 @@ pub(super) async fn choose(
     Ok(match (stored.map(|found| found.rerun), derived.map(|found| found.rerun)) {
         (Some(Done), _) | (_, Some(Done)) => Choice::Done,
         // The new rule may have been made to tell the two apart.
-        (Some(Resume | Held { .. }), Some(Fresh))
-            if stored.is_some_and(|stored| stored.has_steps_of_another(event)) =>
+        (Some(Resume | Held { .. }), Some(Fresh | Resume))
+            if stored.is_some_and(|stored| stored.has_steps_of_another(event))
+                && derived.is_some_and(Candidate::is_unused) =>
         {
             Choice::StartOver
         }

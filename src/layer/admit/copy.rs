@@ -170,8 +170,12 @@ pub(super) fn is_same(found: &StoredEvent, copy: &StoredEvent, ttl: Duration) ->
     }
     // With different keys, they are one event only if neither rule can tell them apart.
     let agrees = |one: &StoredEvent, other: &StoredEvent| {
-        (one.progress.key_inputs.iter())
-            .all(|(name, value)| key_input(other, name).is_none_or(|given| given == *value))
+        one.progress.key_inputs.iter().all(|(name, value)| {
+            // A sender may add a header for the new rule.
+            let was_read = other.progress.key_inputs.iter().any(|(read, _)| read == name);
+            key_input(other, name)
+                .is_none_or(|given| given == *value || (!was_read && given == event_name("")))
+        })
     };
     let has_same_rule = theirs.rule == own.rule && theirs.key_tag.is_some() && own.key_tag.is_some();
     theirs.fingerprint == own.fingerprint && !has_same_rule && agrees(found, copy) && agrees(copy, found)

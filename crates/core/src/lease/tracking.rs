@@ -109,7 +109,11 @@ impl Tracking {
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
             windows.claim(self.event.as_ref().map(|event| event.tag.clone()), arrival, !next.data.is_empty());
             self.event.iter().flat_map(|event| &event.request).for_each(|id| windows.add_request(id));
-            windows.is_exclusive = self.event.as_ref().is_some_and(|event| event.has_earlier_key);
+            windows.only_for = self
+                .event
+                .as_ref()
+                .filter(|event| event.has_earlier_key)
+                .and_then(|event| event.request.clone());
             windows.write(next);
         }
         if self.retain == Retain::OnClaim {

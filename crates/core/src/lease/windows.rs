@@ -38,6 +38,9 @@ pub struct Success {
     /// The [`short_digest`] of its payload, under a payload check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// The id of the only stored request that it stands for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_for: Option<String>,
 }
 
 #[doc(hidden)]
@@ -52,10 +55,10 @@ pub struct Windows {
     /// The event that recorded the first of the steps, if that is another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub steps_by: Option<EventTag>,
-    /// That claim has used the key of an earlier rule. Its success stands for no other event, because today's rule may
-    /// tell them apart.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_exclusive: bool,
+    /// The request of that claim, if it has used the key of an earlier rule. Its success stands for no other request,
+    /// because today's rule may tell them apart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) only_for: Option<String>,
     /// The ids of the stored requests that a success may delete.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<String>,
@@ -99,7 +102,8 @@ impl Windows {
                 _ => receipt.at.saturating_add(ttl).min(record.written),
             };
             let claimed_by = windows.claimed_by.take().map(|event| event.name);
-            if std::mem::take(&mut windows.is_exclusive) {
+            let only_for = windows.only_for.take();
+            if only_for.is_some() {
                 windows.from_us = until_us;
             }
             windows.successes.push(Success {
@@ -108,6 +112,7 @@ impl Windows {
                 until_us,
                 event: receipt.message.as_deref().map(event_name).or(claimed_by),
                 digest: record.digest.as_ref().map(short_digest),
+                only_for,
             });
             windows.from_us = windows.from_us.max(until_us);
             (windows.steps_by, windows.requests) = (None, Vec::new());

@@ -5,6 +5,7 @@ mod faithful_replay;
 mod forwarding;
 mod guarded_paths;
 mod health;
+mod new_key_rule;
 mod open_steps;
 mod original_body;
 mod pass_through;

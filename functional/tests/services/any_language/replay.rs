@@ -13,7 +13,12 @@ const GITHUB: &str = "[[route]]\npath = '/github'\nconsumer = 'deploys'\nsender 
                       keep-requests = true\noriginal-body = true\nlease = 3";
 const SECRET: (&str, &str) = ("SECRET", "whsec_c2VjcmV0");
 
-async fn call_step(run: &http::Request<bytes::Bytes>, method: &str, name: &str, body: &str) -> u16 {
+pub(super) async fn call_step(
+    run: &http::Request<bytes::Bytes>,
+    method: &str,
+    name: &str,
+    body: &str,
+) -> u16 {
     let url: http::Uri = format!("{}/{name}", header(run, "pushonce-steps")).parse().unwrap();
     let sent = client::send(client::local(url.port_u16().unwrap()), request(method, url.path(), &[], body));
     sent.await.unwrap().status().as_u16()
