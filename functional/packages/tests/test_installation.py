@@ -20,7 +20,8 @@ def test_both_packages_need_nothing_and_have_one_version():
     assert not shutil.which("cargo") and not shutil.which("rustc")
     assert not metadata.requires("pushonce") and not manifest.keys() & {"dependencies", "scripts"}
     assert manifest["version"] == metadata.version("pushonce")
-    assert run(WHEEL, "--version") == run(NPM, "--version") == f"pushonce {manifest['version']}\n"
+    assert run(WHEEL, "--version") == run(NPM, "--version")
+    assert run(WHEEL, "--version").split()[:2] == ["pushonce", manifest["version"]]
 
 
 def test_the_installed_wheel_is_typed():

@@ -82,7 +82,8 @@ async fn after_a_reset_the_work_runs_again() {
     assert_eq!((printed.code, &*printed.err), (0, ""));
     assert_eq!(
         printed.out,
-        "orders:po-1 is free: its work runs again with the next delivery. If its message was acked, publish it again.\n"
+        "orders:po-1 is free: its work runs again with the next delivery or replay. If its message was acked and is \
+         not stored, publish it again.\n"
     );
     let again = asked.json(&["keys", "reset", "orders", "po-1"]).await;
     let free =

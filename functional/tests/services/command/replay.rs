@@ -100,7 +100,12 @@ async fn a_replay_that_fails_shows_the_error_and_keeps_the_request() {
     let (asked, shop) = incident(&site, &["e1"]).await;
     // The route's own URL works as the base too.
     let failed = asked.run(&["replay", "hooks:e1", "--url", &format!("{}/hooks", shop.url)]).await;
-    assert_eq!((failed.code, &*failed.out), (1, "hooks:e1: failed: no template for e1\n1 failed.\n"));
+    let lacks =
+        "It lacks what was not stored: header:authorization. To supply it, use --set-header or --set-query.";
+    assert_eq!(
+        (failed.code, failed.out),
+        (1, format!("hooks:e1: failed: no template for e1\n  {lacks}\n1 failed.\n"))
+    );
     let (_, key) = asked.json(&["keys", "get", "hooks:e1"]).await;
     assert_eq!(
         (&key["attempts"][1]["replay"], &key["failure"]["dead_letter"]["can_replay"]),
