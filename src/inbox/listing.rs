@@ -56,7 +56,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
     loop {
         match call().await {
             Err(error) if error.is_transient() && tries < MAX_TRIES => {
-                tokio::time::sleep(RETRY_DELAY * tries).await
+                tokio::time::sleep(RETRY_DELAY * tries).await;
             }
             result => return result,
         }
@@ -151,7 +151,7 @@ impl Sources {
         while let Some(case) = cases.next().await {
             match case {
                 Ok(case) => {
-                    case.key.clone().map_or(&mut keyless, |key| by_key.entry(key).or_default()).push(case)
+                    case.key.clone().map_or(&mut keyless, |key| by_key.entry(key).or_default()).push(case);
                 }
                 Err(error) if is_unreadable(&error) => unreadable.push(error),
                 Err(error) => return Err(error),

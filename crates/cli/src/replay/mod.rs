@@ -154,7 +154,7 @@ impl Replay {
             replay = replay.path(path.parse()?);
         }
         let replayed = match service {
-            Some(service) => replay.send(service).await?,
+            Some(service) => Box::pin(replay.send(service)).await?,
             None => replay.dry_run().await?,
         };
         // Without a request, only the key can tell what has happened.
