@@ -47,7 +47,7 @@ pub(crate) async fn issue(record: &EventRecord, terms: &Terms<'_>) -> Result<Opt
     Ok(issued.await?.map(|_| format!("{prefix}{}.{secret}", record.event.id)))
 }
 
-/// Like [`issue`], by the event's id.
+/// Issues a grant for the event with this id.
 pub async fn issue_grant(store: &Store, id: &str, from_start: bool) -> Result<Option<String>, StoreError> {
     let Some(record) = records::find(store, id).await? else { return Ok(None) };
     issue(&record, &Terms { from_start, ..Terms::default() }).await
