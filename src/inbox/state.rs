@@ -179,10 +179,17 @@ pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
 
 /// Whether the event is done, given that its payload is the key's. Its digest alone can't tell, if it is reformatted.
 pub(crate) fn is_done_with_same_payload(key: &Stored, event: &StoredEvent) -> bool {
-    let Some(digest) = &key.record.digest else { return false };
-    let mut same = event.clone();
-    same.progress.checked_digest = Some(short_digest(digest));
-    rerun(Some(key), &same) == Rerun::Done
+    key.record.digest.is_some()
+        && rerun(Some(key), &with_digest(event, key.record.digest.as_ref())) == Rerun::Done
+}
+
+/// The event as if it had the bytes of an equal payload. It is only for comparisons, and must not be stored.
+pub(crate) fn with_digest(event: &StoredEvent, equal: Option<&[u8; 32]>) -> StoredEvent {
+    let mut event = event.clone();
+    if let Some(digest) = equal {
+        event.progress.checked_digest = Some(short_digest(digest));
+    }
+    event
 }
 
 /// Whether a sender's copy must not run after the ttl: later work has replaced the event's history, or it is lost.

@@ -1,6 +1,6 @@
 //! Chooses the key of a stored event, whose route may derive another one today.
 
-use crate::inbox::state::{Rerun, is_done_with_same_payload, rerun};
+use crate::inbox::state::{Rerun, rerun, with_digest};
 use crate::inbox::storage::event::StoredEvent;
 use crate::inbox::storage::records::read_key;
 use pushonce_core::__private::{Parked, Windows};
@@ -11,6 +11,8 @@ use pushonce_core::store::{Record, Store, StoreError, Stored};
 pub(super) struct Candidate {
     pub(super) key: Key,
     pub(super) rerun: Rerun,
+    /// The key's digest, if its payload is the event's in any formatting.
+    pub(super) equal_digest: Option<[u8; 32]>,
     stored: Option<Stored>,
 }
 
@@ -25,16 +27,17 @@ impl Candidate {
         let is_stored_key = event.work_key().as_ref() == Some(&key);
         let rerun =
             if stored.is_none() && !is_stored_key { Rerun::Fresh } else { rerun(stored.as_ref(), event) };
-        Ok(Some(Self { key, rerun, stored }))
+        Ok(Some(Self { key, rerun, equal_digest: None, stored }))
     }
 
-    /// Lets a success stand for the event if their payloads differ only in formatting.
+    /// Lets the key's success or steps count for the event if their payloads differ only in formatting.
     pub(super) fn ignore_formatting(&mut self, event: &StoredEvent, has_conflict: impl Fn(&Record) -> bool) {
-        if self
-            .record()
-            .is_some_and(|key| !has_conflict(&key.record) && is_done_with_same_payload(key, event))
+        if let Some(key) = &self.stored
+            && self.rerun != Rerun::Done
+            && !has_conflict(&key.record)
         {
-            self.rerun = Rerun::Done;
+            self.equal_digest = key.record.digest;
+            self.rerun = rerun(Some(key), &with_digest(event, self.equal_digest.as_ref()));
         }
     }
 

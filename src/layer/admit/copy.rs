@@ -84,10 +84,9 @@ pub(super) fn needs_own_payload(config: &Config, event: &Event) -> bool {
 }
 
 /// Whether a payload check of the event holds for the stored one too, because both have the same bytes.
-pub(super) fn is_checked_copy(config: &Config, event: &Event, stored: &StoredEvent) -> bool {
+pub(super) fn is_checked_copy(event: &Event, stored: &StoredEvent) -> bool {
     let digest = event.job.as_ref().and_then(|job| job.digest.as_ref());
-    needs_own_payload(config, event)
-        && digest.is_some_and(|digest| stored.progress.checked_digest == Some(short_digest(digest)))
+    digest.is_some_and(|digest| stored.progress.checked_digest == Some(short_digest(digest)))
 }
 
 /// The event as it is first stored, under its first id.

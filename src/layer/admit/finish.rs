@@ -182,7 +182,8 @@ impl Keeper {
     async fn sweep_reformatted(&self, event: &Event, own: &EventRecord) -> Result<bool, StoreError> {
         let is_done = own.is_from_route()
             && own.event.work_key().as_ref() == event.key()
-            && is_checked_copy(&self.config, event, &own.event)
+            && own.event.progress.needs_own_payload
+            && is_checked_copy(event, &own.event)
             && read_work_key(own).await?.is_some_and(|key| is_done_with_same_payload(&key, &own.event));
         Ok(is_done && delete_done(own).await?)
     }

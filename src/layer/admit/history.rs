@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::keeper::Keeper;
-use crate::inbox::state::{Rerun, needs_operator, rerun};
+use crate::inbox::state::{Rerun, needs_operator, rerun, with_digest};
 use crate::inbox::storage::event::StoredEvent;
 use crate::layer::rejection::{Rejection, ReplayRefusal};
 use pushonce_core::__private::{HistoryRule, Windows};
@@ -21,7 +21,8 @@ impl HistoryCheck {
     /// `None` if the event has no open request.
     pub(super) fn of(keeper: &Keeper) -> Option<Arc<Self>> {
         let arrival = (!keeper.is_restored).then(|| keeper.arrival());
-        Some(Arc::new(Self { event: keeper.open_record()?.event.clone(), arrival }))
+        let event = with_digest(&keeper.open_record()?.event, keeper.equal_digest.as_ref());
+        Some(Arc::new(Self { event, arrival }))
     }
 
     /// The response if this record has kept the event from running.

@@ -41,6 +41,8 @@ pub(in crate::layer) struct Keeper {
     pub(super) moved_to: Option<Box<str>>,
     /// The other requests that the key's record names.
     pub(super) siblings: Vec<String>,
+    /// The digest that the event's key has for the same payload, perhaps in another formatting.
+    pub(super) equal_digest: Option<[u8; 32]>,
 }
 
 impl Keeper {
@@ -61,6 +63,7 @@ impl Keeper {
             wake: None,
             moved_to: None,
             siblings: Vec::new(),
+            equal_digest: None,
         }
     }
 

@@ -6,7 +6,7 @@ use super::copy::is_checked_copy;
 use super::gate::Gate;
 use super::history::HistoryCheck;
 use crate::inbox::reopen::{Via, reopen};
-use crate::inbox::state::Rerun;
+use crate::inbox::state::{Rerun, with_digest};
 use crate::layer::read::key::job_under;
 use crate::layer::rejection::{Rejection, ReplayRefusal};
 use pushonce_core::__private::HistoryRule as _;
@@ -28,7 +28,7 @@ impl Gate<'_> {
             Candidate::read(store, derived_key, &stored_event)
         )?;
         if let Some(job) = &self.event.job
-            && is_checked_copy(self.config, self.event, &stored_event)
+            && is_checked_copy(self.event, &stored_event)
         {
             let options = self.options();
             for candidate in stored.iter_mut().chain(&mut derived) {
@@ -102,6 +102,8 @@ impl Gate<'_> {
         };
         let Some(chosen) = chosen else { return Ok(()) };
         self.use_key(chosen.key)?;
+        self.keeper.equal_digest = chosen.equal_digest;
+        let stored_event = with_digest(&stored_event, chosen.equal_digest.as_ref());
         if let (Some(job), true) = (&self.event.job, from_start.is_some()) {
             // Only an operator reopens a rejected key.
             let consents = |found: &Stored| !(self.keeper.is_wake() && found.record.is_rejected());

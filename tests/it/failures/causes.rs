@@ -181,6 +181,51 @@ async fn an_event_with_a_timer_has_its_payload_compared_as_a_senders_has() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_deferred_event_is_compared_by_value_with_the_steps_of_its_key() {
+    use PayloadCheck::{Alert, Refuse};
+    let (paid, reformatted) = (r#"{"id":"po-1","type":"paid"}"#, r#"{ "type": "created", "id": "po-1" }"#);
+    for fails in [false, true] {
+        // The dead letters that are logged, and the failures that stay.
+        for (check, second, expected) in [
+            (Alert, reformatted, (0, 0)),
+            (Refuse, reformatted, (0, 0)),
+            (Alert, paid, (1, 0)),
+            (Refuse, paid, (1, 1)),
+        ] {
+            let ((log, _guard), world) = (Log::capture(), World::on(Arc::new(TokioClock::new())));
+            let effects = Arc::new([AtomicUsize::new(0), AtomicUsize::new(0)]);
+            let (counted, start) = (effects.clone(), tokio::time::Instant::now());
+            let handler = async move |lease: Lease| -> pushonce::Result {
+                let count =
+                    |step: usize| Ok::<_, std::io::Error>(counted[step].fetch_add(1, Ordering::SeqCst));
+                lease.step("charge", async |_| count(0)).await?;
+                if !fails {
+                    lease.sleep("pause", 8 * SECOND).await?;
+                } else if start.elapsed() < 8 * SECOND {
+                    return Err(std::io::Error::other("the mailer is down").into());
+                }
+                lease.step("mail", async |_| count(1)).await?;
+                Ok(Ack)
+            };
+            let layer = world.layer().key("/id").lease(6 * SECOND).deferred().payload_check(check);
+            let app = app(post(handler), layer);
+            pushonce::timer::start(&app).unwrap();
+            assert_eq!(Push::bytes(CREATED).id("a").send(&app).await.status, 202);
+            sleep(2 * SECOND).await;
+            assert_eq!(Push::bytes(second).id("b").send(&app).await.status, 202);
+            sleep(40 * SECOND).await;
+
+            let case = format!("{check:?}, {second}, fails: {fails}");
+            let inbox = Inbox::new(&world.store);
+            let failures = inbox.failures().await.unwrap().found.len();
+            assert_eq!((mentions(&log, "dead-lettered orders:po-1"), failures), expected, "{case}");
+            assert_eq!(effects.each_ref().map(|effect| effect.load(Ordering::SeqCst)), [1, 1], "{case}");
+            assert!(inbox.waiting().await.unwrap().is_empty(), "{case}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn another_payload_is_logged_if_a_success_closes_its_request() {
     for (check, warnings) in [(None, 1), (Some(PayloadCheck::Alert), 1), (Some(PayloadCheck::Off), 0)] {
