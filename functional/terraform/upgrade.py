@@ -19,6 +19,12 @@ RELEASES = Path(__file__).resolve().parent / "releases"
 # Other types must not change at all, because the fake provider doesn't know every argument that forces a replacement.
 UPDATABLE = {"google_cloud_run_v2_service", "google_monitoring_alert_policy", "google_monitoring_dashboard"}
 # Patterns of the differences that are intended.
+SINCE_BBD02D8 = [
+    # These have `count = 0`, and only refuse an upgrade from 81f5436 without `moved` blocks.
+    r"no call in main\.tf creates \w+\.move_me_see_upgrade_md$",
+    # Each update of the service repeats this call of gcloud. Nothing in Google Cloud is deleted.
+    r"terraform_data\.service_max_instances\[0\]: delete, create$",
+]
 EXPECTED = {
     "81f5436": [
         # These only carried preconditions.
@@ -28,12 +34,8 @@ EXPECTED = {
         r"sizing\.held_for_seconds was (900, and is 930|1400, and is 1460)$",
         r"sizing\.(burned was 8, and is 9|needed was 10, and is 11)$",
     ],
-    "bbd02d8": [
-        # These have `count = 0`, and only refuse an upgrade from 81f5436 without `moved` blocks.
-        r"no call in main\.tf creates \w+\.move_me_see_upgrade_md$",
-        # Each update of the service repeats this call of gcloud. Nothing in Google Cloud is deleted.
-        r"terraform_data\.service_max_instances\[0\]: delete, create$",
-    ],
+    "bbd02d8": SINCE_BBD02D8,
+    "49ea012": SINCE_BBD02D8,
 }
 
 
