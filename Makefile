@@ -57,7 +57,7 @@ lint: ## checks format, lock files, clippy, rustdoc, scripts and workflows; a wa
 	$(CARGO) clippy --no-default-features -- -D warnings
 	$(CARGO) clippy --all-targets -- -D warnings
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
-	$(CARGO) clippy --workspace --bench compare --bench overload --bench by_hand --test side_by_side --all-features -- -D warnings
+	$(CARGO) clippy --workspace --bench compare --bench overload --bench by_hand --test side_by_side --test projects --all-features -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --all-features
 	.ci/lint-scripts
 
@@ -83,7 +83,10 @@ test-packages: ## installs the wheel and the npm package outside the checkout, a
 	$(MAKE) packages
 	functional/packages/check --packages target/packages
 
-test-install: ## installs from git with cargo and pip, and builds the quick start from the crate archives
+test-install: ## builds and runs the quick start and the service of `pushonce new`, and installs from git and the crate archives
+	for tool in python3 node terraform; do functional/tool $$tool || exit 1; done
+	$(CARGO) fetch --locked
+	$(TESTS) --test projects
 	functional/install/check
 
 side-by-side: ## runs each release and this build on one store

@@ -2,11 +2,14 @@
 //!
 //! A page has what a sample needs in a comment before it, because GitHub would show the hidden lines of a doc test. The
 //! line `...` of the comment is the place of the sample.
+//!
+//! It also writes the programs that `src/starters.rs` includes.
 
 use std::path::Path;
 use std::{env, fs};
 
 const COMMENT: &str = "<!-- around the sample:";
+const TEMPLATE: &str = "../crates/cli/src/new/service/main.rs";
 
 fn main() {
     let root = Path::new("..");
@@ -21,6 +24,20 @@ fn main() {
         let name = page.file_name().expect("a name");
         fs::write(Path::new(&out).join(name), completed(&text)).expect("a place for the page");
     }
+    write_starters(Path::new(&out));
+}
+
+fn write_starters(out: &Path) {
+    let page = fs::read_to_string("../docs/first-service.md").expect("the quick start");
+    let blocks =
+        page.split("```rust").skip(1).filter_map(|rest| rest.split_once('\n')?.1.split("```").next());
+    fs::write(out.join("quick_start.rs"), blocks.collect::<String>()).expect("a place for the quick start");
+
+    println!("cargo::rerun-if-changed={TEMPLATE}");
+    let template = fs::read_to_string(TEMPLATE).expect("the template");
+    // `include!` rejects inner doc comments.
+    let template = template.replace("//!", "//").replace("%name%", "shop");
+    fs::write(out.join("template.rs"), template).expect("a place for the template");
 }
 
 fn completed(page: &str) -> String {

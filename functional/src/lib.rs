@@ -50,6 +50,8 @@ pub mod server;
 pub mod site;
 pub mod sql;
 mod sql_kinds;
+#[cfg(test)]
+mod starters;
 pub mod subject;
 pub mod supplier;
 

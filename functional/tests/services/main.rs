@@ -10,7 +10,6 @@ mod doctor;
 mod error_types;
 mod examples;
 mod existing_app;
-mod first_service;
 mod orders;
 mod publish;
 mod recover;

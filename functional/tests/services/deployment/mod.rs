@@ -1,36 +1,5 @@
-//! Services as they are deployed: by the Terraform module, by the README of `pushonce new`, and behind a startup probe.
+//! Services as they are deployed: by the Terraform module, and behind a startup probe.
 
+mod helpers;
 mod module;
 mod startup;
-mod template;
-
-use std::time::Duration;
-
-use bytes::Bytes;
-use functional::client;
-use http::Request;
-
-const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The status of a probe, if the port is open.
-async fn probe(port: u16, path: &str) -> Option<u16> {
-    let response = client::send(client::local(port), Request::get(path).body(Bytes::new()).unwrap()).await;
-    Some(response.ok()?.status().as_u16())
-}
-
-async fn await_probe(port: u16, path: &str) {
-    let passed = async {
-        while probe(port, path).await != Some(200) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, passed).await.unwrap_or_else(|_| panic!("{path} never returned 200"));
-}
-
-/// Runs a command that must succeed, and returns its stdout.
-async fn stdout(command: &mut tokio::process::Command) -> String {
-    let output = command.output().await.unwrap();
-    let stdout = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    stdout
-}

@@ -21,7 +21,7 @@ use pushonce_testing::{Claims, KeyServer};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::{TIMEOUT, await_probe, probe, stdout};
+use super::helpers::{TIMEOUT, await_probe, probe, stdout};
 
 struct Plan {
     containers: Value,

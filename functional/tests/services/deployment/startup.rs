@@ -7,7 +7,7 @@ use functional::proxy::{Proxy, Speech};
 use functional::pubsub::fresh;
 use functional::supplier::Supplier;
 
-use super::{TIMEOUT, await_probe, probe};
+use super::helpers::{TIMEOUT, await_probe, probe};
 
 const ROUTES: (&str, &str) = ("PUSHONCE_ROUTES", "[[route]]\nconsumer = 'orders'");
 

@@ -10,7 +10,7 @@ use functional::programs::program;
 use functional::root;
 use tokio::process::Command;
 
-use super::{await_probe, stdout};
+use super::helpers::{await_probe, stdout};
 
 const FAKES: &str = r#"
 docker() { if [[ $1 == inspect ]]; then printf '%s@sha256:%064d' "$3" 0; else echo "docker $*"; fi; }

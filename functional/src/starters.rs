@@ -1,0 +1,13 @@
+//! Compiles the quick start and the service of `pushonce new`, and runs their own tests.
+//!
+//! This build has every feature, so only `make test-install` notices one that their manifests lack.
+
+#[expect(dead_code, reason = "only `make test-install` starts the service")]
+mod quick_start {
+    include!(concat!(env!("OUT_DIR"), "/quick_start.rs"));
+}
+
+#[expect(dead_code, reason = "only `make test-install` starts the service")]
+mod template {
+    include!(concat!(env!("OUT_DIR"), "/template.rs"));
+}
