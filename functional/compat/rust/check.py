@@ -9,7 +9,7 @@ from workspace import Workspace, document
 
 HERE = Path(__file__).resolve().parent
 # Each has what its release added.
-RELEASES = [HERE / "0473ef0.txt", HERE / "bbd02d8.txt"]
+RELEASES = [HERE / "0473ef0.txt", HERE / "bbd02d8.txt", HERE / "49ea012.txt"]
 ADDED = HERE / "added.txt"
 
 
