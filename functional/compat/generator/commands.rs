@@ -6,9 +6,12 @@ use functional::fake_pubsub::{Answer, FakePubSub};
 use serde_json::Value;
 use sqlx::Sqlite;
 
+use crate::inbox::request_id;
 use crate::recording::{Invocation, invoke, restore};
 use crate::shop::Shop;
 
+/// `[CONSUMER:KEY:NUMBER]` is the id of that event's stored request. Entities come before the purge, which deletes them
+/// because a restored row expires with its ttl.
 const COMMANDS: &str = "\
 failures --json --consumer replayable
 failures --json --consumer orders
@@ -19,13 +22,13 @@ failures --json --until 2001-01-01T00:00:00Z
 keys get kept kept --json --values
 keys get replayable dead-letter --json
 dead-letters show {given-up} --json
-replay --all --consumer replayable --dry-run --json
+replay --all --consumer replayable --dry-run --json --concurrency 1
 replay kept:kept --json
 replay kept:kept --json
 replay kept:kept-with-a-large-step --json --rate 100 --header x-gateway:1 --id-token t
 replay kept:kept-and-crashed --json --from-start
 replay {given-up} --json
-replay --all --consumer replayable --json
+replay --all --consumer replayable --json --concurrency 1
 replay --all --consumer kept-github --json
 replay orders:failed --json
 failures --json --consumer kept
@@ -62,6 +65,11 @@ keys reset orders failed --json --from-start
 keys reset orders missing --json
 keys reset long-lease held --json
 keys reset long-lease held --json --force
+failures --json --consumer versions
+keys get versions current --entity --json
+replay [versions:overtaken:1] --json
+replay [versions:overtaken:1] --json --allow-stale
+keys reset versions current --entity --json
 keys purge --json --limit 1
 keys purge --json
 tasks list --json
@@ -89,7 +97,59 @@ dead-letters redrive {forwarded} --topic projects/p/topics/t --emulator --json
 dead-letters list --json --state kept
 dead-letters list --json --state redriven
 dead-letters list --json --state discarded
-tasks list --json --state failed";
+tasks list --json --state failed
+failures --json --consumer inbox
+failures --json --consumer inbox-checked
+failures --json --consumer deferred
+keys list inbox --json --state failed
+keys find shared --json
+keys find inbox:shared:2 --json --limit 1
+keys find recovered --json --scan
+keys find missing --json
+keys get inbox:shared --json --values
+keys get inbox:recovered --json
+keys get inbox:cancelled --json
+keys get inbox:erased --json
+keys get letters:incomplete --json
+keys get trials:sleeping --json --values
+dead-letters show [inbox:shared:2] --json
+dead-letters show [fields:filtered:1] --json --request
+dead-letters show [letters:rejected:2] --data -
+replay [inbox:shared:2] --json
+replay [inbox:shared:1] --json
+replay fields:filtered --json --set-query email=grace --set-header authorization:t --path /v1/fields
+replay [letters:rejected:2] --json
+failures --json --consumer letters
+replay [letters:rejected:1] --json
+replay --all --consumer letters --json
+replay letters:incomplete --json
+replay letters:discarded --json
+replay [inbox-checked:failing:1] --json
+replay [inbox-checked:failing:2] --json
+replay [inbox-checked:taken:2] --json
+dead-letters discard [inbox-checked:failing:2] [inbox:to-erase:1] --json
+failures --json --consumer inbox-checked
+waiting --json
+waiting --json --consumer trials --limit 1
+replay trials:to-wake --json
+replay trials:to-wake --json --now
+replay deferred:unrun --json --now
+replay deferred:backoff --json
+replay retries:later --json --now
+keys cancel trials:to-cancel --json
+waiting --json
+keys cancel inbox:to-cancel --json
+keys cancel inbox:cancelled --json
+keys cancel inbox:missing --json
+keys erase inbox:to-erase inbox:recovered --json
+keys erase inbox:to-forget --forget --json
+keys get inbox:to-forget --json
+keys reset inbox:to-skip --skip-step charge --json
+replay inbox:to-skip --json
+keys reset inbox:to-repeat --step charge --json
+keys reset inbox:to-repeat --drop-steps --json
+replay inbox:to-repeat --json
+failures --json --consumer inbox";
 
 pub(crate) async fn record(folder: &Path) -> Vec<Invocation> {
     let (db, pubsub) = (restore::<Sqlite>(folder).await, FakePubSub::start([Answer::Id("1")]).await);
@@ -104,6 +164,9 @@ pub(crate) async fn record(folder: &Path) -> Vec<Invocation> {
         let listed = invoke(&format!("{list} list --json"), &db.url, &pubsub, &shop).await.stdout;
         let found: &Value = listed.iter().find(|row| row[field] == value).unwrap();
         commands = commands.replace(placeholder, found[id].as_str().unwrap());
+    }
+    for name in COMMANDS.split(['[', ']']).skip(1).step_by(2) {
+        commands = commands.replace(&format!("[{name}]"), &request_id(&shop, name).await);
     }
     let mut recorded = Vec::new();
     for arguments in commands.lines() {

@@ -1,6 +1,7 @@
 //! Records what a release stores, returns and prints. `functional/compat/record` compiles it inside that release.
 
 mod commands;
+mod inbox;
 mod interface;
 mod proxied;
 #[expect(dead_code, reason = "only the tests hold a run")]
@@ -10,7 +11,7 @@ mod recording;
 mod requests;
 mod shop;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use functional::firestore::Native;
 use functional::sql::TestDb;
@@ -19,7 +20,7 @@ use pushonce_sql::schema;
 use serde::Serialize;
 use sqlx::{AssertSqlSafe, MySql, Postgres, Sqlite};
 
-use self::recording::{Document, Exchange, ON_FIRESTORE, Row, TABLE, restore};
+use self::recording::{Document, Exchange, Handler, ON_FIRESTORE, Row, TABLE, Wakes, restore};
 use self::shop::Shop;
 
 fn write_lines(path: PathBuf, lines: &[impl Serialize]) {
@@ -44,6 +45,8 @@ async fn record() {
     let select = AssertSqlSafe(format!("SELECT name, token, document FROM {} ORDER BY name", db.table));
     let rows: Vec<Row> = sqlx::query_as(select).fetch_all(&db.pool(1)).await.unwrap();
     write_lines(folder.join("rows.jsonl"), &rows);
+    drop(script.shop);
+    write_lines(folder.join("wakes.jsonl"), &record_wakes(&folder).await);
 
     let db = restore::<Sqlite>(&folder).await;
     let (shop, mut retries) = (Shop::start(db.store()).await, Vec::new());
@@ -55,6 +58,15 @@ async fn record() {
     write_lines(folder.join("flags.jsonl"), &interface::record().await);
     write_lines(folder.join("proxy.jsonl"), &proxy_calls::record(&folder).await);
     write_lines(folder.join("firestore.jsonl"), &record_firestore(&script.first).await);
+}
+
+async fn record_wakes(folder: &Path) -> Vec<Wakes> {
+    let db = restore::<Sqlite>(folder).await;
+    let (shop, mut rounds) = (Shop::start(db.store()).await, Vec::new());
+    for handler in [Handler::RunSteps; 2] {
+        rounds.push(Wakes { handler, observed: shop.wake(handler).await });
+    }
+    rounds
 }
 
 async fn record_firestore(first: &[Exchange]) -> Vec<Document> {

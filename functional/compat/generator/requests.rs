@@ -12,7 +12,7 @@ const SENDERS: &str = "cloud-tasks eventarc-advanced eventarc-standard standard-
     slack sendgrid sns eventbridge event-grid idempotency-key";
 
 pub(crate) struct Script {
-    shop: Shop,
+    pub(crate) shop: Shop,
     /// Without tasks, whose ids are random.
     pub(crate) first: Vec<Exchange>,
     pub(crate) retries: Vec<(String, Request)>,
@@ -27,16 +27,26 @@ impl Script {
         script.add_tasks().await;
         script.add_steps().await;
         script.add_stored_requests().await;
+        script.add_inbox().await;
         script
     }
 
-    async fn send(&mut self, name: &str, request: Request) {
+    pub(crate) async fn send(&mut self, name: &str, request: Request) {
+        self.record(name, request, true).await;
+    }
+
+    /// Sends a request that must not reach the handler.
+    pub(crate) async fn send_without_run(&mut self, name: &str, request: Request) {
+        self.record(name, request, false).await;
+    }
+
+    async fn record(&mut self, name: &str, request: Request, runs: bool) {
         let observed = self.shop.send(&request).await;
-        assert_ne!(observed["effects"], json!([]), "{name} did not run: {observed}");
+        assert_eq!(observed["effects"] != json!([]), runs, "{name}: {observed}");
         self.first.push(Exchange { name: name.to_owned(), request, observed });
     }
 
-    fn send_later(&mut self, name: &str, request: Request) {
+    pub(crate) fn send_later(&mut self, name: &str, request: Request) {
         self.retries.push((name.to_owned(), request));
     }
 
@@ -194,6 +204,10 @@ fn wrap(path: &str, id: &str, message: &Message) -> Request {
 }
 
 pub(crate) fn order(path: &str, data: &Value) -> Request {
+    event(path, "1", data)
+}
+
+pub(crate) fn event(path: &str, id: &str, data: &Value) -> Request {
     let attributes = [("shop".to_owned(), "north".to_owned())].into();
-    wrap(path, "1", &Message { data: data.to_string().into(), attributes, ordering_key: None })
+    wrap(path, id, &Message { data: data.to_string().into(), attributes, ordering_key: None })
 }

@@ -1,5 +1,6 @@
 //! The subcommands, flags, exit codes and JSON output of each release. `routes.rs` has the flags of a route.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use functional::client;
@@ -14,7 +15,7 @@ use sqlx::Sqlite;
 use super::proxy::{Proxy, TIMEOUT, outcome, post, push};
 use super::recording::{Flag, Invocation, invoke, read_lines, restore};
 use super::shop::Shop;
-use super::{RELEASES, TempDir, find_breaks, recordings, run, split};
+use super::{FULLY_RECORDED, RELEASES, TempDir, find_breaks, recordings, run, split};
 
 /// Prose, and times that come from the clock.
 const VOLATILE: &[&str] = &[
@@ -36,7 +37,11 @@ async fn commands_print_the_recorded_json_for_old_records() {
     for folder in RELEASES.map(recordings) {
         let (db, pubsub) = (restore::<Sqlite>(&folder).await, FakePubSub::start([Answer::Id("1")]).await);
         let (shop, mut breaks) = (Shop::start(db.store()).await, Vec::new());
-        for recorded in read_lines::<Invocation>(&folder.join("commands.jsonl")) {
+        for mut recorded in read_lines::<Invocation>(&folder.join("commands.jsonl")) {
+            // A duplicate's reason is pushonce's own prose, whereas that of a rejected event is the handler's.
+            for request in recorded.stdout.iter_mut().filter(|printed| printed["source"] == "duplicate") {
+                request.as_object_mut().unwrap().remove("reason");
+            }
             let current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
             assert_eq!(current.effects, recorded.effects, "{}", recorded.arguments);
             breaks.extend(find_breaks(&recorded.arguments, &json!(recorded), &json!(current), VOLATILE));
@@ -50,7 +55,8 @@ async fn commands_print_the_recorded_json_for_old_records() {
 /// The parser reports a wrong flag or value before it reaches `-h`.
 #[tokio::test]
 async fn each_recorded_flag_value_and_variable_is_known() {
-    for flag in read_lines::<Flag>(&recordings("bbd02d8").join("flags.jsonl")) {
+    let recorded = FULLY_RECORDED.map(|release| read_lines::<Flag>(&recordings(release).join("flags.jsonl")));
+    for flag in recorded.into_iter().flatten().collect::<BTreeSet<_>>() {
         let Flag { command, name, takes_value, values, variable } = flag;
         let help = async |flag: &str| run("pushonce", &split(&format!("{command} {flag} -h")), &[]).await;
         let output = help(&name).await;
@@ -73,6 +79,16 @@ async fn each_recorded_flag_value_and_variable_is_known() {
 async fn help_and_version_succeed_and_an_error_exits_with_2() {
     for (arguments, code) in [("--version", 0), ("-V", 0), ("-h", 0), ("help keys", 0), ("keys list", 2)] {
         assert_eq!(run("pushonce", &split(arguments), &[]).await.code, code, "{arguments}");
+    }
+}
+
+#[tokio::test]
+async fn schema_takes_a_database_or_a_url() {
+    for database in ["postgres", "mysql", "sqlite", "sqlite://keys.db"] {
+        assert!(
+            run("pushonce", &["schema", database], &[]).await.stdout.contains("CREATE TABLE"),
+            "{database}"
+        );
     }
 }
 

@@ -17,7 +17,9 @@ use functional::process::plain;
 use functional::programs::program;
 use serde_json::Value;
 
-const RELEASES: [&str; 2] = ["0473ef0", "bbd02d8"];
+const RELEASES: [&str; 3] = ["0473ef0", "bbd02d8", "49ea012"];
+/// The releases whose flags, routes, packages and Firestore documents are recorded too.
+const FULLY_RECORDED: [&str; 2] = ["bbd02d8", "49ea012"];
 
 fn recordings(release: &str) -> PathBuf {
     functional::root().join("tests/records").join(release)

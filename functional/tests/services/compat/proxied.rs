@@ -8,7 +8,7 @@ use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::proxy::{Proxy, step};
+use super::proxy::{Proxy, TIMEOUT, step};
 use super::recording::{Request, to_latin1};
 
 pub(crate) const SECRET: &str = "s3cr3t";
@@ -22,6 +22,9 @@ pub(crate) struct Proxied {
     pub(crate) steps: Vec<(String, String, String)>,
     /// What the service returns.
     pub(crate) status: u16,
+    /// Whether a timer calls the service, which may be after the response.
+    #[serde(default)]
+    pub(crate) is_deferred: bool,
 }
 
 pub(crate) async fn start(folder: &Path) -> Proxy {
@@ -38,10 +41,14 @@ impl Proxied {
         let (published, mut runs) = (proxy.pubsub.asked().len(), Vec::new());
         let mut response = std::pin::pin!(client::send(client::local(proxy.port), request));
         let mut arrivals = proxy.arrivals.lock().await;
-        let response = loop {
+        let mut responded = None;
+        while responded.is_none() || (self.is_deferred && runs.is_empty()) {
             let (run, status) = tokio::select! {
-                response = &mut response => break response.unwrap(),
-                arrival = arrivals.recv() => arrival.unwrap(),
+                response = &mut response, if responded.is_none() => {
+                    responded = Some(response.unwrap());
+                    continue;
+                }
+                arrival = tokio::time::timeout(TIMEOUT, arrivals.recv()) => arrival.expect(&self.name).unwrap(),
             };
             let mut steps = Vec::new();
             for (method, name, body) in &self.steps {
@@ -52,7 +59,8 @@ impl Proxied {
                 json!({ "uri": uri, "body": body, "headers": own_headers(run.headers()), "steps": steps }),
             );
             status.send(self.status).unwrap();
-        };
+        }
+        let response = responded.unwrap();
         json!({
             "status": response.status().as_u16(),
             "headers": own_headers(response.headers()),

@@ -75,7 +75,8 @@ impl Proxy {
     }
 }
 
-/// Returns the effect id as the body, or with `x-echo` the request's body. A request with `x-reject` becomes a dead letter.
+/// Returns the effect id as the body, or with `x-echo` the request's body. A request with `x-reject` becomes a dead
+/// letter, and one with `x-retry-after` is retried later.
 async fn respond(request: Request<Body>, arrived: mpsc::UnboundedSender<Arrival>) -> Response<Body> {
     let (head, body) = request.into_parts();
     let request = Request::from_parts(head, to_bytes(body, usize::MAX).await.unwrap());
@@ -84,8 +85,10 @@ async fn respond(request: Request<Body>, arrived: mpsc::UnboundedSender<Arrival>
         false => header(request.headers(), "pushonce-effect-id").to_owned().into(),
     };
     let mut response = Response::builder();
-    if let Some(reason) = request.headers().get("x-reject") {
-        response = response.header("pushonce-dead-letter", reason);
+    for (asked, header) in [("x-reject", "pushonce-dead-letter"), ("x-retry-after", "pushonce-retry-after")] {
+        if let Some(value) = request.headers().get(asked) {
+            response = response.header(header, value);
+        }
     }
     if request.headers().contains_key("x-hold") {
         let (sender, status) = oneshot::channel();
@@ -114,10 +117,11 @@ impl Run {
     }
 }
 
-/// Makes a call of the step protocol. A body that is not JSON is returned as `null`.
+/// Makes a call of the step protocol, without a name for the run as a whole. A body that is not JSON is returned as `null`.
 pub(crate) async fn step(run: &Request<Bytes>, method: &str, name: &str, body: &str) -> (u16, Value) {
     let url: Uri = header(run.headers(), "pushonce-steps").parse().unwrap();
-    let request = Request::builder().method(method).uri(format!("{}/{name}", url.path()));
+    let separator = if name.is_empty() || name.starts_with('?') { "" } else { "/" };
+    let request = Request::builder().method(method).uri(format!("{}{separator}{name}", url.path()));
     let to = client::local(url.port_u16().unwrap());
     let response = client::send(to, request.body(body.to_owned().into()).unwrap()).await.unwrap();
     (response.status().as_u16(), serde_json::from_slice(response.body()).unwrap_or_default())

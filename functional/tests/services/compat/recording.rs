@@ -59,10 +59,23 @@ pub(crate) enum Handler {
     /// Stores a step value that needs chunks, then fails.
     FailAfterLargeStep,
     DownloadLarge,
+    /// Succeeds although a step has failed.
+    IgnoreFailedStep,
+    /// Finishes a step whose value is not JSON.
+    LoseStepValue,
+    RetryLater,
+    Publish,
+}
+
+/// What happens when every timer fires.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Wakes {
+    pub(crate) handler: Handler,
+    pub(crate) observed: Value,
 }
 
 /// A flag of a subcommand.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Flag {
     pub(crate) command: String,
     pub(crate) name: String,
@@ -136,8 +149,10 @@ pub(crate) async fn invoke(arguments: &str, store: &str, pubsub: &FakePubSub, sh
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).unwrap();
     let parse = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
-    let prints_lines =
-        [" list ", " redrive ", "failures ", "replay "].iter().any(|word| arguments.contains(word));
+    let prints_lines = [" list ", " redrive ", "failures ", "replay ", "waiting ", " find ", " erase "]
+        .iter()
+        .any(|word| arguments.contains(word))
+        || (arguments.contains(" discard ") && arguments.matches(" dl-").count() > 1);
     let stdout = if prints_lines { text.lines().map(parse).collect() } else { vec![parse(&text)] };
     let (code, effects) = (output.status.code().unwrap(), shop.take_effects());
     Invocation { arguments: arguments.to_owned(), code, stdout, effects }

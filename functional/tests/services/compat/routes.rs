@@ -13,7 +13,7 @@ use sqlx::Sqlite;
 use super::proxied::{self, Proxied};
 use super::proxy::{Proxy, TIMEOUT, outcome, post, push};
 use super::recording::{Exchange, Request, read_lines};
-use super::{TempDir, find_breaks, recordings, shop};
+use super::{FULLY_RECORDED, TempDir, find_breaks, recordings, shop};
 
 /// Starts one proxy with these options as flags, and one with a file. The consumer is `orders` by default.
 async fn start_both(mut options: Value, variables: &[(&str, &str)]) -> [Proxy; 2] {
@@ -39,14 +39,15 @@ async fn start_both(mut options: Value, variables: &[(&str, &str)]) -> [Proxy; 2
 }
 
 #[tokio::test]
-async fn the_routes_and_the_step_protocol_of_bbd02d8_respond_as_recorded() {
-    let (folder, mut breaks) = (recordings("bbd02d8"), Vec::new());
-    let proxy = proxied::start(&folder).await;
-    for call in read_lines::<Proxied>(&folder.join("proxy.jsonl")) {
-        let volatile = [".pushonce-fence", ".pushonce-steps"];
-        breaks.extend(find_breaks(&call.name, &call.observed, &call.observe(&proxy).await, &volatile));
+async fn the_routes_and_the_step_protocol_respond_as_recorded() {
+    let volatile = [".pushonce-fence", ".pushonce-steps", ".pushonce-received-at"];
+    for folder in FULLY_RECORDED.map(recordings) {
+        let (proxy, mut breaks) = (proxied::start(&folder).await, Vec::new());
+        for call in read_lines::<Proxied>(&folder.join("proxy.jsonl")) {
+            breaks.extend(find_breaks(&call.name, &call.observed, &call.observe(&proxy).await, &volatile));
+        }
+        assert!(breaks.is_empty(), "{}:\n{}", folder.display(), breaks.join("\n"));
     }
-    assert!(breaks.is_empty(), "{}", breaks.join("\n"));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! A service with every sender and every kind of record. The generator compiles this file against the recorded release.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,17 +13,19 @@ use axum::routing::post;
 use http::StatusCode;
 use http::request::Parts;
 use pushonce::layer::PayloadCheck;
-use pushonce::publish::{Message, PublishError, Publisher};
+use pushonce::publish::{Message, PublishError, Publisher, Topic};
 use pushonce::sender::{
     CloudScheduler, CloudTasks, EventBridge, EventGrid, EventarcAdvanced, GitHub, IdempotencyKey, SendGrid,
     Shopify, Slack, Sns, StandardWebhooks, Stripe, header,
 };
 use pushonce::store::{Backend, BoxError, BoxFuture};
 use pushonce::{
-    Ack, Clock, Delivery, Failure, IdempotentLayer, Lease, Store, SystemClock, attribute, json_pointer,
+    Ack, Clock, Delivery, Failure, IdempotentLayer, Lease, Outcome, Store, SystemClock, attribute,
+    json_pointer,
 };
 use pushonce_core::key::spaces::hash;
 use pushonce_submit::{Submitter, dead_letter, routes};
+use pushonce_testing::ManualTimer;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -32,6 +35,9 @@ use super::recording::{Handler, Request, to_latin1};
 
 /// Too large for a record.
 pub(crate) const LARGE_BYTES: usize = 60_000;
+/// The consumer whose handler sleeps after its first step.
+const SLEEPING: &str = "trials";
+const DAY: Duration = Duration::from_secs(86_400);
 
 // The secrets of the requests in `tests/payloads/senders`.
 pub(crate) const STANDARD_WEBHOOKS: &str = "whsec_a2VzdHJlbC1vcmRlcnMtc3RhbmRhcmQtd2ViaG9va3M=";
@@ -93,7 +99,9 @@ impl Publisher for Journal {
 }
 
 pub(crate) struct Shop {
-    app: Router,
+    pub(crate) app: Router,
+    pub(crate) store: Store,
+    timer: ManualTimer,
     pub(crate) journal: Arc<Journal>,
 }
 
@@ -137,23 +145,48 @@ impl Shop {
         route("serialized", &|layer| layer.serialize("/id"));
         route("at-most-once", &|layer| layer.key("/id").at_most_once());
         route("checked", &|layer| layer.key("/id").payload_check(PayloadCheck::Refuse));
-        route("long-lease", &|layer| layer.key("/id").lease(Duration::from_secs(86_400)));
+        route("long-lease", &|layer| layer.key("/id").lease(DAY));
         route("short-ttl", &|layer| layer.key("/id").ttl(Duration::from_secs(60)));
         route("kept", &|layer| layer.key("/id").keep_requests());
         route("kept-github", &|layer| layer.sender(GitHub::secret(GITHUB)).keep_requests());
         route("replayable", &|layer| layer.key("/id").max_failures(1).allow_replay());
+        route("inbox", &|layer| layer.key("/id").keep_requests());
+        route("inbox-checked", &|layer| layer.key("/id").keep_requests().payload_check(PayloadCheck::Refuse));
+        route("fields", &|layer| {
+            layer.key("/id").keep_requests().store_fields(["query:pageToken"]).omit_fields(["query:email"])
+        });
+        route("letters", &|layer| layer.key("/id").allow_replay());
+        route("versions", &|layer| layer.serialize("/id").newest("/version").keep_requests());
+        route(SLEEPING, &|layer| layer.key("/id").strict().timers());
+        route("retries", &|layer| layer.key("/id").timers());
+        // With the default lease, its wakes would be overdue in a restored table.
+        route("deferred", &|layer| layer.key("/id").deferred().lease(DAY));
         route("worker", &|layer| layer.follow(submitter.tasks()).dead_letters(journal.clone(), "dead"));
         let app = app
             .clone()
             .nest("/v1", app)
             .nest("/dead-letters", dead_letter::receiver(&store).follow(submitter.tasks()).router())
             .merge(routes(submitter).tenant(|request| Ok(account(request))).router());
-        Self { app: app.with_state(journal.clone()), journal }
+        let app = app.with_state(journal.clone());
+        Self { timer: ManualTimer::new(&app), app, store, journal }
+    }
+
+    pub(crate) fn set_handler(&self, handler: Handler) {
+        *self.journal.handler.lock().unwrap() = handler;
+    }
+
+    /// Fires every timer. That includes those of any earlier shop of this test that is still alive.
+    pub(crate) async fn wake(&self, handler: Handler) -> Value {
+        self.set_handler(handler);
+        let responses = self.timer.skip().await.into_iter().map(|response| {
+            json!({ "status": response.status.as_u16(), "outcome": response.outcome.map(Outcome::name) })
+        });
+        json!({ "responses": responses.collect::<Value>(), "effects": self.take_effects() })
     }
 
     /// Returns the response, unless the handler hangs, and the side effects.
     pub(crate) async fn send(&self, request: &Request) -> Value {
-        *self.journal.handler.lock().unwrap() = request.handler;
+        self.set_handler(request.handler);
         let mut observed = tokio::select! {
             response = self.app.clone().oneshot(request.to_http().map(Body::from)) => {
                 describe(response.unwrap()).await
@@ -173,7 +206,7 @@ impl Shop {
 
     /// Listens for replays, whose handler runs its steps, and returns the URL.
     pub(crate) async fn serve(&self) -> String {
-        *self.journal.handler.lock().unwrap() = Handler::RunSteps;
+        self.set_handler(Handler::RunSteps);
         let (listener, app) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), self.app.clone());
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async { axum::serve(listener, app).await });
@@ -221,6 +254,9 @@ async fn handle(
     }
     let (key, history) = (lease.key().text(), format!("{:?}", lease.history()));
     journal.note(json!({ "key": key, "effect_id": lease.effect_id("effect"), "history": history }));
+    if lease.is_tie() {
+        journal.note(json!({ "tie": key }));
+    }
     let handler = *journal.handler.lock().unwrap();
     if handler == Handler::Hang {
         journal.hang().await;
@@ -234,10 +270,29 @@ async fn handle(
         Handler::Download => vec![0xff_u8, 0, 0xfe].into_response(),
         Handler::Decline => (StatusCode::PAYMENT_REQUIRED, "declined").into_response(),
         Handler::DownloadLarge => vec![0xff_u8; LARGE_BYTES].into_response(),
+        Handler::IgnoreFailedStep => {
+            run_steps(&journal, &lease, Handler::FailInStep).await.unwrap_err();
+            Ack.into_response()
+        }
+        Handler::LoseStepValue => {
+            let charged =
+                lease.step("charge", async |_| Ok::<_, BoxError>(BTreeMap::from([((1, 2), 3)]))).await;
+            charged.map(drop).map_err(Failure::new).into_response()
+        }
+        Handler::RetryLater => Failure::retry_after(DAY).into_response(),
+        Handler::Publish => publish(journal, &lease).await.into_response(),
         Handler::RunSteps | Handler::FailInStep | Handler::HangInStep | Handler::FailAfterLargeStep => {
             run_steps(&journal, &lease, handler).await.map_err(Failure::new).into_response()
         }
     }
+}
+
+async fn publish(journal: Arc<Journal>, lease: &Lease) -> pushonce::Result {
+    let topic = Topic::new(journal.clone(), "projects/p/topics/paid")?.ordered("north");
+    lease.publish("announce", topic, &json!({ "cents": 700 })).await?;
+    let Message { data, attributes, ordering_key } = journal.published.lock().unwrap().pop().unwrap();
+    journal.note(json!({ "data": to_latin1(&data), "attributes": attributes, "ordering_key": ordering_key }));
+    Ok(Ack)
 }
 
 async fn run_steps(journal: &Journal, lease: &Lease, handler: Handler) -> Result<(), BoxError> {
@@ -257,6 +312,9 @@ async fn run_steps(journal: &Journal, lease: &Lease, handler: Handler) -> Result
     };
     let charge = lease.step("charge", work("charge")).await?;
     let charge = charge.as_str().map(|large| describe_bytes(large.as_bytes())).unwrap_or(charge);
+    if lease.key().consumer().as_str() == SLEEPING {
+        lease.sleep("trial", 3 * DAY).await?;
+    }
     let notice = lease.step_at_most_once("notify", work("notify")).await?;
     let mail = lease.step("mail", work("mail")).await?;
     journal.note(json!({ "values": [charge, notice, mail] }));

@@ -6,7 +6,7 @@ use tokio::process::Command;
 
 use super::proxy::{Proxy, header, outcome, push};
 use super::recording::{Exchange, read_lines};
-use super::{TempDir, recordings};
+use super::{FULLY_RECORDED, TempDir, recordings, split};
 
 // Both handlers take the URL of the steps and the number of the run. They print each step's value or error.
 const PYTHON_HANDLER: &str = r#"
@@ -40,6 +40,31 @@ console.log(JSON.stringify([
   await attempt("a/b é", true), await attempt("a/b é"),
 ]));
 "#;
+// These take the URL of the steps and how to wait. They print their values once the wait has ended them.
+const WAITING_PYTHON_HANDLER: &str = r#"
+import json, sys
+from datetime import datetime, timezone
+from pushonce import Steps, Waiting
+
+step = Steps({"pushonce-steps": sys.argv[1]})
+step.accept_failure("mail")
+values = [step.each("item", [1, 2], lambda item, id: item * 7, key=str), step.publish("announce", "paid", {})]
+step.sleep_until("past", datetime(2001, 1, 1, tzinfo=timezone.utc))
+try:
+    step.sleep("trial", 3600) if sys.argv[2] == "sleep" else step.retry_after(3600)
+except Waiting:
+    print(json.dumps(values))
+"#;
+const WAITING_NODE_HANDLER: &str = r#"
+import { Waiting, steps } from "./pushonce.mts";
+
+const step = steps({ "pushonce-steps": process.argv[2] });
+await step.acceptFailure("mail");
+const values = [await step.each("item", [1, 2], (item) => item * 7, { key: String }), await step.publish("announce", "paid", {})];
+await step.sleepUntil("past", new Date("2001-01-01"));
+await (process.argv[3] == "sleep" ? step.sleep("trial", { hours: 1 }) : step.retryAfter({ hours: 1 }))
+  .catch((error) => error instanceof Waiting && console.log(JSON.stringify(values)));
+"#;
 
 async fn start_proxy() -> Proxy {
     Proxy::start(&program("pushonce"), &["--consumer", "orders", "--key", "/id"], &[]).await
@@ -58,6 +83,11 @@ async fn read_stdout(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+async fn find_node() -> String {
+    let path = read_stdout(Command::new(functional::root().join("functional/interpreter")).arg("node")).await;
+    path.trim_end().to_owned()
+}
+
 /// The single file that users of 0473ef0 have copied into their services.
 fn copy_client(client: &str, extension: &str) -> TempDir {
     let folder = TempDir::new();
@@ -65,11 +95,11 @@ fn copy_client(client: &str, extension: &str) -> TempDir {
     folder
 }
 
-/// The packages of bbd02d8. Node runs the TypeScript source, so its imports name that.
-fn unpack_clients() -> TempDir {
+/// The packages of a release. Node runs the TypeScript source, so its imports name that.
+fn unpack_clients(release: &str) -> TempDir {
     let folder = TempDir::new();
     std::fs::create_dir(folder.path("pushonce")).unwrap();
-    for (path, text) in read_lines::<(String, String)>(&recordings("bbd02d8").join("clients.jsonl")) {
+    for (path, text) in read_lines::<(String, String)>(&recordings(release).join("clients.jsonl")) {
         let (name, text) = match path.strip_prefix("node/src/") {
             Some(name) => {
                 (name.replace("index", "pushonce").replace(".ts", ".mts"), text.replace(".js\";", ".mts\";"))
@@ -103,17 +133,48 @@ async fn resumes_steps(interpreter: &str, folder: TempDir, extension: &str, hand
 
 #[tokio::test]
 async fn the_python_client_resumes_steps() {
-    for client in [copy_client("python-client.txt", "py"), unpack_clients()] {
+    for client in
+        FULLY_RECORDED.map(unpack_clients).into_iter().chain([copy_client("python-client.txt", "py")])
+    {
         resumes_steps("python3", client, "py", PYTHON_HANDLER).await;
     }
 }
 
 #[tokio::test]
 async fn the_typescript_client_resumes_steps() {
-    let node = read_stdout(Command::new(functional::root().join("functional/interpreter")).arg("node")).await;
-    for client in [copy_client("typescript-client.txt", "mts"), unpack_clients()] {
-        resumes_steps(node.trim_end(), client, "mts", NODE_HANDLER).await;
+    let node = find_node().await;
+    for client in
+        FULLY_RECORDED.map(unpack_clients).into_iter().chain([copy_client("typescript-client.txt", "mts")])
+    {
+        resumes_steps(&node, client, "mts", NODE_HANDLER).await;
     }
+}
+
+async fn publishes_and_waits(interpreter: &str, extension: &str, handler: &str) {
+    let folder = unpack_clients("49ea012");
+    let script = folder.path(&format!("handler.{extension}"));
+    std::fs::write(&script, handler).unwrap();
+    let flags = split("--consumer orders --key /id --timers --publish paid=projects/p/topics/paid");
+    let proxy = Proxy::start(&program("pushonce"), &flags, &[]).await;
+    for wait in ["sleep", "retry"] {
+        let run = proxy.hold(push(wait, wait)).await;
+        let url = header(run.request.headers(), "pushonce-steps");
+        let printed = read_stdout(Command::new(interpreter).args([&script, url, wait])).await;
+        let (items, message_id): ([u32; 2], String) = serde_json::from_str(&printed).unwrap();
+        assert!(items == [7, 14] && !message_id.is_empty(), "{printed}");
+        assert_eq!(outcome(&run.finish(200).await), (202, "waiting"), "{wait}");
+    }
+    assert_eq!(proxy.pubsub.asked().len(), 2);
+}
+
+#[tokio::test]
+async fn the_python_client_publishes_and_waits() {
+    publishes_and_waits("python3", "py", WAITING_PYTHON_HANDLER).await;
+}
+
+#[tokio::test]
+async fn the_typescript_client_publishes_and_waits() {
+    publishes_and_waits(&find_node().await, "mts", WAITING_NODE_HANDLER).await;
 }
 
 #[tokio::test]

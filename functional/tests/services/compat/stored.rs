@@ -8,9 +8,9 @@ use pushonce_submit::dead_letter::DeadLetters;
 use serde_json::json;
 use sqlx::{MySql, Postgres, Sqlite};
 
-use super::recording::{Document, Exchange, ON_FIRESTORE, Row, read_lines, restore};
+use super::recording::{Document, Exchange, ON_FIRESTORE, Row, Wakes, read_lines, restore};
 use super::shop::Shop;
-use super::{RELEASES, find_breaks, recordings};
+use super::{FULLY_RECORDED, RELEASES, find_breaks, recordings};
 
 /// In 0473ef0 all callers shared this key, and got each other's responses. The changelog lists the correction.
 const SHARED_KEY: &str = "caller with a key rule";
@@ -30,9 +30,20 @@ async fn replay(shop: &Shop, exchanges: Vec<Exchange>) {
     assert!(breaks.is_empty(), "{}", breaks.join("\n"));
 }
 
+async fn check_wakes<DB: Server>(release: &str) {
+    let db = restore::<DB>(&recordings(release)).await;
+    let shop = Shop::start(db.store()).await;
+    for Wakes { handler, observed } in read_lines(&recordings(release).join("wakes.jsonl")) {
+        assert_eq!(find_breaks(release, &observed, &shop.wake(handler).await, &[]), [""; 0]);
+    }
+}
+
 async fn old_records_are_honoured<DB: Server>() {
-    let db = restore::<DB>(&recordings("bbd02d8")).await;
-    replay(&Shop::start(db.store()).await, read_exchanges("bbd02d8", "retries.jsonl").1).await;
+    check_wakes::<DB>("49ea012").await;
+    for release in FULLY_RECORDED {
+        let db = restore::<DB>(&recordings(release)).await;
+        replay(&Shop::start(db.store()).await, read_exchanges(release, "retries.jsonl").1).await;
+    }
 
     let db = restore::<DB>(&recordings("0473ef0")).await;
     let shop = Shop::start(db.store()).await;
@@ -41,8 +52,7 @@ async fn old_records_are_honoured<DB: Server>() {
     let refused = shop.send(&shared[0].request).await;
     assert_eq!((&refused["status"], &refused["effects"]), (&json!(409), &json!([])));
 
-    let (store, page) = (Store::new(db.store()), Page::default());
-    let letters = DeadLetters::new(store).list(&page).await.unwrap().found;
+    let letters = DeadLetters::new(shop.store).list(&Page::default()).await.unwrap().found;
     let whole: Vec<_> = letters.into_iter().map(|letter| letter.unwrap().is_whole()).collect();
     assert_eq!(whole, [true, true], "a redelivered dead letter keeps its id");
     functional::report::test(DB::SHORT, "old_records_are_honoured");
@@ -65,8 +75,14 @@ async fn old_records_are_honoured_on_sqlite() {
 
 #[tokio::test]
 async fn old_documents_are_honoured_on_firestore() {
+    for release in FULLY_RECORDED {
+        check_documents(release).await;
+    }
+}
+
+async fn check_documents(release: &str) {
     let native = Native::start();
-    for Document { id, texts, times } in read_lines(&recordings("bbd02d8").join("firestore.jsonl")) {
+    for Document { id, texts, times } in read_lines(&recordings(release).join("firestore.jsonl")) {
         let texts = texts.into_iter().map(|(name, text)| (name, ValueType::StringValue(text)));
         let tomorrow = std::time::SystemTime::now() + std::time::Duration::from_secs(86_400);
         let times = times.into_iter().map(|name| (name, ValueType::TimestampValue(tomorrow.into())));
@@ -79,7 +95,7 @@ async fn old_documents_are_honoured_on_firestore() {
     let stored = failures.iter().filter(|failure| failure.request.is_some());
     assert_eq!((failures.len(), stored.count()), (3, 2));
 
-    let mut retries = read_exchanges("bbd02d8", "retries.jsonl").1;
+    let mut retries = read_exchanges(release, "retries.jsonl").1;
     retries.retain(|exchange| ON_FIRESTORE.contains(&&*exchange.name));
     assert_eq!(retries.len(), ON_FIRESTORE.len());
     replay(&Shop::start(native.store()).await, retries).await;
