@@ -5,7 +5,7 @@
 mod proxy;
 
 use std::future::ready;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use functional::process::plain;
 use functional::programs::program;
@@ -28,6 +28,8 @@ functional::on_servers! {
         the_release_follows_the_current_build
         the_dead_letters_of_the_release_are_listed_and_replayed
         the_release_neither_runs_nor_acks_a_parked_key
+        the_current_build_finishes_waiting_and_failing_events
+        the_release_finishes_waiting_and_failing_events
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
     }
@@ -50,10 +52,14 @@ async fn start(site: &Site, programs: [PathBuf; 2]) -> [Proxy; 2] {
 }
 
 async fn start_with(site: &Site, [first, second]: [PathBuf; 2], routes: &str) -> [Proxy; 2] {
+    [start_one(site, &first, routes).await, start_one(site, &second, routes).await]
+}
+
+async fn start_one(site: &Site, program: &Path, routes: &str) -> Proxy {
     let variables = site.variables();
     let mut variables: Vec<_> = variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
     variables.push(("PUSHONCE_ROUTES", routes));
-    [Proxy::start(&first, &[], &variables).await, Proxy::start(&second, &[], &variables).await]
+    Proxy::start(program, &[], &variables).await
 }
 
 async fn share_store(site: &Site, programs: [PathBuf; 2]) {
@@ -114,7 +120,11 @@ async fn check_stored_responses(first: &Proxy, second: &Proxy) {
 
 /// Runs the current CLI, and returns its JSON lines.
 async fn operate(site: &Site, arguments: &str) -> Vec<Value> {
-    let mut command = plain(&program("pushonce"));
+    operate_with(site, &program("pushonce"), arguments).await
+}
+
+async fn operate_with(site: &Site, cli: &Path, arguments: &str) -> Vec<Value> {
+    let mut command = plain(cli);
     command.args(arguments.split(' ')).args(["--json", "--emulator"]).envs(site.variables());
     let output = command.output().await.unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
@@ -126,8 +136,8 @@ async fn the_release_neither_runs_nor_acks_a_parked_key(site: &Site) {
     let routes = |option: &str| {
         format!("route = [{{ consumer = 'orders', key = '/id', wait = '0s', {option} = true }}]")
     };
-    let [release, _] = start_with(site, [release(), release()], &routes("keep-requests")).await;
-    let [current, _] = start_with(site, [program("pushonce"), program("pushonce")], &routes("timers")).await;
+    let release = start_one(site, &release(), &routes("keep-requests")).await;
+    let current = start_one(site, &program("pushonce"), &routes("timers")).await;
     let run = current.hold(push("1", "po-1")).await;
     assert_eq!(run.step("POST", "trial?sleep", r#"{"seconds":3600}"#).await.0, 425);
     assert_eq!(outcome(&run.finish(200).await), (202, "waiting"));
@@ -143,6 +153,70 @@ async fn the_release_neither_runs_nor_acks_a_parked_key(site: &Site) {
     );
     assert_eq!(outcome(&current.send(push("1", "po-1")).await), (202, "waiting"));
     assert_eq!(operate(site, "waiting").await, waiting);
+}
+
+async fn the_current_build_finishes_waiting_and_failing_events(site: &Site) {
+    finish_events(site, [release(), program("pushonce")]).await;
+}
+
+async fn the_release_finishes_waiting_and_failing_events(site: &Site) {
+    finish_events(site, [program("pushonce"), release()]).await;
+}
+
+async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
+    const HOUR: &str = r#"{"seconds":3600}"#;
+    let routes = "route = [{ consumer = 'orders', key = '/id', wait = '0s', timers = true }]";
+    let first = start_one(site, &writer, routes).await;
+    let mut effect_ids = Vec::new();
+    // The short sleep comes last, so that its writer has stopped before it is due.
+    for (order, sleep) in
+        [("retried", None), ("replayed", None), ("long", Some(HOUR)), ("short", Some(r#"{"seconds":10}"#))]
+    {
+        let run = first.hold(push(order, order)).await;
+        assert_eq!(run.step("POST", "charge", "").await.0, 201);
+        assert_eq!(run.step("PUT", "charge", &json!(order).to_string()).await.0, 204);
+        if let Some(sleep) = sleep {
+            assert_eq!(run.step("POST", "trial?sleep", sleep).await.0, 425);
+        }
+        effect_ids.push((order, run.request.headers()["pushonce-effect-id"].clone()));
+        let expected = if sleep.is_some() { (202, "waiting") } else { (500, "failed") };
+        assert_eq!(outcome(&run.finish(500).await), expected);
+    }
+    drop(first);
+
+    let second = start_one(site, &finisher, routes).await;
+    let resume = async |order: &str, has_slept: bool| {
+        let arrival = async { second.arrivals.lock().await.recv().await.unwrap() };
+        let (request, status) = tokio::time::timeout(proxy::TIMEOUT, arrival).await.expect(order);
+        assert_eq!(request.body(), push(order, order).body());
+        assert!(effect_ids.contains(&(order, request.headers()["pushonce-effect-id"].clone())), "{order}");
+        assert_eq!(proxy::step(&request, "POST", "charge", "").await, (200, json!(order)));
+        if has_slept {
+            assert_eq!(proxy::step(&request, "POST", "trial?sleep", HOUR).await.0, 204, "{order}");
+        }
+        status.send(200).unwrap();
+    };
+    resume("short", true).await;
+
+    assert_eq!(outcome(&second.send(push("long", "long")).await), (202, "waiting"));
+    assert_eq!(operate_with(site, &finisher, "keys list --state failed").await.len(), 2);
+    for (order, flag) in [("long", " --now"), ("replayed", "")] {
+        let arguments = format!("replay orders:{order} --url http://127.0.0.1:{}{flag}", second.port);
+        let (replayed, ()) =
+            tokio::join!(operate_with(site, &finisher, &arguments), resume(order, order == "long"));
+        assert_eq!(replayed[0]["outcome"], "succeeded", "{order}");
+    }
+    let run = second.hold(push("retried", "retried")).await;
+    assert_eq!(run.step("POST", "charge", "").await, (200, json!("retried")));
+    assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
+
+    let first = start_one(site, &writer, routes).await;
+    for (order, _) in &effect_ids {
+        assert_eq!(outcome(&first.send(push(order, order)).await), (204, "duplicate"), "{order}");
+    }
+    for listing in ["failures", "waiting"] {
+        assert_eq!(operate_with(site, &writer, listing).await, [Value::Null; 0], "{listing}");
+    }
 }
 
 async fn the_dead_letters_of_the_release_are_listed_and_replayed(site: &Site) {
