@@ -15,7 +15,7 @@ use super::storage::marker::Marker;
 use super::storage::records::{EventRecord, Space, read_key};
 use super::waiting::Cancelled;
 use crate::document::{self, Document};
-use pushonce_core::__private::{Blob, VALUE_LIMIT, Windows};
+use pushonce_core::__private::{Blob, KeyHistory, VALUE_LIMIT};
 use pushonce_core::key::spaces::Space as SubmitSpace;
 use pushonce_core::key::{Consumer, Key, join};
 use pushonce_core::lease::{Amend, Entry, First};
@@ -180,7 +180,9 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
     }
     // These have arrived since the listing, or are stored under another key.
     let mut earlier_keys = Vec::new();
-    for id in records.iter().flat_map(|found| Windows::of(&found.record).requests).collect::<Vec<_>>() {
+    for id in
+        records.iter().flat_map(|found| KeyHistory::of(&found.record).into_requests()).collect::<Vec<_>>()
+    {
         let is_known = holdings.events.iter().any(|known| known.event.id == id);
         let Some(found) = Space::Requests.read(store, &id).await?.filter(|_| !is_known) else { continue };
         match found.event.named_key() {

@@ -6,7 +6,7 @@ use super::state::{EventState, Rerun, assess};
 use super::storage::letter::{DeadLetterEntry, Source};
 use super::storage::records::EventRecord;
 use crate::document::time;
-use pushonce_core::__private::Windows;
+use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{AttemptOutcome, Status};
 use pushonce_core::store::Stored;
@@ -64,7 +64,7 @@ impl OpenFailure {
         });
         // Events share their key's attempts, so another's error must not hide this one's.
         let own_error = event.and_then(|event| event.progress.error.clone());
-        let claimed_by = record.and_then(|record| Windows::of(record).claimed_by).map(|tag| tag.name);
+        let claimed_by = record.and_then(|record| Some(KeyHistory::of(record).claimant()?.name.clone()));
         let is_of_another =
             own_error.is_some() && claimed_by.is_some() && claimed_by != event.and_then(|event| event.name());
         let last = record.and_then(|record| record.attempts().pop()).filter(|last| {

@@ -14,8 +14,8 @@ use super::storage::lock::with_lock;
 use super::storage::marker::Marker;
 use super::storage::records::{self, EventRecord, Space, read_key};
 use super::topic::redrive::Redrive;
+use pushonce_core::__private::KeyHistory;
 use pushonce_core::__private::Repair;
-use pushonce_core::__private::Windows;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Force, Reset};
 use pushonce_core::store::{Store, StoreError};
@@ -68,7 +68,8 @@ impl Inbox {
     #[doc(hidden)]
     pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
         let mut sources = Sources { markers: vec![Marker::of_key(key)], ..Sources::default() };
-        let ids = read_key(&self.store, key).await?.map(|stored| Windows::of(&stored.record).requests);
+        let ids =
+            read_key(&self.store, key).await?.map(|stored| KeyHistory::of(&stored.record).into_requests());
         for id in ids.unwrap_or_default() {
             let found = Space::Requests.read(&self.store, &id).await?;
             sources.requests.extend(found.filter(|found| found.event.named_key().as_ref() == Some(key)));

@@ -2,7 +2,7 @@
 
 use super::state::{Rerun, rerun};
 use super::storage::event::StoredEvent;
-use pushonce_core::__private::{Windows, dismiss, reopen as reopen_record};
+use pushonce_core::__private::{KeyHistory, dismissed, reopened};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
@@ -24,39 +24,37 @@ pub(crate) async fn reopen(
     via: Via,
     consents: impl Fn(&Stored) -> bool + Send + Sync,
 ) -> Result<(Rerun, Option<Stored>), StoreError> {
-    let reopened = key.amend(First::Unread, |current, stamp| {
+    let amended = key.amend(First::Unread, |current, stamp| {
         let found = (rerun(current, event), current.cloned());
         let Some(stored) = current.filter(|stored| found.0 == Rerun::Resume && consents(stored)) else {
             return Ok(Amend::Leave(found));
         };
         let needs_consent = via == Via::Redrive;
         let unchanged = || Box::new(Record { aged: stored.full_age(), ..stored.record.clone() });
-        let Some(mut next) = reopen_record(stored, stamp).or_else(|| needs_consent.then(unchanged)) else {
+        let Some(mut next) = reopened(stored, stamp).or_else(|| needs_consent.then(unchanged)) else {
             return Ok(Amend::Leave(found));
         };
         if needs_consent {
             next.set_redriven();
         }
         if event.route().is_some() {
-            let mut windows = Windows::of(&next);
-            windows.add_request(&event.id);
-            windows.write(&mut next);
+            KeyHistory::note_request(&mut next, &event.id);
         }
         Ok(Amend::Write(Box::new(next.stamped(stamp)), found))
     });
-    Ok(reopened.await?.value)
+    Ok(amended.await?.value)
 }
 
 /// Lets a redriven message resume after the steps of a failed key whose ttl has passed. Its dead letter may name no key.
 pub(crate) async fn reopen_for_redriven(entry: &Entry) -> Result<(), StoreError> {
-    let reopened = entry.amend(First::Unread, |current, stamp| {
+    let amended = entry.amend(First::Unread, |current, stamp| {
         let failed =
             current.filter(|stored| stored.record.state != State::Done && !stored.record.data.is_empty());
         Ok(failed
-            .and_then(|stored| reopen_record(stored, stamp))
+            .and_then(|stored| reopened(stored, stamp))
             .map_or(Amend::Leave(()), |next| Amend::Write(next, ())))
     });
-    reopened.await.map(drop)
+    amended.await.map(drop)
 }
 
 /// Frees a key in any state, and closes its failure.
@@ -69,12 +67,12 @@ pub(super) async fn reset(
     let reset = if drops_steps { store.restart(key, force).await? } else { store.reset(key, force).await? };
     if reset == Reset::Free || (reset == Reset::Freed && drops_steps) {
         let entry = Entry { store: store.clone(), key: key.clone() };
-        let dismissed = entry.amend(First::Unread, |current, stamp| {
+        let amended = entry.amend(First::Unread, |current, stamp| {
             Ok(current
-                .and_then(|stored| dismiss(stored, stamp))
+                .and_then(|stored| dismissed(stored, stamp))
                 .map_or(Amend::Leave(()), |next| Amend::Write(next, ())))
         });
-        dismissed.await?;
+        amended.await?;
     }
     Ok(reset)
 }

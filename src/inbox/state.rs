@@ -6,7 +6,7 @@ use super::storage::event::StoredEvent;
 use super::storage::letter::Source;
 use super::storage::records::EventRecord;
 use super::storage::wait::{Wait, WaitReason};
-use pushonce_core::__private::{Success, Windows, short_digest};
+use pushonce_core::__private::{KeyHistory, Subject, short_digest};
 use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{State, Verb};
@@ -100,7 +100,7 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a EventRecord) -> (Assessme
     let (is_parked, mut pending) = (own.and_then(Stored::parked).is_some(), None);
     let is_own_run = |own: &Stored| {
         own.record.state == State::Claimed
-            && Windows::of(&own.record).claimed_by.map(|tag| tag.name) == event.name()
+            && KeyHistory::of(&own.record).is_claimed_by(event.name().as_deref())
     };
     // A wait that should have parked the key and has not may have no timer either.
     let wait = event.progress.wait.as_deref().filter(|wait| {
@@ -143,9 +143,15 @@ pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
     let Some(stored @ Stored { record, .. }) = key else {
         return if event.progress.is_unrun || event.key.is_none() { Rerun::Fresh } else { Rerun::Gone };
     };
-    let (windows, name) = (Windows::of(record), event.name());
-    let is_covered = |arrival: &u64| windows.successes.iter().any(|success| covers(success, event, *arrival));
-    let Some(arrival) = event.arrivals().into_iter().find(|arrival| !is_covered(arrival)) else {
+    let (history, name) = (KeyHistory::of(record), event.name());
+    let subject = Subject {
+        name: name.as_deref(),
+        // A redriven event has left its work to a copy, which has a request of its own.
+        id: event.redriven.is_none().then_some(&event.id),
+        payloads: event.progress.needs_own_payload.then_some(event.progress.checked_digest.as_slice()),
+    };
+    let Some(arrival) = event.arrivals().into_iter().find(|arrival| !history.covers(&subject, *arrival))
+    else {
         return Rerun::Done;
     };
     let rejected = record
@@ -153,10 +159,7 @@ pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
         .as_ref()
         .filter(|_| record.is_rejected())
         .and_then(|receipt| receipt.message.as_deref());
-    let is_own = [&windows.claimed_by, &windows.steps_by]
-        .into_iter()
-        .flatten()
-        .any(|tag| Some(&tag.name) == name.as_ref())
+    let is_own = name.is_some_and(|name| history.is_work_of(&name))
         || (rejected.is_some() && rejected == event.source_message_id.as_deref());
     let has_other_steps = !record.data.is_empty()
         && record
@@ -165,7 +168,7 @@ pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
             .is_some_and(|(steps, own)| short_digest(&steps) != *own);
     let is_finished = record.state == State::Done && !record.is_rejected() && !is_started(record);
     match Status::of(stored) {
-        _ if !is_own && arrival < windows.from_us => Rerun::Superseded,
+        _ if !is_own && history.began_after(arrival) => Rerun::Superseded,
         _ if stored.is_past_ttl() && (is_finished || (!is_own && arrival >= record.window_end())) => {
             Rerun::Fresh
         }
@@ -199,19 +202,9 @@ pub(crate) fn needs_operator(key: &Stored, event: &StoredEvent, arrival: u64) ->
     event.source_message_id.is_some()
         && Duration::from_micros(arrival.saturating_sub(since)) >= key.record.ttl
         && match rerun(Some(key), event) {
-            Rerun::Superseded => since < Windows::of(&key.record).from_us,
+            Rerun::Superseded => KeyHistory::of(&key.record).began_after(since),
             rerun => rerun == Rerun::Lost,
         }
-}
-
-fn covers(success: &Success, event: &StoredEvent, arrival: u64) -> bool {
-    let progress = &event.progress;
-    let is_own = success.event.is_some() && success.event == event.name();
-    let is_refused =
-        progress.needs_own_payload && success.digest.is_some() && success.digest != progress.checked_digest;
-    // A redriven event has left its work to a copy, which has a request of its own.
-    let is_excluded = event.redriven.is_none() && success.only_for.as_ref().is_some_and(|id| *id != event.id);
-    arrival <= success.until_us && (is_own || success.from_us <= arrival) && !is_refused && !is_excluded
 }
 
 fn assess_key(key: Option<&Stored>) -> Assessment {

@@ -10,7 +10,7 @@ use super::storage::letter::DeadLetterEntry;
 use super::storage::records::{EventRecord, Space, read_key};
 use super::storage::wait::WaitReason;
 use crate::document::time;
-use pushonce_core::__private::Windows;
+use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Entry, Status};
 use pushonce_core::store::{StoreError, Stored};
@@ -91,7 +91,7 @@ impl Inbox {
         let Some(found) = found else { return Ok(Cancelled::NotBegun) };
         let parked = found.record.parked().map(|parked| parked.waiter.request);
         // A request that the key doesn't name is deleted by its wake, or by a listing.
-        for id in Windows::of(&found.record).requests.into_iter().chain(parked) {
+        for id in KeyHistory::of(&found.record).into_requests().into_iter().chain(parked) {
             let Some(request) = Space::Requests.read(&self.store, &id).await? else { continue };
             let state = assess(read_work_key(&request).await?.as_ref(), Some(&request)).state;
             // Without its steps, a copy under a new key rule would start over.

@@ -31,12 +31,15 @@
 
 mod background;
 pub mod chain;
+mod close;
 mod compat;
 pub mod disabled;
 #[doc(hidden)]
 pub mod env;
 #[cfg(feature = "google")]
 pub mod google;
+#[doc(hidden)]
+mod history;
 pub mod key;
 pub mod lease;
 pub mod measure;
@@ -56,11 +59,13 @@ pub mod verbs;
 pub mod __private {
     #[cfg(feature = "testing")]
     pub use crate::background::isolate_background;
+    pub use crate::history::{
+        DEAD_LETTER_TTL, EventTag, KeyHistory, Subject, TrackedEvent, UrlTag, event_name, short_digest,
+    };
     pub use crate::lease::{
-        Blob, ClaimOptions, DEAD_LETTER_TTL, Diagnosis, EventTag, EventVersion, FailedStep, HistoryRule,
-        InvalidVersion, MAX_WAIT, OnParked, OutgoingEvent, Parked, PayloadHint, Repair, Retain, Sleeper,
-        Stale, Success, TrackedEvent, Tracking, UnfinishedStep, UrlTag, VALUE_LIMIT, Versioned, Waiter,
-        Windows, crash_of, dismiss, event_name, is_step_or_item, reopen, short_digest,
+        Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, HistoryRule, InvalidVersion, MAX_WAIT,
+        OnParked, OutgoingEvent, Parked, PayloadHint, Repair, Retain, Sleeper, Stale, Tracking,
+        UnfinishedStep, VALUE_LIMIT, Versioned, Waiter, crash_of, dismissed, is_step_or_item, reopened,
     };
     pub use crate::verbs::legacy::LegacyOptions;
     pub use crate::verbs::{Acquired, NotAcquired, acquire};

@@ -14,7 +14,7 @@ use crate::pubsub::dead_letter::{
     CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
     SUBSCRIPTION_PROJECT, is_of_dead_letter,
 };
-use pushonce_core::__private::{DEAD_LETTER_TTL, Windows};
+use pushonce_core::__private::{DEAD_LETTER_TTL, KeyHistory};
 use pushonce_core::store::{Store, StoreError};
 
 /// The dead letter of a push.
@@ -81,7 +81,7 @@ async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<
         return Space::Requests.read(store, &id).await;
     }
     let (Some(key), Some(_)) = (letter.named_key(), &letter.source_message_id) else { return Ok(None) };
-    let named = read_key(store, &key).await?.map(|stored| Windows::of(&stored.record).requests);
+    let named = read_key(store, &key).await?.map(|stored| KeyHistory::of(&stored.record).into_requests());
     for id in named.unwrap_or_default().iter().rev() {
         let is_same = |found: &EventRecord| {
             (&found.event.source_message_id, found.event.data_len)

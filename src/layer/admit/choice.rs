@@ -3,7 +3,7 @@
 use crate::inbox::state::{Rerun, rerun, with_digest};
 use crate::inbox::storage::event::StoredEvent;
 use crate::inbox::storage::records::read_key;
-use pushonce_core::__private::{Parked, Windows};
+use pushonce_core::__private::{KeyHistory, Parked};
 use pushonce_core::key::Key;
 use pushonce_core::store::{Record, Store, StoreError, Stored};
 
@@ -55,12 +55,12 @@ impl Candidate {
         if event.named_key().as_ref() == Some(&self.key) {
             return false;
         }
-        let claimed_by = self.stored.as_ref().and_then(|stored| Windows::of(&stored.record).claimed_by);
+        let history = self.stored.as_ref().map(|stored| KeyHistory::of(&stored.record)).unwrap_or_default();
         let has_no_run = self
             .stored
             .as_ref()
             .is_some_and(|stored| stored.record.runs == 0 && !stored.record.is_rejected());
-        let is_own = claimed_by.map(|tag| tag.name) == event.name();
+        let is_own = history.is_claimed_by(event.name().as_deref());
         // Past its ttl, the key may still have steps that the replay of another event needs.
         let has_kept_steps = self.has_steps_of_another(event)
             && self.record().is_some_and(|stored| stored.record.may_have_requests());
@@ -75,10 +75,9 @@ impl Candidate {
 
     fn has_steps_of_another(&self, event: &StoredEvent) -> bool {
         self.stored.as_ref().filter(|stored| !stored.record.data.is_empty()).is_some_and(|stored| {
-            let Windows { steps_by, claimed_by, .. } = Windows::of(&stored.record);
-            steps_by
-                .or(claimed_by)
-                .is_some_and(|tag| Some(tag.name) != event.name() || tag.url.path != event.progress.url.path)
+            KeyHistory::of(&stored.record).steps_owner().is_some_and(|tag| {
+                Some(&tag.name) != event.name().as_ref() || tag.url.path != event.progress.url.path
+            })
         })
     }
 

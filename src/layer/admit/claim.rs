@@ -10,8 +10,8 @@ use crate::key_rule::EVENT_ID;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use pushonce_core::__private::{
-    Acquired, ClaimOptions, NotAcquired, OnParked, PayloadHint, Retain, TrackedEvent, Tracking, Versioned,
-    Windows, acquire, event_name, short_digest,
+    Acquired, ClaimOptions, KeyHistory, NotAcquired, OnParked, PayloadHint, Retain, TrackedEvent, Tracking,
+    Versioned, acquire, event_name, short_digest,
 };
 use pushonce_core::key::Key;
 use pushonce_core::task::Caller;
@@ -109,10 +109,10 @@ pub(super) fn inspect(acquired: &Acquired, keeper: &mut Keeper, event: &Event) {
     if !acquired.record().may_have_requests() {
         return;
     }
-    let Windows { claimed_by, steps_by, requests, .. } = Windows::of(acquired.record());
-    keeper.siblings = requests;
+    let history = KeyHistory::of(acquired.record());
+    keeper.siblings = history.clone().into_requests();
     let retries_differ = keeper.config.sender.as_ref().is_some_and(|sender| sender.retries_differ());
-    if steps_by.zip(claimed_by).is_some_and(|(steps, own)| {
+    if history.steps_owner().zip(history.claimant()).is_some_and(|(steps, own)| {
         (steps.name != own.name || !retries_differ) && steps.payload != own.payload
     }) {
         tracing::warn!(

@@ -2,7 +2,7 @@
 
 use super::gate::{Admitted, Gate};
 use crate::layer::rejection::Rejection;
-use pushonce_core::__private::{Acquired, ClaimOptions, NotAcquired, Stale, Windows, acquire};
+use pushonce_core::__private::{Acquired, ClaimOptions, KeyHistory, NotAcquired, Stale, acquire};
 use pushonce_core::lease::{AttemptOutcome, RunError};
 use pushonce_core::store::Record;
 
@@ -39,7 +39,7 @@ impl Gate<'_> {
         // A stale replay is refused, which leaves its event listed.
         match self.keeper.is_restored {
             true => own.progress.has_restarted && self.keeper.is_wake(),
-            false => own.progress.has_restarted || own.arrivals()[0] < Windows::of(key).from_us,
+            false => own.progress.has_restarted || KeyHistory::of(key).began_after(own.arrivals()[0]),
         }
     }
 

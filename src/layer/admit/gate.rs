@@ -19,7 +19,7 @@ use crate::layer::read::key::Event;
 use crate::layer::read::replay::Replaying;
 use crate::layer::rejection::{Rejection, ReplayRefusal};
 use crate::layer::task_tracking;
-use pushonce_core::__private::{Acquired, ClaimOptions, EventTag, NotAcquired, Windows, acquire};
+use pushonce_core::__private::{Acquired, ClaimOptions, EventTag, KeyHistory, NotAcquired, acquire};
 use pushonce_core::key::split;
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::record::{Progress, Verb};
@@ -215,7 +215,7 @@ impl Gate<'_> {
         let rejected = match self.event.key().filter(|_| !has_same_id || own.url.path.is_some()) {
             Some(key) => read_key(&self.config.store, key)
                 .await?
-                .and_then(|stored| Windows::of(&stored.record).claimed_by),
+                .and_then(|stored| KeyHistory::of(&stored.record).claimant().cloned()),
             None => None,
         };
         // Another URL may be another tenant's, whom the key rule has overlooked. Other attributes may be a correction.

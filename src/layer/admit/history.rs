@@ -6,7 +6,7 @@ use super::keeper::Keeper;
 use crate::inbox::state::{Rerun, needs_operator, rerun, with_digest};
 use crate::inbox::storage::event::StoredEvent;
 use crate::layer::rejection::{Rejection, ReplayRefusal};
-use pushonce_core::__private::{HistoryRule, Windows};
+use pushonce_core::__private::{HistoryRule, KeyHistory};
 use pushonce_core::store::Stored;
 
 /// The check is a part of the claim, because another event can replace the key's history at any moment before it.
@@ -42,7 +42,7 @@ impl HistoryRule for HistoryCheck {
             Some(arrival) => needs_operator(key, &self.event, arrival),
             // Without a later claim, the record is the one that the replay has just checked and reopened.
             None => {
-                Windows::of(&key.record).claimed_by.is_some()
+                KeyHistory::of(&key.record).claimant().is_some()
                     && rerun(Some(key), &self.event) == Rerun::Superseded
             }
         }

@@ -17,7 +17,7 @@ use crate::inbox::storage::upsert::{Merge, renew, upsert};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::timer::wake::Token;
-use pushonce_core::__private::{DEAD_LETTER_TTL, EventTag, UrlTag, Windows};
+use pushonce_core::__private::{DEAD_LETTER_TTL, EventTag, KeyHistory, UrlTag};
 use pushonce_core::key::Key;
 use pushonce_core::store::StoreError;
 use pushonce_core::time::micros;
@@ -160,8 +160,9 @@ impl Keeper {
             return Ok(false);
         }
         let Some(key) = tombstone.named_key().or_else(|| event.key().cloned()) else { return Ok(true) };
-        let reset =
-            read_key(&self.config.store, &key).await?.and_then(|stored| Windows::of(&stored.record).reset_us);
+        let reset = read_key(&self.config.store, &key)
+            .await?
+            .and_then(|stored| KeyHistory::of(&stored.record).last_reset());
         Ok(reset.is_none_or(|reset| Some(time(reset)) < tombstone.discarded_at))
     }
 

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use pushonce::inbox::{Inbox, Unfinished};
 use pushonce::store::{Filter, Inspected, Page, Stored};
 use pushonce::{Consumer, Key, KeyInLogs, Store};
-use pushonce_core::__private::{Windows, event_name};
+use pushonce_core::__private::{KeyHistory, event_name};
 use pushonce_core::key::split;
 
 use super::event_report::EventReport;
@@ -141,12 +141,7 @@ impl Find {
         if message.is_some_and(|own| own == id || split(own).is_some_and(|parts| parts.contains(&id))) {
             return true;
         }
-        record.may_have_requests() && {
-            let Windows { claimed_by, steps_by, successes, .. } = Windows::of(record);
-            let tags = claimed_by.into_iter().chain(steps_by).map(|tag| tag.name);
-            let name = event_name(id);
-            tags.chain(successes.into_iter().filter_map(|success| success.event)).any(|own| own == name)
-        }
+        record.may_have_requests() && KeyHistory::of(record).has_run(&event_name(id))
     }
 
     /// Whether the text is the key's hash in the log.

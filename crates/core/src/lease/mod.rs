@@ -5,12 +5,10 @@
 
 mod attempts;
 mod blob;
-mod cancel;
 mod claim;
 mod commit;
 mod contender;
 mod entry;
-mod erase;
 mod error;
 mod extract;
 mod handle;
@@ -21,14 +19,13 @@ mod parked;
 mod payload_hint;
 mod rejection;
 mod renewal;
-mod retention;
+mod reset;
 mod retry_after;
 mod status;
 mod steps;
 mod tracking;
 mod undo;
 mod update;
-mod windows;
 mod write;
 
 pub use self::attempts::{Attempt, AttemptOutcome};
@@ -56,19 +53,18 @@ pub use self::parked::{OnParked, Parked, Waiter};
 pub use self::payload_hint::PayloadHint;
 pub use self::rejection::DeadLetter;
 #[doc(hidden)]
-pub use self::retention::{DEAD_LETTER_TTL, dismiss, reopen};
+pub use self::reset::{dismissed, reopened};
 pub use self::retry_after::RetryAfter;
 pub use self::status::{Status, is_started};
+pub(crate) use self::steps::erase_steps;
 pub use self::steps::{Destination, PermanentFailure, Step, StepError};
 #[doc(hidden)]
 pub use self::steps::{
     FailedStep, MAX_WAIT, OutgoingEvent, Repair, Sleeper, UnfinishedStep, is_step_or_item,
 };
 #[doc(hidden)]
-pub use self::tracking::{Diagnosis, Retain, TrackedEvent, Tracking, crash_of};
+pub use self::tracking::{Diagnosis, Retain, Tracking, crash_of};
 pub(crate) use self::undo::can_undo;
 pub use self::update::{Amend, First};
-#[doc(hidden)]
-pub use self::windows::{EventTag, Success, UrlTag, Windows, event_name, short_digest};
 pub(crate) use crate::timeouts::{MAX_ATTEMPTS, claim_timeout};
 use crate::timeouts::{backoff, pause};

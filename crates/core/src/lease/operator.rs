@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::machine::{self, Force};
 use super::status::Status;
 use super::steps::{Repair, inline_steps, repair};
-use super::{Amend, Entry, First, retention};
+use super::{Amend, Entry, First, reset};
 use crate::key::Key;
 use crate::store::record::Record;
 use crate::store::{Store, StoreError, Stored};
@@ -145,7 +145,7 @@ impl Store {
                 }
                 Amend::Write(next, Reset::Freed)
             };
-            Ok(match retention::reset(stored, force, stamp) {
+            Ok(match reset::reset(stored, force, stamp) {
                 machine::Reset::Free if steps.is_some() => {
                     write(Box::new(machine::higher(stored.record.clone(), stamp).stamped(stamp)))
                 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::machine::{Stamp, higher};
-use super::windows::Windows;
 use super::{Amend, Entry, First, Lease, Status};
+use crate::history::KeyHistory;
 use crate::store::members::Member;
 use crate::store::record::{Id, State};
 use crate::store::{Record, StoreError, Stored};
@@ -81,8 +81,7 @@ pub(super) fn park(released: &Record, parked: &Parked, stamp: Stamp) -> Record {
         ..released.clone()
     };
     next.set(Member::Parked, Stamped { parked: parked.clone(), holder });
-    let windows = Windows::of(&next);
-    Windows { waited_us: windows.waited_us.or(Some(stamp.now)), ..windows }.write(&mut next);
+    KeyHistory::note_wait(&mut next, stamp.now);
     next.stamped(stamp)
 }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::ClaimOptions;
 use super::machine::{Ask, Note, has_other_payload};
-use super::windows::event_name;
+use crate::history::event_name;
 use crate::key::Key;
 use crate::store::Record;
 use crate::store::members::Member;

@@ -57,6 +57,17 @@ impl Status {
     }
 }
 
+impl Stored {
+    /// Whether the ttl has passed since the last run, so that a new event starts from the beginning.
+    #[doc(hidden)]
+    pub fn is_past_ttl(&self) -> bool {
+        match self.record.state {
+            State::Done => Status::of(self) == Status::Expired,
+            _ => self.full_age() >= self.record.lease.saturating_add(self.record.ttl),
+        }
+    }
+}
+
 /// In words, with a rounded time.
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

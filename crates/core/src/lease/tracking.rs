@@ -8,15 +8,14 @@ use super::contender::HistoryRule;
 use super::machine::{Ask, Note, Op, Stamp};
 use super::payload_hint::PayloadHint;
 use super::status::Status;
-use super::windows::{EventTag, Windows};
 use super::{Amend, Claim, Continued, First, Lease, Panicked, Parked, Rejected, RunError, TimedOut};
 use crate::chain::chain;
+use crate::history::{KeyHistory, TrackedEvent};
 use crate::key::hex;
 use crate::outcome::Outcome;
 use crate::store::members::Member;
 use crate::store::record::{Ended, State, Verb};
 use crate::store::{Record, Stored};
-use crate::time::duration_micros;
 
 const MAX_STEP_BYTES: usize = 200;
 const MAX_ERROR_BYTES: usize = 500;
@@ -32,18 +31,6 @@ pub struct Tracking {
     /// Set on a route that allows replays.
     pub event: Option<Arc<TrackedEvent>>,
     pub payload: Option<Arc<PayloadHint>>,
-}
-
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct TrackedEvent {
-    pub tag: EventTag,
-    /// The id of its request, if that is stored before the claim.
-    pub request: Option<String>,
-    /// In microseconds since the Unix epoch.
-    pub arrival: u64,
-    /// Whether the key is not the one that today's rule derives.
-    pub has_earlier_key: bool,
 }
 
 /// When a key starts to live as long as a dead letter.
@@ -105,7 +92,7 @@ impl Tracking {
         }
         let message = ask.note.message.as_deref();
         let arrival = self.event.as_ref().map_or(stamp.now, |event| event.arrival);
-        let mut windows = previous.map(|stored| Windows::of(&stored.record)).unwrap_or_default();
+        let mut key_history = previous.map(|stored| KeyHistory::of(&stored.record)).unwrap_or_default();
         let resumes = |stored: &&Stored| {
             !stored.is_past_ttl()
                 || stored.record.is_retained_for(message)
@@ -122,20 +109,12 @@ impl Tracking {
             }
             None => {
                 let previous_end = previous.map_or(0, |stored| stored.record.window_end());
-                windows.open(arrival, previous_end, duration_micros(ask.ttl));
+                key_history.begin_work(next, arrival, previous_end);
                 AttemptLog::clear(next);
-                next.replace_history(windows.from_us);
             }
         }
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
-            windows.claim(self.event.as_ref().map(|event| event.tag.clone()), arrival, !next.data.is_empty());
-            self.event.iter().flat_map(|event| &event.request).for_each(|id| windows.add_request(id));
-            windows.only_for = self
-                .event
-                .as_ref()
-                .filter(|event| event.has_earlier_key)
-                .and_then(|event| event.request.clone());
-            windows.write(next);
+            key_history.note_claim(next, self.event.as_deref(), arrival);
         }
         if self.retain == Retain::OnClaim {
             next.retain_for(message);
@@ -163,9 +142,8 @@ impl OpenAttempt {
     /// by its id. `None` if the key has other events, whose ttl may be running.
     fn age_after_replay(&self, next: &Record, stamp: Stamp) -> Option<Duration> {
         let event = self.tracking.event.as_ref().filter(|_| self.tracking.is_replay)?;
-        let (windows, message) = (Windows::of(next), self.failure.as_ref()?.message.as_deref());
-        let is_alone = windows.steps_by.is_none() && windows.requests.len() <= 1;
-        (is_alone && next.is_retained_for(message) && next.verb == Verb::Lock)
+        let message = self.failure.as_ref()?.message.as_deref();
+        (KeyHistory::of(next).has_one_event() && next.is_retained_for(message) && next.verb == Verb::Lock)
             .then(|| Duration::from_micros(stamp.now.saturating_sub(event.arrival)))
     }
 
@@ -179,10 +157,11 @@ impl OpenAttempt {
         stamp: Stamp,
     ) {
         if let Some(id) = self.dead_letter.as_ref().filter(|_| !matches!(op, Op::Complete(_))) {
-            let mut windows = Windows::of(next);
-            windows.add_request(id);
-            windows.claimed_by = self.tracking.event.as_ref().map(|event| event.tag.clone());
-            windows.write(next);
+            KeyHistory::note_dead_letter(
+                next,
+                id,
+                self.tracking.event.as_ref().map(|event| event.tag.clone()),
+            );
             *next = next.clone().stamped(stamp);
         }
         let failure = self.failure.as_deref();

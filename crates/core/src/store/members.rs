@@ -36,7 +36,7 @@ pub(crate) enum Member {
     StepsVersion,
     /// Whether a handler of this work may have continued after its run.
     Unobserved,
-    /// What decides whether a stored request is done: `Windows`.
+    /// What decides whether a stored request is done: a `KeyHistory`.
     Windows,
 }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::holder::Begun;
 pub use self::version::{EventVersion, InvalidVersion};
 use super::machine::Stamp;
-use super::retention::RETENTION;
+use crate::history::RETENTION;
 use crate::store::Record;
 use crate::store::members::Member;
 use crate::store::record::Id;
@@ -137,7 +137,7 @@ impl Record {
         self.has(Member::Unobserved)
     }
 
-    pub(super) fn version_lifetime(&self) -> Option<Duration> {
+    pub(crate) fn version_lifetime(&self) -> Option<Duration> {
         self.get::<State>(Member::Newest).map(|state| Duration::from_micros(state.keep_us))
     }
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::format::{Checkpoint, Head, Step};
 use super::journal::{Journal, Segment, retention};
+use crate::history::RETENTION;
 use crate::key::Key;
 use crate::lease::blob::{Chunk, PARALLEL_CHUNKS, erase_in_background, write_chunks, write_chunks_in};
-use crate::lease::retention::RETENTION;
 use crate::lease::{Claim, Entry, Lease, Retain};
 use crate::store::record::DATA_LIMIT;
 use crate::store::{BoxError, Completes, Record, Store, StoreError};
@@ -52,7 +52,7 @@ pub(in crate::lease) async fn inline_steps(owner: &Entry, record: &mut Record) -
 }
 
 /// Blanks the chunks of a record that has been replaced.
-pub(in crate::lease) async fn erase_steps(owner: &Entry, record: &Record) {
+pub(crate) async fn erase_steps(owner: &Entry, record: &Record) {
     for segment in Head::decode(&record.data).unwrap_or_default().segments {
         if segment.erase(owner).await.is_err() {
             segment.abandon(owner);

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::machine::{Stamp, higher};
-use super::steps::erase_steps;
-use super::windows::Windows;
-use super::{Amend, Entry, First, Status};
+use crate::history::KeyHistory;
+use crate::lease::{Amend, Entry, First, Stamp, Status, erase_steps, higher};
 use crate::store::members::Member;
 use crate::store::record::{Progress, Receipt, State, Verb};
 use crate::store::{Record, StoreError, Stored};
@@ -41,28 +39,24 @@ impl Entry {
 /// It stands for every stored request of the key's current work. Its lease is how long a run may still be in flight.
 pub(super) fn cancelled(current: Option<&Stored>, stamp: Stamp) -> Record {
     let blank = || Record::blank(Verb::Lock, DEFAULT_LEASE, DEFAULT_TTL);
-    let mut next = current.map_or_else(blank, |stored| stored.record.clone());
-    let windows = Windows { waited_us: Some(0), only_for: None, ..Windows::of(&next) };
-    let requests = windows.requests.clone();
-    windows.write(&mut next);
-    next.end_retention();
-    next.remove(Member::Parked);
-    next.set(Member::Cancelled, stamp.now);
     let receipt =
         Receipt { progress: Progress::Finished, at: stamp.now, message: None, delivery: None, result: None };
-    let mut next = Record {
-        state: State::Done,
-        holder: None,
-        lease: current.and_then(Stored::may_run_for).unwrap_or_default(),
-        aged: Duration::ZERO,
-        digest: None,
-        receipt: Some(receipt),
-        data: Bytes::new(),
-        ..higher(next, stamp)
+    let cancel = |mut found: Record| {
+        found.end_retention();
+        found.remove(Member::Parked);
+        found.set(Member::Cancelled, stamp.now);
+        Record {
+            state: State::Done,
+            holder: None,
+            lease: current.and_then(Stored::may_run_for).unwrap_or_default(),
+            aged: Duration::ZERO,
+            digest: None,
+            receipt: Some(receipt),
+            data: Bytes::new(),
+            ..higher(found, stamp)
+        }
     };
-    // They lead an erasure to the events that are stored under an earlier key.
-    Windows { requests, ..Windows::of(&next) }.write(&mut next);
-    next.stamped(stamp)
+    KeyHistory::note_cancel(current.map_or_else(blank, |stored| stored.record.clone()), cancel).stamped(stamp)
 }
 
 impl Stored {

@@ -1,10 +1,8 @@
 //! Removes from a key's record all that its work has left there.
 
 use super::cancel::cancelled;
-use super::machine::{Stamp, higher};
-use super::steps::erase_steps;
-use super::windows::Windows;
-use super::{Amend, Entry, First};
+use crate::history::KeyHistory;
+use crate::lease::{Amend, Entry, First, Stamp, erase_steps, higher};
 use crate::store::members::Member;
 use crate::store::record::{Progress, Receipt, State, Verb};
 use crate::store::{Record, StoreError, Stored};
@@ -66,7 +64,7 @@ impl Record {
 fn without_result(stored: &Stored, stamp: Stamp) -> Record {
     let mut next = higher(stored.record.clone(), stamp);
     if next.may_have_requests() {
-        Windows::of(&stored.record).write(&mut next);
+        KeyHistory::of(&stored.record).write(&mut next);
     }
     let receipt = next.receipt.take().map(|receipt| Receipt { result: None, ..receipt });
     let next = Record { receipt, holder: None, aged: stored.full_age(), data: Default::default(), ..next };

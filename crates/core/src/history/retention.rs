@@ -1,0 +1,72 @@
+//! Keeps a key's record and steps for as long as its dead letter, without extending its deduplication window.
+//!
+//! After the ttl, another message with the same key is new work and starts from the beginning. Only the retained
+//! message resumes, and those that a layer has stored with it.
+
+use std::time::Duration;
+
+use crate::store::Record;
+use crate::store::members::Member;
+use crate::store::record::{Progress, State};
+use crate::time::duration_micros;
+
+/// How long a dead letter is kept.
+pub const DEAD_LETTER_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// A day longer, because a dead letter may pass through a topic first.
+pub(crate) const RETENTION: Duration = DEAD_LETTER_TTL.saturating_add(Duration::from_secs(24 * 60 * 60));
+
+impl Record {
+    /// How long the record outlives its last run. A request can be stored until the end of the ttl.
+    pub(crate) fn lifetime(&self) -> Duration {
+        match self {
+            _ if self.has(Member::Newest) => self.version_lifetime().unwrap_or(RETENTION),
+            _ if self.has(Member::Windows) => self.ttl.saturating_add(RETENTION),
+            _ if self.has(Member::Retained) => self.ttl.max(RETENTION),
+            _ => self.ttl,
+        }
+    }
+
+    pub(crate) fn retain_for(&mut self, message: Option<&str>) {
+        self.set(Member::Retained, message);
+    }
+
+    pub(crate) fn is_retained_for(&self, message: Option<&str>) -> bool {
+        message.is_some() && self.get::<String>(Member::Retained).as_deref() == message
+    }
+
+    pub(crate) fn end_retention(&mut self) {
+        self.remove(Member::Retained);
+        self.remove(Member::ReplacedAt);
+    }
+
+    /// Whether the store may have a request of this key, or the tombstone of one.
+    #[doc(hidden)]
+    pub fn may_have_requests(&self) -> bool {
+        self.has(Member::Windows) || self.has(Member::ReplacedAt) || self.is_rejected()
+    }
+
+    /// When the ttl of the last run ends, by the clock of the last write.
+    #[doc(hidden)]
+    pub fn window_end(&self) -> u64 {
+        let lease = if self.state == State::Done { Duration::ZERO } else { self.lease };
+        let began = self.written.saturating_sub(duration_micros(self.aged));
+        began.saturating_add(duration_micros(lease.saturating_add(self.ttl)))
+    }
+
+    #[doc(hidden)]
+    pub fn is_redriven(&self) -> bool {
+        self.has(Member::Redriven)
+    }
+
+    #[doc(hidden)]
+    pub fn set_redriven(&mut self) {
+        self.set(Member::Redriven, true);
+    }
+
+    /// Whether the last run rejected its message.
+    #[doc(hidden)]
+    pub fn is_rejected(&self) -> bool {
+        self.state == State::Done
+            && self.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Rejected)
+    }
+}
