@@ -17,7 +17,8 @@ use pushonce_core::store::{StoreError, Version};
 /// fails on a replica, whose records may be old, and on a server that replicates scripts instead of their effects. A
 /// read of a missing record also runs PEXPIRE, so that a user without that permission fails early. Such a user's writes
 /// would land, but return an error and never expire. HSET comes before PEXPIRE, because a full server rejects only the
-/// first write of a script. For the same reason a write that frees memory begins with an HDEL that changes nothing.
+/// first write of a script. So an HDEL that changes nothing lets in the writes with which an operator makes room: any
+/// update but a claim, a cancel, and the lock of a discard.
 const CODE: &str = r"
 local time = redis.call('TIME')
 local now = time[1] .. string.format('%06d', time[2])
@@ -27,8 +28,14 @@ for i, name in ipairs(KEYS) do
   local found = redis.call('HMGET', name, 'document', 'token', 'written_us')
   local current = found[2] or redis.call('EXISTS', name) == 0 and ''
   if seen == current then
-    if found[1] and 2 * #document < #found[1] then redis.call('HDEL', name, '') end
-    redis.call('HSET', name, 'document', document, 'token', token, 'written_us', now)
+    local set = {'HSET', name, 'document', document, 'token', token, 'written_us', now}
+    if type(redis.pcall(unpack(set))) == 'table' then
+      local next = cjson.decode(document)
+      if (found[1] and next.state ~= 'claimed') or next.cancelled_us or next.key:find('^pushonce%-redrive:') then
+        redis.call('HDEL', name, '')
+      end
+      redis.call(unpack(set))
+    end
     redis.call('PEXPIRE', name, retention)
     answers[i] = false
   else

@@ -1,5 +1,13 @@
 //! Tests a full Redis, and one that was replaced by its replica.
 
+use axum::Router;
+use axum::routing::post;
+use pushonce::inbox::{Cancelled, Inbox};
+use pushonce::{Failure, IdempotentLayer, IntoKey as _, Store};
+use pushonce_redis::Redis;
+use pushonce_testing::Push;
+use serde_json::json;
+
 use super::forwarder::Forwarder;
 use super::redis_server::RedisServer;
 use super::report;
@@ -16,6 +24,32 @@ async fn redis_recovers_from_full_memory() {
     service.serves(refused).await;
     has_few_connections(&server);
     report::test("redis", "surroundings::databases::redis_recovers_from_full_memory");
+}
+
+#[tokio::test]
+async fn an_operator_makes_room_in_a_full_redis() {
+    let server = RedisServer::start(&["--maxmemory-policy", "noeviction"]);
+    let store = Store::from(Redis::builder(server.url()).build().unwrap());
+    let reject = async || -> pushonce::Result { Err(Failure::dead_letter("no such article")) };
+    let app =
+        Router::new().route("/", post(reject).layer(IdempotentLayer::new("orders", &store).keep_requests()));
+    let (inbox, key) = (Inbox::new(&store), |id| ("orders", id).into_key().unwrap());
+    for (id, bytes) in [("large", 1_000_000), ("small", 1), ("cancelled", 100_000), ("erased", 100_000)] {
+        assert_eq!(Push::json(&json!("x".repeat(bytes))).id(id).send(&app).await.status, 200);
+    }
+    let used = || server.info("memory", "used_memory").unwrap().parse::<usize>().unwrap();
+    let before = used();
+    let () = server.ask(&["CONFIG", "SET", "maxmemory", "1"]);
+
+    for request in inbox.requests_of(&[key("large"), key("small")]).await.unwrap() {
+        drop(inbox.discard(&request.id).await.unwrap());
+    }
+    assert_eq!(inbox.cancel(&key("cancelled")).await.unwrap(), Cancelled::Unfinished);
+    assert_eq!(inbox.erase(&[key("erased")]).await.unwrap()[0].requests, 1);
+    assert!(inbox.failures().await.unwrap().found.is_empty());
+    assert!(used() + 1_000_000 < before, "{} of {before} bytes are still used", used());
+    assert_eq!(Push::json(&json!(1)).send(&app).await.status, 503);
+    report::test("redis", "surroundings::databases::an_operator_makes_room_in_a_full_redis");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
