@@ -1,6 +1,6 @@
 //! Everything that `pushonce-submit` and the CLI use beyond the public API. Not for applications.
 
-pub use crate::inbox::storage::request::OriginalBody;
+pub use crate::inbox::storage::http::OriginalBody;
 pub use crate::key_rule::{CONTINUED_KEY, TENANT};
 pub use crate::layer::{RemoteHandler, ServiceDown, ServiceFailed, entity_key};
 #[cfg(feature = "oidc")]
@@ -25,7 +25,8 @@ pub mod timer {
 }
 
 pub mod letters {
-    pub use crate::inbox::storage::grant::{GRANT_HEADER, issue_grant};
+    pub use crate::delivery::GRANT_HEADER;
+    pub use crate::inbox::storage::grant::issue_grant;
     pub use crate::inbox::storage::lock::with_lock;
     pub use crate::inbox::storage::marker::Marker;
     pub use crate::inbox::topic::receive::{entry as parse, receive};

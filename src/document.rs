@@ -26,9 +26,7 @@ pub trait Document: Serialize + DeserializeOwned + Send {
     }
 
     fn decode(record: &Record) -> Result<Self, StoreError> {
-        let corrupt =
-            |error| StoreError::Corrupt { what: format!("invalid record of {}: {error}", Self::NAME) };
-        serde_json::from_slice(&record.data).map_err(corrupt)
+        decode_json(record)
     }
 
     /// The current record and its document, unless it has expired.
@@ -62,6 +60,17 @@ pub trait Document: Serialize + DeserializeOwned + Send {
         let passed = duration_micros(next.aged.min(next.ttl));
         Ok(Box::new(Record { expires: next.expires.saturating_sub(passed), ..next }))
     }
+}
+
+pub(crate) fn decode_json<T: Document>(record: &Record) -> Result<T, StoreError> {
+    let corrupt = |error| StoreError::Corrupt { what: format!("invalid record of {}: {error}", T::NAME) };
+    serde_json::from_slice(&record.data).map_err(corrupt)
+}
+
+/// Reads a key's record, with a few tries.
+pub(crate) async fn read_key(store: &Store, key: &Key) -> Result<Option<Stored>, StoreError> {
+    let entry = Entry { store: store.clone(), key: key.clone() };
+    Ok(entry.amend(First::Unread, |_, _| Ok(Amend::Leave(()))).await?.latest)
 }
 
 /// Reads a document, unless it has expired.

@@ -37,6 +37,9 @@ use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
 use pushonce_core::lease::Note;
 
+/// The request header of a replay or a wake. It has the id of a stored request, and a secret.
+pub const GRANT_HEADER: &str = "pushonce-replay-grant";
+
 /// Decoding this many bytes again is cheaper than keeping them while the handler runs.
 const MAX_CACHED_BYTES: usize = 256 * 1024;
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::cancel::Cancelled;
 use super::close::erase_event;
 use super::listing::{Sources, retry};
-use super::operator::Inbox;
 use super::storage::marker::Marker;
-use super::storage::records::{EventRecord, Space, read_key};
-use super::waiting::Cancelled;
-use crate::document::{self, Document};
+use super::storage::records::{RequestRecord, Space};
+use super::storage::request::Binding;
+use crate::document::{self, Document, read_key};
 use pushonce_core::__private::{Blob, KeyHistory, VALUE_LIMIT};
 use pushonce_core::key::spaces::Space as SubmitSpace;
 use pushonce_core::key::{Consumer, Key, join};
@@ -28,7 +28,7 @@ const EXPIRY_DELAY: Duration = Duration::from_millis(3);
 /// For this long, a chunk that no record names may belong to a request that is about to be stored.
 const UPLOAD_MARGIN: Duration = Duration::from_secs(600);
 
-/// The result of [`Inbox::erase`] for one key.
+/// The result of [`Inbox::erase`](super::Inbox::erase) for one key.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Erased {
@@ -47,32 +47,6 @@ pub struct Erased {
     pub earlier_keys: Vec<Key>,
 }
 
-impl Inbox {
-    /// Removes the attempts, steps, results, stored responses, stored requests and dead letters of these keys.
-    ///
-    /// Each key and its event ids stay, so that a late copy is still a duplicate. An unfinished key is
-    /// [cancelled](Self::cancel). This reads every record of the store, so pass all keys in one call.
-    ///
-    /// ```
-    /// use pushonce::{IntoKey, inbox::Inbox};
-    ///
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> pushonce::Result<()> {
-    /// # let store = pushonce::Store::memory();
-    /// let keys = [("orders", "po-1").into_key()?, ("receipts", "po-1").into_key()?];
-    /// Inbox::new(&store).erase(&keys).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn erase(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
-        Box::pin(erase_all(&self.store, keys, false)).await
-    }
-
-    /// Like [`erase`](Self::erase), and also deletes the keys, so that **a late copy runs again**. A key whose run is in
-    /// flight is only erased.
-    pub async fn forget(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
-        Box::pin(erase_all(&self.store, keys, true)).await
-    }
-}
-
 struct Chunk {
     name: String,
     is_recent: bool,
@@ -81,7 +55,7 @@ struct Chunk {
 /// What belongs to one key.
 struct Holdings {
     key: Key,
-    events: Vec<EventRecord>,
+    events: Vec<RequestRecord>,
     chunks: Vec<Key>,
     /// The chunks of requests that a crash has left without a record.
     orphans: Vec<Key>,
@@ -92,8 +66,8 @@ struct Holdings {
 impl Holdings {
     /// The key, and those that its replays have run under.
     fn work_keys(&self) -> Vec<Key> {
-        let own = self.events.iter().filter(|event| event.event.progress.has_own_key);
-        own.filter_map(|event| event.event.work_key()).chain([self.key.clone()]).collect()
+        let own = self.events.iter().filter(|event| event.binding() == Binding::Own);
+        own.filter_map(|event| event.work_key()).chain([self.key.clone()]).collect()
     }
 
     fn owners(&self) -> Vec<Key> {
@@ -101,7 +75,7 @@ impl Holdings {
     }
 }
 
-async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Erased>, StoreError> {
+pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Erased>, StoreError> {
     let mut all: Vec<_> = keys
         .iter()
         .map(|key| Holdings {
@@ -124,13 +98,13 @@ async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Era
     let Sources { requests: mut events, .. } = Sources::requests(store).await?;
     for id in letters {
         match Space::Letters.read(store, &id).await {
-            Ok(letter) => events.extend(letter.map(EventRecord::without_data)),
+            Ok(letter) => events.extend(letter.map(RequestRecord::without_data)),
             Err(error) if super::listing::is_unreadable(&error) => {}
             Err(error) => return Err(error),
         }
     }
     for holdings in &mut all {
-        let is_own = |event: &&EventRecord| event.event.named_key().as_ref() == Some(&holdings.key);
+        let is_own = |event: &&RequestRecord| event.named_key().as_ref() == Some(&holdings.key);
         holdings.events = events.iter().filter(is_own).cloned().collect();
         let prefixes: Vec<_> = holdings.owners().iter().map(|owner| Blob::key_prefix(Some(owner))).collect();
         let (own, others): (Vec<_>, Vec<_>) =
@@ -138,7 +112,7 @@ async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Era
         let infix = Blob::key_infix(&holdings.key);
         // A request may have moved to another key since its chunks were written.
         let is_named = |chunk: &str| {
-            events.iter().flat_map(|found| found.event.chunks.values()).any(|blob| blob.has_chunk(chunk))
+            events.iter().flat_map(|found| found.chunks.values()).any(|blob| blob.has_chunk(chunk))
         };
         let orphans =
             others.into_iter().filter(|chunk| chunk.name.contains(&infix) && !is_named(&chunk.name));
@@ -168,8 +142,7 @@ async fn scan(store: &Store, prefix: String, mut visit: impl FnMut(Found) + Send
 
 async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Result<Erased, StoreError> {
     let entry = |key: Key| Entry { store: store.clone(), key };
-    let is_pending = |event: &EventRecord| event.event.is_open() && !event.event.is_given_up();
-    let has_pending = holdings.has_upload || holdings.events.iter().any(is_pending);
+    let has_pending = holdings.has_upload || holdings.events.iter().any(|request| request.is_pending());
     let mut records = Vec::new();
     for key in holdings.work_keys() {
         let at = entry(key);
@@ -183,16 +156,16 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
     for id in
         records.iter().flat_map(|found| KeyHistory::of(&found.record).into_requests()).collect::<Vec<_>>()
     {
-        let is_known = holdings.events.iter().any(|known| known.event.id == id);
+        let is_known = holdings.events.iter().any(|known| known.id == id);
         let Some(found) = Space::Requests.read(store, &id).await?.filter(|_| !is_known) else { continue };
-        match found.event.named_key() {
+        match found.named_key() {
             Some(key) if key == holdings.key => holdings.events.push(found),
-            Some(key) if found.event.is_open() && !earlier_keys.contains(&key) => earlier_keys.push(key),
+            Some(key) if found.is_open() && !earlier_keys.contains(&key) => earlier_keys.push(key),
             _ => {}
         }
     }
-    let waiting = holdings.events.iter().filter(|event| event.event.progress.wait.is_some());
-    let waiting: Vec<_> = waiting.map(|event| event.event.id.as_str()).collect();
+    let waiting = holdings.events.iter().filter(|event| event.meta.wait.is_some());
+    let waiting: Vec<_> = waiting.map(|event| event.id.as_str()).collect();
     if !waiting.is_empty() {
         crate::timer::record::delete_for(store, holdings.key.consumer(), &waiting).await?;
     }

@@ -4,7 +4,8 @@ use chrono::{DateTime, Utc};
 
 use super::state::{EventState, Rerun, assess};
 use super::storage::letter::{DeadLetterEntry, Source};
-use super::storage::records::EventRecord;
+use super::storage::records::RequestRecord;
+use super::storage::request::StoredRequest;
 use crate::document::time;
 use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::Key;
@@ -44,10 +45,10 @@ impl OpenFailure {
     pub(super) fn of(
         key: Option<Key>,
         stored: Option<&Stored>,
-        request: Option<&EventRecord>,
+        request: Option<&RequestRecord>,
     ) -> Option<Self> {
         let assessed = Some(assess(stored, request)).filter(|assessed| assessed.state.needs_attention())?;
-        let (state, event) = (assessed.state, request.map(|request| &request.event));
+        let (state, event) = (assessed.state, request.map(|request| &request.request));
         let stored = stored.filter(|_| !matches!(assessed.rerun, Rerun::Fresh | Rerun::Superseded));
         let (record, status) = (stored.map(|stored| &stored.record), stored.map(Status::of));
         let is_parked = record.is_some_and(|record| record.parked().is_some());
@@ -63,7 +64,7 @@ impl OpenFailure {
                 )
         });
         // Events share their key's attempts, so another's error must not hide this one's.
-        let own_error = event.and_then(|event| event.progress.error.clone());
+        let own_error = event.and_then(|event| event.meta.error.clone());
         let claimed_by = record.and_then(|record| Some(KeyHistory::of(record).claimant()?.name.clone()));
         let is_of_another =
             own_error.is_some() && claimed_by.is_some() && claimed_by != event.and_then(|event| event.name());
@@ -72,9 +73,11 @@ impl OpenFailure {
                 && (status != Some(Status::Lapsed) || last.run == runs)
                 && !is_of_another
         });
-        let has_waited = is_parked || event.is_some_and(|event| event.progress.wait.is_some());
+        let has_waited = is_parked || event.is_some_and(|event| event.meta.wait.is_some());
         let is_overdue = state == EventState::Stuck && has_waited && !is_open;
+        let is_behind = |event: &&StoredRequest| event.source == Source::Duplicate && !event.has_run();
         let error = (is_overdue.then(|| OVERDUE.to_owned()))
+            .or_else(|| event.filter(is_behind)?.reason.clone())
             .or(last.as_ref().and_then(|last| last.error.clone()))
             .or(own_error.filter(|_| status != Some(Status::Lapsed)))
             .or_else(|| {
@@ -95,12 +98,12 @@ impl OpenFailure {
         Some(Self {
             state,
             key,
-            step: last.and_then(|last| last.step),
+            step: last.and_then(|last| last.step).filter(|_| event.filter(is_behind).is_none()),
             error,
             runs,
             since: received
                 .filter(|_| {
-                    request.is_some_and(EventRecord::is_from_route) && state != EventState::DeadLettered
+                    request.is_some_and(RequestRecord::is_from_route) && state != EventState::DeadLettered
                 })
                 .or([first_attempt, received, last_at].into_iter().flatten().min()),
             last_at,

@@ -10,9 +10,8 @@ use super::failure::OpenFailure;
 use super::state::{EventState, assess};
 use super::storage::letter::DeadLetterState;
 use super::storage::marker::Marker;
-use super::storage::records::{EventRecord, Space, read_key};
-use super::waiting::Waiting;
-use crate::document::time;
+use super::storage::records::{RequestRecord, Space};
+use crate::document::{read_key, time};
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Filter, Page, Store, StoreError, Stored};
 
@@ -38,7 +37,7 @@ pub struct Failures {
 #[derive(Default)]
 pub(super) struct Sources {
     /// Without their payloads, which may not fit the memory.
-    pub(super) requests: Vec<EventRecord>,
+    pub(super) requests: Vec<RequestRecord>,
     pub(super) markers: Vec<Marker>,
     pub(super) unreadable: Vec<StoreError>,
 }
@@ -46,7 +45,7 @@ pub(super) struct Sources {
 struct Case {
     key: Option<Key>,
     stored: Option<Stored>,
-    request: Option<EventRecord>,
+    request: Option<RequestRecord>,
 }
 
 /// Repeats a listing while the store's error is temporary.
@@ -110,7 +109,7 @@ impl Sources {
                     }
                     (Ok(stored), _) if consumer == spaces[0].as_str() => {
                         let record =
-                            Space::Requests.entry(store, text).map(|at| EventRecord::of(at, Some(stored)));
+                            Space::Requests.entry(store, text).map(|at| RequestRecord::of(at, Some(stored)));
                         if let Some(record) = record.and_then(Result::transpose) {
                             sources.add(record).await?;
                         }
@@ -129,13 +128,13 @@ impl Sources {
         }
     }
 
-    async fn add(&mut self, record: Result<EventRecord, StoreError>) -> Result<(), StoreError> {
+    async fn add(&mut self, record: Result<RequestRecord, StoreError>) -> Result<(), StoreError> {
         let record = match record {
             Ok(record) => record.with_head().await,
             Err(error) => Err(error),
         };
         match record {
-            Ok(record) => self.requests.extend(record.map(EventRecord::without_data)),
+            Ok(record) => self.requests.extend(record.map(RequestRecord::without_data)),
             Err(error) if is_unreadable(&error) => self.unreadable.push(error),
             Err(error) => return Err(error),
         }
@@ -163,25 +162,6 @@ impl Sources {
         found.sort_by_key(|failure| std::cmp::Reverse(failure.last_at));
         Ok(Failures { found, unreadable })
     }
-
-    pub(super) async fn into_waiting(self, store: &Store) -> Result<Vec<Waiting>, StoreError> {
-        let requests = self.requests.into_iter().filter(|request| request.event.progress.wait.is_some());
-        let cases = stream::iter(requests).map(|request| read_case(store, Ok(request), false));
-        let (mut cases, mut found) = (cases.buffer_unordered(CONCURRENT_READS), Vec::new());
-        while let Some(case) = cases.next().await {
-            match case {
-                Ok(case) => {
-                    found
-                        .extend(case.request.and_then(|request| Waiting::of(case.stored.as_ref(), &request)));
-                }
-                // The listing of failures reports it.
-                Err(error) if is_unreadable(&error) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        found.sort_by_key(|waiting| waiting.due_at);
-        Ok(found)
-    }
 }
 
 pub(super) fn is_unreadable(error: &StoreError) -> bool {
@@ -201,18 +181,17 @@ async fn read_markers(store: &Store) -> Result<Vec<Result<Marker, StoreError>>, 
 /// The request is read before its key, so a deletion on its version can't miss a later arrival.
 async fn read_case(
     store: &Store,
-    source: Result<EventRecord, Marker>,
+    source: Result<RequestRecord, Marker>,
     sweeps: bool,
 ) -> Result<Case, StoreError> {
     let (request, key) = match source {
         Ok(request) => (Some(request), None),
         Err(marker) => {
-            (Space::Letters.read(store, &marker.id).await?.map(EventRecord::without_data), marker.key())
+            (Space::Letters.read(store, &marker.id).await?.map(RequestRecord::without_data), marker.key())
         }
     };
-    let key = key.or_else(|| request.as_ref()?.event.named_key());
-    let is_tombstone =
-        request.as_ref().is_some_and(|request| request.event.state == DeadLetterState::Discarded);
+    let key = key.or_else(|| request.as_ref()?.named_key());
+    let is_tombstone = request.as_ref().is_some_and(|request| request.state == DeadLetterState::Discarded);
     let stored = match (&request, &key) {
         (Some(request), _) if request.is_in(Space::Requests) && is_tombstone => None,
         (Some(request), _) if request.is_in(Space::Requests) => read_work_key(request).await?,
@@ -257,10 +236,9 @@ fn failures_of_key(cases: &[Case]) -> Vec<OpenFailure> {
         return failures;
     };
     let last_run = time(stored.record.attempts().last().map_or(stored.record.written, |last| last.at));
-    let is_settled =
-        cases.iter().filter_map(|case| case.request.as_ref()).any(|EventRecord { event, .. }| {
-            event.discarded_at.or(event.redriven.as_ref().map(|redriven| redriven.at)) >= Some(last_run)
-        });
+    let is_settled = cases.iter().filter_map(|case| case.request.as_ref()).any(|request| {
+        request.discarded_at.or(request.redriven.as_ref().map(|redriven| redriven.at)) >= Some(last_run)
+    });
     failures.extend(OpenFailure::of(case.key.clone(), Some(stored), None).filter(|_| !is_settled));
     failures
 }

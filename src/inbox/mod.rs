@@ -18,6 +18,7 @@
 //! # Ok(()) }
 //! ```
 
+mod cancel;
 pub(crate) mod close;
 mod erase;
 pub(crate) mod error;
@@ -32,6 +33,7 @@ pub(crate) mod storage;
 pub(crate) mod topic;
 mod waiting;
 
+pub use self::cancel::Cancelled;
 pub use self::erase::Erased;
 pub use self::failure::OpenFailure;
 pub use self::listing::Failures;
@@ -41,4 +43,4 @@ pub use self::replay::{Replay, ReplayError, ReplayOutcome, Replayed};
 pub use self::search::Unfinished;
 pub use self::state::EventState;
 pub use self::storage::wait::WaitReason;
-pub use self::waiting::{Cancelled, Waiting};
+pub use self::waiting::Waiting;

@@ -2,20 +2,24 @@
 
 use futures_util::{StreamExt as _, stream};
 
+use super::cancel::{Cancelled, cancel};
 use super::close::{self, Discarded, read_work_key, sweep};
+use super::erase::{Erased, erase_all};
 use super::error::DiscardError;
 use super::failure::OpenFailure;
 use super::listing::{Failures, Sources};
 use super::reopen;
 use super::replay::Replay;
+use super::search::{Unfinished, search};
 use super::state::{EventState, assess};
 use super::storage::letter::DeadLetterEntry;
 use super::storage::lock::with_lock;
 use super::storage::marker::Marker;
-use super::storage::records::{self, EventRecord, Space, read_key};
+use super::storage::records::{self, RequestRecord, Space};
 use super::topic::redrive::Redrive;
-use pushonce_core::__private::KeyHistory;
-use pushonce_core::__private::Repair;
+use super::waiting::{self, Waiting};
+use crate::document::read_key;
+use pushonce_core::__private::{KeyHistory, Repair};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Force, Reset};
 use pushonce_core::store::{Store, StoreError};
@@ -35,7 +39,7 @@ const CONCURRENT_SWEEPS: usize = 32;
 /// ```
 #[derive(Debug, Clone)]
 pub struct Inbox {
-    pub(super) store: Store,
+    store: Store,
     sweeps: bool,
 }
 
@@ -72,7 +76,7 @@ impl Inbox {
             read_key(&self.store, key).await?.map(|stored| KeyHistory::of(&stored.record).into_requests());
         for id in ids.unwrap_or_default() {
             let found = Space::Requests.read(&self.store, &id).await?;
-            sources.requests.extend(found.filter(|found| found.event.named_key().as_ref() == Some(key)));
+            sources.requests.extend(found.filter(|found| found.named_key().as_ref() == Some(key)));
         }
         Ok(sources.into_failures(&self.store, false).await?.found)
     }
@@ -83,7 +87,7 @@ impl Inbox {
         for key in keys {
             found.extend(Space::Letters.read(&self.store, &records::id_of_key(key)).await?);
         }
-        let events = found.into_iter().map(|found| found.event);
+        let events = found.into_iter().map(|found| found.request);
         let events = events
             .filter(|event| event.is_open() && event.named_key().is_some_and(|key| keys.contains(&key)));
         let mut letters: Vec<_> = events.map(|event| event.letter.without_data()).collect();
@@ -105,8 +109,8 @@ impl Inbox {
     /// The event with this id, and its data.
     pub async fn show(&self, id: &str) -> Result<Option<DeadLetterEntry>, StoreError> {
         let Some(found) = records::find(&self.store, id).await? else { return Ok(None) };
-        let found = found.with_payload().await?.filter(|found| !found.event.progress.is_done);
-        Ok(found.map(|found| DeadLetterEntry { chunks: Default::default(), ..found.event.letter }))
+        let found = found.with_payload().await?.filter(|found| !found.is_done());
+        Ok(found.map(|found| DeadLetterEntry { chunks: Default::default(), ..found.request.letter }))
     }
 
     /// Prepares a replay, which runs a stored request through its route again.
@@ -155,10 +159,69 @@ impl Inbox {
         self.store.repair_step(key, force, Repair::Skip(step)).await
     }
 
+    /// Lists the events that wait for a timer, the next one first. An overdue one is a [failure](Self::failures) instead.
+    /// It reads every stored request.
+    pub async fn waiting(&self) -> Result<Vec<Waiting>, StoreError> {
+        waiting::list(&self.store).await
+    }
+
+    /// The event that has parked this key. To run it now, [replay](Self::replay) its request with
+    /// [`now`](Replay::now).
+    pub async fn waiting_for(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
+        waiting::under_key(&self.store, key).await
+    }
+
+    /// Makes a key done without running the rest of its work, and deletes its steps and stored requests. A key without
+    /// a record is done for 7 days, so this may come before its event. It also stops the events that
+    /// [`from_start`](Replay::from_start) has run beside later work.
+    ///
+    /// ```
+    /// use pushonce::{IntoKey, inbox::Inbox};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> pushonce::Result<()> {
+    /// # let store = pushonce::Store::memory();
+    /// // The invoice is paid, so its reminder must not be sent.
+    /// Inbox::new(&store).cancel(&("reminders", "inv-42").into_key()?).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn cancel(&self, key: &Key) -> Result<Cancelled, StoreError> {
+        cancel(&self.store, key).await
+    }
+
+    /// Removes the attempts, steps, results, stored responses, stored requests and dead letters of these keys.
+    ///
+    /// Each key and its event ids stay, so that a late copy is still a duplicate. An unfinished key is
+    /// [cancelled](Self::cancel). This reads every record of the store, so pass all keys in one call.
+    ///
+    /// ```
+    /// use pushonce::{IntoKey, inbox::Inbox};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> pushonce::Result<()> {
+    /// # let store = pushonce::Store::memory();
+    /// let keys = [("orders", "po-1").into_key()?, ("receipts", "po-1").into_key()?];
+    /// Inbox::new(&store).erase(&keys).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn erase(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
+        Box::pin(erase_all(&self.store, keys, false)).await
+    }
+
+    /// Like [`erase`](Self::erase), and also deletes the keys, so that **a late copy runs again**. A key whose run is in
+    /// flight is only erased.
+    pub async fn forget(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
+        Box::pin(erase_all(&self.store, keys, true)).await
+    }
+
+    /// `id` is the sender's, or that of a stored request.
+    #[doc(hidden)]
+    pub async fn search(&self, id: &str) -> Result<Unfinished, StoreError> {
+        search(&self.store, id).await
+    }
+
     /// The entries of a page, without those that are done or wait for a timer.
     pub(crate) async fn sweep_page(
         &self,
-        records: Vec<Result<EventRecord, StoreError>>,
+        records: Vec<Result<RequestRecord, StoreError>>,
     ) -> Vec<Result<DeadLetterEntry, StoreError>> {
         let entries = stream::iter(records).map(unless_done_or_waiting).buffered(CONCURRENT_SWEEPS);
         entries.collect::<Vec<_>>().await.into_iter().filter_map(Result::transpose).collect()
@@ -166,15 +229,15 @@ impl Inbox {
 }
 
 async fn unless_done_or_waiting(
-    record: Result<EventRecord, StoreError>,
+    record: Result<RequestRecord, StoreError>,
 ) -> Result<Option<DeadLetterEntry>, StoreError> {
     let record = record?;
-    if let Some(key) = record.event.work_key().filter(|_| record.event.progress.wait.is_some())
+    if let Some(key) = record.work_key().filter(|_| record.meta.wait.is_some())
         && assess(read_key(&record.at.store, &key).await?.as_ref(), Some(&record)).state
             == EventState::Waiting
     {
         return Ok(None);
     }
-    let is_done = matches!(sweep(&record).await, Ok(true)) || record.event.progress.is_done;
-    Ok((!is_done).then_some(record.event.letter))
+    let is_done = matches!(sweep(&record).await, Ok(true)) || record.is_done();
+    Ok((!is_done).then_some(record.request.letter))
 }

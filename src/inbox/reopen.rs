@@ -1,44 +1,48 @@
 //! Frees the key of an event, so that it runs again and resumes after its steps. Replay and redrive both come here.
 
 use super::state::{Rerun, rerun};
-use super::storage::event::StoredEvent;
+use super::storage::request::StoredRequest;
 use pushonce_core::__private::{KeyHistory, dismissed, reopened};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
-/// How the event comes back.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Via {
-    Replay,
-    /// As a copy with another message id, which needs the key's consent to use it.
-    Redrive,
+/// Frees the key if its record is still `seen`. Returns whether it has, and the record that the key has now.
+pub(crate) async fn reopen_for_replay(
+    key: &Entry,
+    seen: Option<Stored>,
+    request_id: &str,
+) -> Result<(bool, Option<Stored>), StoreError> {
+    let version = seen.as_ref().map(|seen| seen.version.clone());
+    let amended = key.amend(seen.map_or(First::Unread, First::Is), |current, stamp| {
+        let unchanged = current.filter(|current| Some(&current.version) == version.as_ref());
+        let Some(mut next) = unchanged.and_then(|stored| reopened(stored, stamp)) else {
+            return Ok(Amend::Leave(unchanged.is_some()));
+        };
+        KeyHistory::note_request(&mut next, request_id);
+        Ok(Amend::Write(Box::new(next.stamped(stamp)), true))
+    });
+    amended.await.map(|amended| (amended.value, amended.latest))
 }
 
-/// Frees the key if the event can resume under it and `consents` accepts its record. Returns what the event found, and
-/// the record before that.
-pub(crate) async fn reopen(
+/// Frees the key if the event can resume under it and `consents` accepts its record, and lets a copy with another
+/// message id use it. Returns what the event found, and the record before that.
+pub(super) async fn reopen_for_redrive(
     key: &Entry,
-    event: &StoredEvent,
-    via: Via,
+    request: &StoredRequest,
     consents: impl Fn(&Stored) -> bool + Send + Sync,
 ) -> Result<(Rerun, Option<Stored>), StoreError> {
     let amended = key.amend(First::Unread, |current, stamp| {
-        let found = (rerun(current, event), current.cloned());
+        let found = (rerun(current, request), current.cloned());
         let Some(stored) = current.filter(|stored| found.0 == Rerun::Resume && consents(stored)) else {
             return Ok(Amend::Leave(found));
         };
-        let needs_consent = via == Via::Redrive;
         let unchanged = || Box::new(Record { aged: stored.full_age(), ..stored.record.clone() });
-        let Some(mut next) = reopened(stored, stamp).or_else(|| needs_consent.then(unchanged)) else {
-            return Ok(Amend::Leave(found));
-        };
-        if needs_consent {
-            next.set_redriven();
-        }
-        if event.route().is_some() {
-            KeyHistory::note_request(&mut next, &event.id);
+        let mut next = reopened(stored, stamp).unwrap_or_else(unchanged);
+        next.set_redriven();
+        if request.route().is_some() {
+            KeyHistory::note_request(&mut next, &request.id);
         }
         Ok(Amend::Write(Box::new(next.stamped(stamp)), found))
     });

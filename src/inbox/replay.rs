@@ -1,4 +1,4 @@
-//! `Replay`: checks that a stored request can run, issues a grant, and reads its route's verdict.
+//! `Replay`: checks that a stored request can run, issues a grant, and reads its route's response.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -14,9 +14,10 @@ use tower_service::Service;
 use super::close::read_work_key;
 use super::failure::OpenFailure;
 use super::state::{Rerun, assess};
-use super::storage::grant::{self, GRANT_HEADER, Terms};
-use super::storage::records::{self, EventRecord};
-use super::storage::request::{StoredRequest, Supplied, to_text};
+use super::storage::grant::{self, Terms};
+use super::storage::http::{HttpRequest, Supplied, to_text};
+use super::storage::records::{self, RequestRecord};
+use crate::delivery::GRANT_HEADER;
 use pushonce_core::key::Key;
 use pushonce_core::outcome::HEADER;
 use pushonce_core::store::{BoxError, Store, StoreError, Stored};
@@ -118,9 +119,9 @@ pub enum ReplayError {
     Grant(String),
 }
 
-type Verdict = (ReplayOutcome, Option<String>);
+type Conclusion = (ReplayOutcome, Option<String>);
 
-fn refused(why: impl Into<String>) -> Verdict {
+fn refused(why: impl Into<String>) -> Conclusion {
     (ReplayOutcome::Refused, Some(why.into()))
 }
 
@@ -177,14 +178,13 @@ impl Replay {
     /// [`StoreError`]. Try again.
     pub async fn dry_run(self) -> Result<Replayed, StoreError> {
         let Some((record, stored)) = self.read().await? else { return Ok(self.report(None, unknown())) };
-        let verdict =
+        let conclusion =
             match (self.check(&record, stored.as_ref()), assess(stored.as_ref(), Some(&record)).rerun) {
-                (Err(verdict), _) => verdict,
+                (Err(conclusion), _) => conclusion,
                 (_, Rerun::Done) => (ReplayOutcome::AlreadyDone, None),
                 (_, Rerun::Gone | Rerun::Superseded) if !self.from_start => refused(HISTORY_GONE),
                 (Ok(request), rerun) => {
                     let resumed = record
-                        .event
                         .work_key()
                         .zip(stored)
                         .filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
@@ -203,7 +203,7 @@ impl Replay {
                     )
                 }
             };
-        Ok(self.report(Some(&record), verdict))
+        Ok(self.report(Some(&record), conclusion))
     }
 
     /// Runs the request through `service`: your `Router`, or an HTTP client that adds the service's base URL. The
@@ -228,26 +228,26 @@ impl Replay {
         let (mut first, mut tries) = (None, 0);
         loop {
             tries += 1;
-            let verdict = match self.read().await? {
+            let conclusion = match self.read().await? {
                 Some((record, stored)) => {
-                    let verdict =
+                    let conclusion =
                         self.try_once(&mut service, &record, stored.as_ref(), tries == MAX_TRIES).await?;
                     first.get_or_insert(record);
-                    verdict
+                    conclusion
                 }
                 // Only a success deletes a request.
                 None if first.is_some() => Some((ReplayOutcome::AlreadyDone, None)),
                 None => Some(unknown()),
             };
-            match verdict {
-                Some(verdict) => return Ok(self.report(first.as_ref(), verdict)),
+            match conclusion {
+                Some(conclusion) => return Ok(self.report(first.as_ref(), conclusion)),
                 None => tokio::time::sleep(RETRY_DELAY * tries).await,
             }
         }
     }
 
-    async fn read(&self) -> Result<Option<(EventRecord, Option<Stored>)>, StoreError> {
-        let found = records::find(&self.store, &self.id).await?.filter(|found| !found.event.progress.is_done);
+    async fn read(&self) -> Result<Option<(RequestRecord, Option<Stored>)>, StoreError> {
+        let found = records::find(&self.store, &self.id).await?.filter(|found| !found.is_done());
         let Some(record) = found else { return Ok(None) };
         let stored = read_work_key(&record).await?;
         Ok(Some((record, stored)))
@@ -255,13 +255,11 @@ impl Replay {
 
     fn check<'r>(
         &self,
-        record: &'r EventRecord,
+        record: &'r RequestRecord,
         stored: Option<&Stored>,
-    ) -> Result<&'r StoredRequest, Verdict> {
-        match record.event.request.as_deref() {
-            _ if !record.event.is_open() => {
-                Err(refused(format!("its dead letter was {}", record.event.state)))
-            }
+    ) -> Result<&'r HttpRequest, Conclusion> {
+        match record.http.as_deref() {
+            _ if !record.is_open() => Err(refused(format!("its dead letter was {}", record.state))),
             None => Err(refused("it came through a topic: use `pushonce dead-letters redrive`")),
             Some(request) if request.has_hidden_parameter() && !request.signs_path && self.path.is_none() => {
                 Err(refused(format!(
@@ -278,17 +276,17 @@ impl Replay {
     async fn try_once<S, R>(
         &self,
         service: &mut S,
-        record: &EventRecord,
+        record: &RequestRecord,
         stored: Option<&Stored>,
         is_last: bool,
-    ) -> Result<Option<Verdict>, ReplayError>
+    ) -> Result<Option<Conclusion>, ReplayError>
     where
         S: Service<Request<Body>, Response = Response<R>, Error: Into<BoxError>>,
         R: http_body::Body,
     {
         let request = match self.check(record, stored) {
             Ok(request) => request,
-            Err(verdict) => return Ok(Some(verdict)),
+            Err(conclusion) => return Ok(Some(conclusion)),
         };
         let has_values = !self.supplied.headers.is_empty() || !self.supplied.query.is_empty();
         let body = has_values.then(|| serde_json::to_string(&self.supplied).unwrap_or_default());
@@ -352,7 +350,7 @@ impl Replay {
             .and_then(|(record, stored)| Some(OpenFailure::of(None, stored.as_ref(), Some(&record))?.error)))
     }
 
-    fn report(&self, record: Option<&EventRecord>, (outcome, detail): Verdict) -> Replayed {
+    fn report(&self, record: Option<&RequestRecord>, (outcome, detail): Conclusion) -> Replayed {
         let is_supplied = |field: &str| match field.split_once(':') {
             Some(("header", name)) => self.supplied.headers.iter().any(|(given, _)| given == name),
             Some(("query", name)) => self.supplied.query.iter().any(|(given, _)| given == name),
@@ -360,13 +358,13 @@ impl Replay {
         };
         let runs =
             matches!(outcome, ReplayOutcome::Succeeded | ReplayOutcome::WouldReplay | ReplayOutcome::Failed);
-        let omitted = record.filter(|_| runs).into_iter().flat_map(|record| record.event.omitted());
+        let omitted = record.filter(|_| runs).into_iter().flat_map(|record| record.omitted());
         let omitted = omitted.filter(|field| !is_supplied(field)).cloned().collect();
-        Replayed { outcome, detail, key: record.and_then(|record| record.event.named_key()), omitted }
+        Replayed { outcome, detail, key: record.and_then(|record| record.named_key()), omitted }
     }
 }
 
-fn unknown() -> Verdict {
+fn unknown() -> Conclusion {
     refused("there is no such dead letter or key; it is deleted once its key has succeeded")
 }
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::storage::event::StoredEvent;
 use super::storage::letter::Source;
-use super::storage::records::EventRecord;
+use super::storage::records::RequestRecord;
+use super::storage::request::StoredRequest;
 use super::storage::wait::{Wait, WaitReason};
-use pushonce_core::__private::{KeyHistory, Subject, short_digest};
+use pushonce_core::__private::{KeyHistory, Subject, has_payload_value, short_digest};
 use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
-use pushonce_core::store::record::{State, Verb};
+use pushonce_core::store::record::{Record, State, Verb};
 use pushonce_core::time::duration_micros;
 
 /// Where an event stands.
@@ -84,37 +84,37 @@ pub(crate) struct Assessment {
 }
 
 /// The records have their ages, so this needs no clock. Without a request, the event is the key's last run.
-pub(crate) fn assess(key: Option<&Stored>, request: Option<&EventRecord>) -> Assessment {
+pub(crate) fn assess(key: Option<&Stored>, request: Option<&RequestRecord>) -> Assessment {
     request.map_or_else(|| assess_key(key), |request| assess_event(key, request).0)
 }
 
 /// What the event waits for, unless it is running, overdue or no longer open.
-pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a EventRecord) -> Option<&'a Wait> {
+pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> Option<&'a Wait> {
     assess_event(key, request).1
 }
 
-fn assess_event<'a>(key: Option<&Stored>, request: &'a EventRecord) -> (Assessment, Option<&'a Wait>) {
-    let (event, rerun) = (&request.event, rerun(key, &request.event));
+fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assessment, Option<&'a Wait>) {
+    let rerun = rerun(key, request);
     let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
     let now_us = request.stored.record.written.saturating_add(duration_micros(request.stored.age));
     let (is_parked, mut pending) = (own.and_then(Stored::parked).is_some(), None);
     let is_own_run = |own: &Stored| {
         own.record.state == State::Claimed
-            && KeyHistory::of(&own.record).is_claimed_by(event.name().as_deref())
+            && KeyHistory::of(&own.record).is_claimed_by(request.name().as_deref())
     };
     // A wait that should have parked the key and has not may have no timer either.
-    let wait = event.progress.wait.as_deref().filter(|wait| {
-        let is_unrun = !wait.reason.parks() && event.progress.error.is_none() && !own.is_some_and(is_own_run);
-        now_us < wait.overdue_us && (is_parked || is_unrun) && event.key.is_some()
+    let wait = request.meta.wait.as_deref().filter(|wait| {
+        let is_unrun = !wait.reason.parks() && request.meta.error.is_none() && !own.is_some_and(is_own_run);
+        now_us < wait.overdue_us && (is_parked || is_unrun) && request.key.is_some()
     });
     let state = match (rerun, own.map(Status::of)) {
         (Rerun::Done, _) => EventState::Done,
-        _ if !event.is_open() => EventState::Closed,
-        (Rerun::Lost, _) if event.source != Source::Incomplete => EventState::Lost,
-        _ if event.source == Source::Incomplete || own.is_some_and(|own| own.record.is_incomplete()) => {
+        _ if !request.is_open() => EventState::Closed,
+        (Rerun::Lost, _) if request.source != Source::Incomplete => EventState::Lost,
+        _ if request.source == Source::Incomplete || own.is_some_and(|own| own.record.is_incomplete()) => {
             EventState::Incomplete
         }
-        _ if event.is_given_up() || own.is_some_and(|own| own.record.is_rejected()) => {
+        _ if request.is_given_up() || own.is_some_and(|own| own.record.is_rejected()) => {
             EventState::DeadLettered
         }
         _ if wait.is_some() => {
@@ -126,31 +126,32 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a EventRecord) -> (Assessme
         (_, Some(Status::Lapsed)) => EventState::Stuck,
         _ if own.is_some_and(|own| own.record.runs > 0) => EventState::Failing,
         (Rerun::Held { .. }, _) => EventState::InProgress,
-        _ if event.progress.error.is_some() => EventState::Failing,
+        _ if request.meta.error.is_some() => EventState::Failing,
         _ if request.busy_for().is_some() => EventState::InProgress,
-        _ if event.key.is_none() && !event.progress.is_unrun => EventState::Failing,
+        _ if request.key.is_none() && request.has_run() => EventState::Failing,
         _ => EventState::Stuck,
     };
     let rerun = match request.busy_for() {
-        Some(left) if event.key.is_none() && key.is_none() => Rerun::Held { left },
+        Some(left) if request.key.is_none() && key.is_none() => Rerun::Held { left },
         _ => rerun,
     };
     (Assessment { state, rerun }, pending)
 }
 
 /// The same for the event under any key, such as that of a new rule.
-pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
+pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     let Some(stored @ Stored { record, .. }) = key else {
-        return if event.progress.is_unrun || event.key.is_none() { Rerun::Fresh } else { Rerun::Gone };
+        return if !request.has_run() || request.key.is_none() { Rerun::Fresh } else { Rerun::Gone };
     };
-    let (history, name) = (KeyHistory::of(record), event.name());
+    let (history, name) = (KeyHistory::of(record), request.name());
+    let payloads = payload_digests(record, request);
     let subject = Subject {
         name: name.as_deref(),
         // A redriven event has left its work to a copy, which has a request of its own.
-        id: event.redriven.is_none().then_some(&event.id),
-        payloads: event.progress.needs_own_payload.then_some(event.progress.checked_digest.as_slice()),
+        id: request.redriven.is_none().then_some(&request.id),
+        payloads: request.needs_own_payload().then_some(&payloads),
     };
-    let Some(arrival) = event.arrivals().into_iter().find(|arrival| !history.covers(&subject, *arrival))
+    let Some(arrival) = request.arrivals().into_iter().find(|arrival| !history.covers(&subject, *arrival))
     else {
         return Rerun::Done;
     };
@@ -160,12 +161,10 @@ pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
         .filter(|_| record.is_rejected())
         .and_then(|receipt| receipt.message.as_deref());
     let is_own = name.is_some_and(|name| history.is_work_of(&name))
-        || (rejected.is_some() && rejected == event.source_message_id.as_deref());
+        || (rejected.is_some() && rejected == request.source_message_id.as_deref());
     let has_other_steps = !record.data.is_empty()
-        && record
-            .digest
-            .zip(event.progress.checked_digest.as_ref())
-            .is_some_and(|(steps, own)| short_digest(&steps) != *own);
+        && request.meta.checked_digest.is_some()
+        && record.digest.is_some_and(|steps| !payloads.contains(&short_digest(&steps)));
     let is_finished = record.state == State::Done && !record.is_rejected() && !is_started(record);
     match Status::of(stored) {
         _ if !is_own && history.began_after(arrival) => Rerun::Superseded,
@@ -180,28 +179,21 @@ pub(crate) fn rerun(key: Option<&Stored>, event: &StoredEvent) -> Rerun {
     }
 }
 
-/// Whether the event is done, given that its payload is the key's. Its digest alone can't tell, if it is reformatted.
-pub(crate) fn is_done_with_same_payload(key: &Stored, event: &StoredEvent) -> bool {
-    key.record.digest.is_some()
-        && rerun(Some(key), &with_digest(event, key.record.digest.as_ref())) == Rerun::Done
-}
-
-/// The event as if it had the bytes of an equal payload. It is only for comparisons, and must not be stored.
-pub(crate) fn with_digest(event: &StoredEvent, equal: Option<&[u8; 32]>) -> StoredEvent {
-    let mut event = event.clone();
-    if let Some(digest) = equal {
-        event.progress.checked_digest = Some(short_digest(digest));
-    }
-    event
+/// The short digests by which a key may know the request's payload: that of its bytes, and the key's own if their
+/// payloads differ only in formatting.
+fn payload_digests(key: &Record, request: &StoredRequest) -> Vec<String> {
+    let is_equal = request.by_value.as_ref().is_some_and(|value| has_payload_value(key, &value.digest));
+    let equal = key.digest.as_ref().filter(|_| is_equal).map(short_digest);
+    request.meta.checked_digest.iter().cloned().chain(equal).collect()
 }
 
 /// Whether a sender's copy must not run after the ttl: later work has replaced the event's history, or it is lost.
-pub(crate) fn needs_operator(key: &Stored, event: &StoredEvent, arrival: u64) -> bool {
-    let since = event.arrivals()[0];
+pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64) -> bool {
+    let since = request.arrivals()[0];
     // Without an id, the same payload may be new work.
-    event.source_message_id.is_some()
+    request.source_message_id.is_some()
         && Duration::from_micros(arrival.saturating_sub(since)) >= key.record.ttl
-        && match rerun(Some(key), event) {
+        && match rerun(Some(key), request) {
             Rerun::Superseded => KeyHistory::of(&key.record).began_after(since),
             rerun => rerun == Rerun::Lost,
         }

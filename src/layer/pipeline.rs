@@ -14,12 +14,12 @@ use serde::de::IgnoredAny;
 use tower_service::Service;
 use tracing::{Instrument as _, Span};
 
-use super::admit::finish::Fate;
+use super::admit::finish::{self, Fate};
 use super::admit::gate::Gate;
 use super::admit::keeper::Keeper;
 use super::config::{Config, Mode};
 use super::read::key::Event;
-use super::read::replay::{Replaying, read_replay};
+use super::read::replay::{Restored, read_replay};
 use super::read::request::{Arrived, Content, read_events, read_push};
 use super::read::wake::read_wake;
 use super::rejection::Rejection;
@@ -27,10 +27,10 @@ use super::respond::build::{ack_idle_wake, respond};
 use super::respond::consumer_collision::{self, Route};
 use super::respond::path_collision;
 use super::respond::reply::Reply;
+use super::run::end::{RunEnd, RunNotes};
 use super::run::work::run;
 use super::{span, task_tracking};
-use crate::delivery::{Delivery, Origin};
-use crate::inbox::storage::grant::GRANT_HEADER;
+use crate::delivery::{Delivery, GRANT_HEADER, Origin};
 use crate::inbox::storage::lock::{LockError, with_lock};
 use crate::timer::wake::is_wake;
 use pushonce_core::lease::{RunError, Skip};
@@ -55,8 +55,8 @@ enum Via {
     Sender,
     /// In a batch, and the handler's service has failed to become ready.
     Unready,
-    Replay(Box<Replaying>),
-    Wake(Box<Replaying>),
+    /// A replay or a wake.
+    Store(Box<Restored>),
 }
 
 pub(super) async fn handle_request<S, B, R>(
@@ -104,7 +104,7 @@ where
         Err(why) => return pipeline.reject(why),
     };
     // Like `handle_event`. `instrument` copies its future, so it is skipped if the event has no span of its own.
-    let span = pipeline.reopen_span(&arrived);
+    let span = pipeline.switch_span(&arrived);
     if span.is_none() {
         return pipeline.run_stages(ready, arrived, Via::Sender, caller).await;
     }
@@ -166,10 +166,10 @@ impl Pipeline {
         R: Body<Error: Into<BoxError>> + Send + 'static,
     {
         match read_wake(&self.config, &mut head).await {
-            Ok(Some((delivery, replaying, buffered))) => {
-                let origin = Origin::Wake { received_at: replaying.record.event.received_at };
+            Ok(Some((delivery, restored, buffered))) => {
+                let origin = Origin::Wake { received_at: restored.record.received_at };
                 let arrived = Arrived { buffered, ..Arrived::new(head, delivery.with_origin(origin)) };
-                self.handle_event(ready, arrived, Via::Wake(Box::new(replaying)), caller).await
+                self.handle_event(ready, arrived, Via::Store(Box::new(restored)), caller).await
             }
             Ok(None) => ack_idle_wake(),
             Err(why) => respond(&self.config, None, None, Reply::rejected(&self.config, why).for_timer()),
@@ -188,16 +188,16 @@ impl Pipeline {
         B: Body<Error: Into<BoxError>> + From<Bytes> + Send + 'static,
         R: Body<Error: Into<BoxError>> + Send + 'static,
     {
-        let (delivery, replaying) = match read_replay(&self.config, &mut head, body).await {
+        let (delivery, restored) = match read_replay(&self.config, &mut head, body).await {
             Ok(read) => read,
             Err(why) => return self.reject(why),
         };
-        let stored = &replaying.record.event;
+        let stored = &restored.record;
         let (id, has_key) = (stored.id.clone(), stored.key.is_some());
         let arrived =
             Arrived::new(head, delivery.with_origin(Origin::Replay { received_at: stored.received_at }));
         let handled: BoxFuture<'static, _> =
-            Box::pin(self.clone().handle_event(ready, arrived, Via::Replay(Box::new(replaying)), caller));
+            Box::pin(self.clone().handle_event(ready, arrived, Via::Store(Box::new(restored)), caller));
         if has_key {
             return handled.await;
         }
@@ -212,8 +212,8 @@ impl Pipeline {
     }
 
     /// Switches to the event's own span and returns it, or returns `Span::none()` if it has none.
-    fn reopen_span(&mut self, arrived: &Arrived) -> Span {
-        let span = span::reopen(&self.config, &self.span, &arrived.head.headers, &arrived.delivery);
+    fn switch_span(&mut self, arrived: &Arrived) -> Span {
+        let span = span::open_for_event(&self.config, &self.span, &arrived.head.headers, &arrived.delivery);
         if !span.is_none() {
             self.span = span.clone();
         }
@@ -232,7 +232,7 @@ impl Pipeline {
         B: From<Bytes> + Send + 'static,
         R: Body<Error: Into<BoxError>> + Send + 'static,
     {
-        let span = self.reopen_span(&arrived);
+        let span = self.switch_span(&arrived);
         self.run_stages(ready, arrived, via, caller).instrument(span)
     }
 
@@ -271,17 +271,19 @@ impl Pipeline {
             alias: &mut alias,
         };
         let admitted = match via {
-            Via::Sender => gate.admit(rejection).await,
-            Via::Unready => Box::pin(gate.admit(Some(Rejection::NotReady))).await,
-            Via::Wake(replaying) => Box::pin(gate.admit_wake(*replaying, rejection)).await,
-            Via::Replay(replaying) => Box::pin(gate.admit_replay(*replaying, rejection)).await,
+            Via::Sender => gate.admit_sent(rejection).await,
+            Via::Unready => Box::pin(gate.admit_sent(Some(Rejection::NotReady))).await,
+            Via::Store(restored) => Box::pin(gate.admit_restored(*restored, rejection)).await,
         };
 
         let (lease, (mut reply, mut fate)) = match admitted {
             Ok(acquired) => {
                 let request = handler_request(config, &event.delivery, head);
-                let finished = run(config, &event, &mut keeper, acquired, (ready, request)).await;
-                (finished.lease.clone(), Reply::from_run(config, &event, finished))
+                let mut notes = RunNotes::default();
+                let mut ran = run(config, &event, &mut keeper, acquired, &mut notes, (ready, request)).await;
+                let lease = ran.lease.take().filter(|_| !matches!(notes.end, Some(RunEnd::NotRouted(..))));
+                let reply = Reply::from_run(config, &event, lease.as_ref(), ran, notes);
+                (lease, reply)
             }
             Err(why) => (None, Reply::not_admitted(config, &self.route, &event, why)),
         };
@@ -295,9 +297,9 @@ impl Pipeline {
             reply = reply.for_timer();
         }
         let shared;
-        let event = if keeper.must_finish(&event, &fate, lease.as_ref()) {
+        let event = if finish::is_needed(&keeper, &event, &fate, lease.as_ref()) {
             shared = Arc::new(event);
-            Box::pin(keeper.finish(shared.clone(), fate, lease.as_ref(), alias)).await;
+            Box::pin(finish::finish(keeper, shared.clone(), fate, lease.as_ref(), alias)).await;
             &*shared
         } else {
             drop((alias, keeper));

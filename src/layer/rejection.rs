@@ -9,13 +9,13 @@ use crate::document::time;
 use crate::inbox::replay::{HISTORY_GONE, LOST};
 use crate::key_rule::{EVENT_ID, KeyRule, KeyRuleError};
 use crate::sender::NotAccepted;
-use pushonce_core::__private::{InvalidVersion, NotAcquired, Parked, Stale};
+use pushonce_core::__private::{InvalidVersion, Stale};
 use pushonce_core::key::Key;
-use pushonce_core::lease::RunError;
+use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
 use pushonce_core::store::{BoxError, StoreError};
 
-/// Why a push is handled without a run.
+/// Why a delivery can't run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Rejection {
     #[error(transparent)]
@@ -55,6 +55,13 @@ pub(super) enum Rejection {
     ServiceDown,
     #[error("the handler is not ready")]
     NotReady,
+    #[error(transparent)]
+    Wake(#[from] WakeRefusal),
+}
+
+/// Why a delivery is acked without a run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Acked {
     #[error("the event was done before")]
     Done,
     #[error("its key was done before, with another payload")]
@@ -63,14 +70,44 @@ pub(super) enum Rejection {
     Discarded,
     #[error("the event is listed as a dead letter or as lost, and only an operator can run it again")]
     Listed,
-    #[error(transparent)]
-    Wake(#[from] WakeRefusal),
     #[error("a timer runs it")]
     Deferred,
-    #[error("{}", WaitsUntil(.0.due_us))]
-    Parked(Box<Parked>),
+    #[error("{}", WaitsUntil(*.0))]
+    Waiting(u64),
     #[error("sent to the dead letters, because its timer could not run it")]
-    GivenUp(#[source] Box<Self>),
+    GivenUp(#[source] Box<Rejection>),
+}
+
+impl Acked {
+    pub(super) fn verdict(&self) -> Verdict {
+        match self {
+            Self::Done | Self::Discarded | Self::Listed => {
+                Verdict::new(Outcome::Duplicate, StatusCode::NO_CONTENT)
+            }
+            Self::DoneWithOtherPayload => Verdict::new(Outcome::Conflict, StatusCode::NO_CONTENT),
+            Self::Deferred | Self::Waiting(_) => Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED),
+            Self::GivenUp(_) => Verdict::new(Outcome::DeadLettered, StatusCode::OK),
+        }
+    }
+}
+
+/// How an admission has ended if the handler doesn't run.
+#[derive(Debug)]
+pub(super) enum NotRun {
+    Acked(Acked),
+    Rejected(Rejection),
+}
+
+impl From<Acked> for NotRun {
+    fn from(why: Acked) -> Self {
+        Self::Acked(why)
+    }
+}
+
+impl<T: Into<Rejection>> From<T> for NotRun {
+    fn from(why: T) -> Self {
+        Self::Rejected(why.into())
+    }
 }
 
 /// A due time, in microseconds since the Unix epoch.
@@ -89,12 +126,9 @@ pub(super) enum WakeRefusal {
     Unknown,
 }
 
-impl From<NotAcquired> for Rejection {
-    fn from(why: NotAcquired) -> Self {
-        match why {
-            NotAcquired::Parked(parked) => Self::Parked(parked),
-            why => RunError::from(why).into(),
-        }
+impl From<Skip> for Rejection {
+    fn from(skip: Skip) -> Self {
+        RunError::Skipped(skip).into()
     }
 }
 
@@ -132,10 +166,6 @@ impl Rejection {
             }
             Self::Wake(WakeRefusal::NoTimers) => (Outcome::Refused, StatusCode::FORBIDDEN),
             Self::Wake(WakeRefusal::Unknown) => (Outcome::Unauthorized, StatusCode::UNAUTHORIZED),
-            Self::Deferred | Self::Parked(_) => (Outcome::Waiting, StatusCode::ACCEPTED),
-            Self::GivenUp(_) => (Outcome::DeadLettered, StatusCode::OK),
-            Self::DoneWithOtherPayload => (Outcome::Conflict, StatusCode::NO_CONTENT),
-            Self::Done | Self::Discarded | Self::Listed => (Outcome::Duplicate, StatusCode::NO_CONTENT),
         };
         Verdict::new(outcome, status)
     }

@@ -22,7 +22,12 @@ pub(super) fn open(config: &Config, headers: &HeaderMap) -> Span {
 
 /// A span of its own for an event that belongs to another OpenTelemetry trace than its request, or else a disabled one.
 #[cfg_attr(not(feature = "opentelemetry"), expect(unused_variables))]
-pub(super) fn reopen(config: &Config, request: &Span, headers: &HeaderMap, delivery: &Delivery) -> Span {
+pub(super) fn open_for_event(
+    config: &Config,
+    request: &Span,
+    headers: &HeaderMap,
+    delivery: &Delivery,
+) -> Span {
     #[cfg(feature = "opentelemetry")]
     if let Some(span) =
         super::opentelemetry::continue_event(request, headers, delivery, || create(config, headers))

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::config::Config;
+use super::read::key::{Event, task_id};
 use super::rejection::Rejection;
 use crate::delivery::Delivery;
 use crate::follow::{End, Follow, Wanted};
-use pushonce_core::lease::{Entry, Inspected, RunError, Skip, Status};
+use pushonce_core::lease::{Inspected, RunError, Skip, Status};
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::time::{NoAnswer, answer_within};
+use pushonce_core::verbs::Job;
 use pushonce_core::{random, task};
 
 /// The time limit of one call.
@@ -16,20 +19,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause between two retries of `ended`.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The id of the message's task, if it has one.
-pub(super) fn task_id<'a>(follow: &dyn Follow, delivery: &'a Delivery) -> Option<&'a str> {
-    delivery.attribute(follow.attribute()).filter(|id| !id.trim().is_empty() && follow.is_id(id))
-}
-
 /// Asks the task whether the work is still wanted. If not, the key's record decides: work that has begun may finish,
 /// and a completed key proceeds to the claim, so that a duplicate can update the task after a crash.
-pub(super) async fn check_wanted(
-    follow: &dyn Follow,
-    id: &str,
-    entry: &Entry,
-    delivery: &Delivery,
-) -> Result<(), Rejection> {
-    let data = delivery.data()?;
+pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), Rejection> {
+    let (Some(follow), Some(id), Some(Job { entry, .. })) = (&config.follow, &event.task_id, &event.job)
+    else {
+        return Ok(());
+    };
+    let data = event.delivery.data()?;
     let (why, late) =
         match with_timeout(|| follow.wanted(id, &data)).await.map_err(Rejection::TaskUnavailable)? {
             Wanted::Conflict => return Err(Rejection::Conflict),
@@ -59,11 +56,11 @@ pub(super) async fn check_wanted(
 }
 
 /// Prepares the message's task, if it has one, for a replay.
-pub(super) async fn reopen(follow: &(dyn Follow + 'static), delivery: &Delivery) -> Result<(), Rejection> {
+pub(super) async fn resume(follow: &(dyn Follow + 'static), delivery: &Delivery) -> Result<(), Rejection> {
     let Some(id) = task_id(follow, delivery) else { return Ok(()) };
     let data = delivery.data()?;
-    let reopen = async { if follow.knows(id, &data).await? { follow.redriven(id).await } else { Ok(()) } };
-    with_timeout(|| Box::pin(reopen)).await.map_err(Rejection::TaskUnavailable)
+    let resume = async { if follow.knows(id, &data).await? { follow.redriven(id).await } else { Ok(()) } };
+    with_timeout(|| Box::pin(resume)).await.map_err(Rejection::TaskUnavailable)
 }
 
 /// Records in the message's task how the work ended. Unless `is_recorded`, no redelivery will do that after an error, so

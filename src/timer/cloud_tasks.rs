@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 
 use super::queue::Queue;
 use super::wake::Timer;
-use crate::inbox::storage::grant::GRANT_HEADER;
+use crate::delivery::GRANT_HEADER;
 use pushonce_core::__private::env::{Env, clean};
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::{disabled, google};

@@ -10,9 +10,8 @@ use http::header::CONTENT_LENGTH;
 use serde::{Deserialize, Serialize};
 
 use super::wake::{Timer, Token};
-use crate::document::Document;
-use crate::inbox::storage::grant::GRANT_HEADER;
-use crate::inbox::storage::records::read_key;
+use crate::delivery::GRANT_HEADER;
+use crate::document::{Document, read_key};
 use pushonce_core::__private::DEAD_LETTER_TTL;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::{Amend, Entry, First};

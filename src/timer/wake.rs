@@ -10,7 +10,7 @@ use http::{HeaderMap, Method, Request, Response};
 use serde::de::{Deserialize as _, IntoDeserializer as _, value};
 use tower_service::Service as _;
 
-use crate::inbox::storage::grant::GRANT_HEADER;
+use crate::delivery::GRANT_HEADER;
 use pushonce_core::random::Id;
 use pushonce_core::store::BoxFuture;
 

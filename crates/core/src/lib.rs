@@ -62,10 +62,11 @@ pub mod __private {
     pub use crate::history::{
         DEAD_LETTER_TTL, EventTag, KeyHistory, Subject, TrackedEvent, UrlTag, event_name, short_digest,
     };
+    pub use crate::lease::machine::{has_other_payload, has_payload_value};
     pub use crate::lease::{
-        Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, HistoryRule, InvalidVersion, MAX_WAIT,
-        OnParked, OutgoingEvent, Parked, PayloadHint, Repair, Retain, Sleeper, Stale, Tracking,
-        UnfinishedStep, VALUE_LIMIT, Versioned, Waiter, crash_of, dismissed, is_step_or_item, reopened,
+        Approval, Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, InvalidVersion, MAX_WAIT,
+        OutgoingEvent, Parked, PayloadHint, Repair, Retain, Sleeper, Stale, Terms, Tracking, UnfinishedStep,
+        VALUE_LIMIT, Versioned, Waiter, crash_of, dismissed, is_step_or_item, reopened,
     };
     pub use crate::verbs::legacy::LegacyOptions;
     pub use crate::verbs::{Acquired, NotAcquired, acquire};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::event::{Grant, StoredEvent};
-use super::records::{self, EventRecord, Space};
+use super::records::{self, RequestRecord, Space};
+use super::request::{Grant, StoredRequest};
 use crate::document::Document as _;
 use pushonce_core::key::join;
 use pushonce_core::key::spaces::hash;
@@ -11,8 +11,6 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
 use pushonce_core::store::{Store, StoreError};
 
-/// The request header that has an event's id, a dot, and the secret of a grant.
-pub const GRANT_HEADER: &str = "pushonce-replay-grant";
 /// Precedes the id of a stored request. Release 0.1.1 rejects that value, instead of running the request by its rules.
 const REQUEST_PREFIX: &str = "inbox.";
 /// Long enough for a cold start.
@@ -31,12 +29,12 @@ pub(crate) struct Terms<'a> {
     pub(crate) supplied: Option<&'a str>,
 }
 
-/// Writes a grant, and returns the value of [`GRANT_HEADER`]. `None` if the event is gone, redriven or discarded.
-pub(crate) async fn issue(record: &EventRecord, terms: &Terms<'_>) -> Result<Option<String>, StoreError> {
+/// Writes a grant, and returns the value of [`GRANT_HEADER`](crate::delivery::GRANT_HEADER). `None` if the event is gone, redriven or discarded.
+pub(crate) async fn issue(record: &RequestRecord, terms: &Terms<'_>) -> Result<Option<String>, StoreError> {
     let secret = random::id().to_string();
-    let issued = record.update(|event, age| {
-        event.grants.retain(|grant| grant.hash != hash(&secret));
-        event.grants.push(Grant {
+    let issued = record.update(|request, age| {
+        request.grants.retain(|grant| grant.hash != hash(&secret));
+        request.grants.push(Grant {
             hash: hash(&secret),
             until_age_seconds: (age + GRANT_TTL).as_secs(),
             from_start: terms.from_start,
@@ -45,10 +43,10 @@ pub(crate) async fn issue(record: &EventRecord, terms: &Terms<'_>) -> Result<Opt
             skips_wait: terms.skips_wait,
             supplied: terms.supplied.map(|body| seal(&secret, body)),
         });
-        event.grants.drain(..event.grants.len().saturating_sub(MAX_GRANTS));
+        request.grants.drain(..request.grants.len().saturating_sub(MAX_GRANTS));
     });
     let prefix = if record.is_in(Space::Requests) { REQUEST_PREFIX } else { "" };
-    Ok(issued.await?.map(|_| format!("{prefix}{}.{secret}", record.event.id)))
+    Ok(issued.await?.map(|_| format!("{prefix}{}.{secret}", record.id)))
 }
 
 /// Issues a grant for the event with this id.
@@ -81,19 +79,21 @@ pub(crate) fn parse<'a>(store: &Store, value: &'a str) -> Option<(Entry, &'a str
 }
 
 /// Uses up a grant, and returns it with the whole event. `None` if there is no such grant.
-pub(crate) async fn redeem(at: Entry, secret: &str) -> Result<Option<(Grant, EventRecord)>, StoreError> {
+pub(crate) async fn redeem(at: Entry, secret: &str) -> Result<Option<(Grant, RequestRecord)>, StoreError> {
     let redeemed = at.amend(First::Unread, |current, stamp| {
-        let Some((stored, mut event)) = StoredEvent::find(current)? else { return Ok(Amend::Leave(None)) };
+        let Some((stored, mut request)) = StoredRequest::find(current)? else {
+            return Ok(Amend::Leave(None));
+        };
         let is_valid = |grant: &Grant| {
             grant.hash == hash(secret) && stored.full_age().as_secs() < grant.until_age_seconds
         };
-        let Some(index) = event.grants.iter().position(is_valid) else { return Ok(Amend::Leave(None)) };
-        let grant = event.grants.remove(index);
-        Ok(Amend::Write(event.updated_record(stored, stamp)?, Some(grant)))
+        let Some(index) = request.grants.iter().position(is_valid) else { return Ok(Amend::Leave(None)) };
+        let grant = request.grants.remove(index);
+        Ok(Amend::Write(request.updated_record(stored, stamp)?, Some(grant)))
     });
     let redeemed = redeemed.await?;
-    let Some((grant, record)) = redeemed.value.zip(EventRecord::of(at, redeemed.latest)?) else {
+    let Some((grant, record)) = redeemed.value.zip(RequestRecord::of(at, redeemed.latest)?) else {
         return Ok(None);
     };
-    Ok(record.with_payload().await?.filter(|record| record.event.is_open()).map(|record| (grant, record)))
+    Ok(record.with_payload().await?.filter(|record| record.is_open()).map(|record| (grant, record)))
 }

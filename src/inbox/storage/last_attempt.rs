@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::event::StoredEvent;
 use super::letter::DeadLetterEntry;
-use super::records::{id_of, read_key};
-use crate::document::Document;
+use super::records::id_of;
+use super::request::StoredRequest;
+use crate::document::{Document, read_key};
 use pushonce_core::key::{Consumer, Key, hex};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
@@ -35,10 +35,10 @@ impl LastAttempt {
     pub(crate) async fn write(
         store: &Store,
         copy: &DeadLetterEntry,
-        stored: &StoredEvent,
+        stored: &StoredRequest,
     ) -> Result<(), StoreError> {
         // The emulator's pushes have no count.
-        let attempt = copy.attempts.unwrap_or(stored.progress.retries.saturating_add(1));
+        let attempt = copy.attempts.unwrap_or(stored.meta.retries.saturating_add(1));
         let at = (attempt >= MIN_FORWARDED_ATTEMPT).then(|| entry(store, copy));
         let (Some(at), last) = (at.flatten(), Self { request: stored.id.clone(), attempt }) else {
             return Ok(());

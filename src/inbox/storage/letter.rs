@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::base64_bytes;
-use super::request::StoredRequest;
+use super::http::HttpRequest;
 use pushonce_core::__private::Blob;
 use pushonce_core::key::{Consumer, Key};
 
@@ -66,8 +66,8 @@ pub struct DeadLetterEntry {
     /// When it was discarded, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discarded_at: Option<DateTime<Utc>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) request: Option<Box<StoredRequest>>,
+    #[serde(default, rename = "request", skip_serializing_if = "Option::is_none")]
+    pub(crate) http: Option<Box<HttpRequest>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) chunks: BTreeMap<Part, Blob>,
     /// Fields that a newer release wrote. They are written back unchanged.
@@ -154,7 +154,7 @@ impl DeadLetterEntry {
             data,
             redriven: None,
             discarded_at: None,
-            request: None,
+            http: None,
             chunks: BTreeMap::new(),
             unknown: Map::new(),
         }
@@ -163,24 +163,24 @@ impl DeadLetterEntry {
     /// The method and the path of the stored request, which `pushonce replay` needs. `None` for a dead letter of a
     /// topic, and for a discarded one.
     pub fn route(&self) -> Option<(&str, &str)> {
-        self.request.as_ref().map(|request| (&*request.method, &*request.path))
+        self.http.as_ref().map(|request| (&*request.method, &*request.path))
     }
 
     /// What its stored request lacks, and a replay too unless you supply it: `header:NAME`, `query:NAME` or
     /// `path:NAME`. Release 0.1.1 stored no names.
     pub fn omitted(&self) -> &[String] {
-        self.request.as_ref().map_or(&[], |request| &request.omitted)
+        self.http.as_ref().map_or(&[], |request| &request.omitted)
     }
 
     /// The stored request's headers. Each byte of a value is one character.
     #[doc(hidden)]
     pub fn headers(&self) -> &[(String, String)] {
-        self.request.as_ref().map_or(&[], |request| &request.headers)
+        self.http.as_ref().map_or(&[], |request| &request.headers)
     }
 
     #[doc(hidden)]
     pub fn query(&self) -> Option<&str> {
-        self.request.as_ref()?.query.as_deref()
+        self.http.as_ref()?.query.as_deref()
     }
 
     /// Whether the entry has the message's data, which a redrive needs.

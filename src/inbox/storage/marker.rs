@@ -8,12 +8,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::records::{self, Space};
-use crate::document::Document;
+use crate::document::{Document, read_key};
 use crate::listed::Listed;
 use pushonce_core::__private::event_name;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::{Amend, Entry, First};
-use pushonce_core::store::{Page, Store, StoreError};
+use pushonce_core::store::record::{Record, State, Verb};
+use pushonce_core::store::{Page, Store, StoreError, Stored, Version};
 
 /// Added to a marker's ttl, so that repeated failures extend it once a day at most.
 const EXTENSION: Duration = Duration::from_secs(24 * 60 * 60);
@@ -68,7 +69,15 @@ impl Marker {
     }
 
     /// Stores the marker for at least `ttl`.
-    pub async fn write(mut self, store: &Store, ttl: Duration) -> Result<(), StoreError> {
+    pub async fn write(self, store: &Store, ttl: Duration) -> Result<(), StoreError> {
+        self.write_versioned(store, ttl).await.map(drop)
+    }
+
+    pub(crate) async fn write_versioned(
+        mut self,
+        store: &Store,
+        ttl: Duration,
+    ) -> Result<Option<Version>, StoreError> {
         self.key.take_if(|key| key.len() > MAX_KEY_BYTES);
         let at = self.entry(store)?;
         let written = at.amend(First::Nothing, |current, stamp| {
@@ -85,20 +94,29 @@ impl Marker {
             let next = Self { events, ..self.clone() }.new_record(current, ttl, stamp)?;
             Ok(Amend::Write(Box::new(next.stamped(stamp)), ()))
         });
-        written.await.map(drop)
+        Ok(written.await?.latest.map(|stored| stored.version))
     }
 
     pub async fn delete(&self, store: &Store) -> Result<(), StoreError> {
         let at = self.entry(store)?;
-        match records::read_key(store, &at.key).await?.filter(|stored| !stored.record.data.is_empty()) {
+        match read_key(store, &at.key).await?.filter(|stored| !stored.record.data.is_empty()) {
             Some(stored) => at.delete(&stored).await.map(drop),
             None => Ok(()),
         }
     }
 
+    /// Saves the read if the marker still has this version.
+    pub(crate) async fn delete_version(&self, store: &Store, version: &Version) -> Result<(), StoreError> {
+        let record =
+            Record { state: State::Done, ..Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO) };
+        let (at, seen) =
+            (self.entry(store)?, Stored { record, version: version.clone(), age: Duration::ZERO });
+        if at.delete(&seen).await? { Ok(()) } else { self.delete(store).await }
+    }
+
     /// Deletes a key's marker, unless it points to a stored request too.
     pub(crate) async fn delete_unless_kept(&self, store: &Store) -> Result<(), StoreError> {
-        if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.event.is_open()) {
+        if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.is_open()) {
             self.delete(store).await
         } else {
             Ok(())

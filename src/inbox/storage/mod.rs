@@ -1,9 +1,9 @@
-//! How the inbox is stored: a record for each event, its chunks, its grants, and markers for failures without a request.
+//! How the inbox is stored: a stored request for each event, its chunks, its grants, and markers for failures without a request.
 
 mod base64_bytes;
 pub(crate) mod credentials;
-pub(crate) mod event;
 pub(crate) mod grant;
+pub(crate) mod http;
 pub(crate) mod last_attempt;
 pub(crate) mod letter;
 pub(crate) mod lock;
@@ -11,5 +11,6 @@ pub(crate) mod marker;
 pub(crate) mod payload;
 pub(crate) mod records;
 pub(crate) mod request;
+pub(crate) mod restarts;
 pub(crate) mod upsert;
 pub(crate) mod wait;

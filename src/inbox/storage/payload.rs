@@ -27,13 +27,13 @@ impl DeadLetterEntry {
         match part {
             Part::Head => None,
             Part::Data => Some(&mut self.data),
-            Part::Body => Some(&mut self.request.as_mut()?.body),
-            Part::OriginalBody => Some(&mut self.request.as_mut()?.original_body),
+            Part::Body => Some(&mut self.http.as_mut()?.body),
+            Part::OriginalBody => Some(&mut self.http.as_mut()?.original_body),
         }
     }
 
     pub(crate) fn fits(&self) -> Result<bool, StoreError> {
-        let request = self.request.iter().flat_map(|request| [&request.body, &request.original_body]);
+        let request = self.http.iter().flat_map(|request| [&request.body, &request.original_body]);
         let payload: usize = request.chain([&self.data]).flatten().map(Bytes::len).sum();
         Ok(payload <= MAX_INLINE_BYTES && self.encode()?.len() <= MAX_INLINE_BYTES)
     }
@@ -55,7 +55,7 @@ impl DeadLetterEntry {
     }
 
     async fn move_to_chunks(&mut self, owner: &Entry) -> Result<(), StoreError> {
-        let body = self.request.as_ref().and_then(|request| request.body.clone());
+        let body = self.http.as_ref().and_then(|request| request.body.clone());
         let key = self.named_key();
         let write = async |bytes: &Bytes| Blob::write_for(key.as_ref(), owner, bytes, DEAD_LETTER_TTL).await;
         for part in [Part::OriginalBody, Part::Body, Part::Data] {
@@ -64,7 +64,7 @@ impl DeadLetterEntry {
             }
             let Some(bytes) = self.part(part).and_then(Option::take) else { continue };
             let at = body.as_ref().filter(|_| part == Part::Data).and_then(|body| find_base64(body, &bytes));
-            match self.request.as_mut().filter(|_| at.is_some()) {
+            match self.http.as_mut().filter(|_| at.is_some()) {
                 Some(request) => request.data_at = at,
                 None => _ = self.chunks.insert(part, write(&bytes).await?),
             }
@@ -79,7 +79,7 @@ impl DeadLetterEntry {
 
     /// Removes what can make the head too large for a record.
     pub(super) fn strip_head(&mut self) {
-        self.request = None;
+        self.http = None;
         self.attributes.clear();
         let Self { reason, consumer, key, source_message_id, message_id, subscription, ordering_key, .. } =
             self;
@@ -115,7 +115,7 @@ impl DeadLetterEntry {
                 entry.part(part).map(|slot| slot.replace(bytes));
             }
         }
-        if let Some(request) = &entry.request
+        if let Some(request) = &entry.http
             && let Some(at) = request.data_at.clone()
         {
             let data = request.body.as_ref().and_then(|body| BASE64_STANDARD.decode(body.get(at)?).ok());
@@ -145,14 +145,14 @@ impl DeadLetterEntry {
     pub fn has_data(&self) -> bool {
         self.data.is_some()
             || self.chunks.contains_key(&Part::Data)
-            || self.request.as_ref().is_some_and(|request| request.data_at.is_some())
+            || self.http.as_ref().is_some_and(|request| request.data_at.is_some())
     }
 
     /// The entry without its data and its request.
     #[doc(hidden)]
     #[must_use]
     pub fn without_payload(self) -> Self {
-        Self { data: None, request: None, chunks: Default::default(), ..self }
+        Self { data: None, http: None, chunks: Default::default(), ..self }
     }
 }
 

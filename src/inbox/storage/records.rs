@@ -1,4 +1,4 @@
-//! Reads, changes and deletes the records of events.
+//! Reads, changes and deletes the records of stored requests.
 //!
 //! The layer's requests are in a key space that stores list by range, so each is its own index entry. Dead letters of a
 //! topic or of an older release are in another, and have a marker.
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::event::StoredEvent;
-use crate::document::Document as _;
+use super::request::{Closure, StoredRequest};
+use crate::document::{Document as _, read_key};
 use pushonce_core::key::spaces::hash;
 use pushonce_core::key::{Consumer, Key, join};
 use pushonce_core::lease::{Amend, Entry, First};
@@ -44,9 +44,9 @@ impl Space {
         Some(Entry { store: store.clone(), key: Key::new(self.consumer(), id).ok()? })
     }
 
-    pub(crate) async fn read(self, store: &Store, id: &str) -> Result<Option<EventRecord>, StoreError> {
+    pub(crate) async fn read(self, store: &Store, id: &str) -> Result<Option<RequestRecord>, StoreError> {
         match self.entry(store, id) {
-            Some(at) => EventRecord::read(at).await,
+            Some(at) => RequestRecord::read(at).await,
             None => Ok(None),
         }
     }
@@ -56,12 +56,12 @@ impl Space {
         self,
         store: &Store,
         page: &Page,
-    ) -> Result<(Vec<Result<EventRecord, StoreError>>, Option<String>), StoreError> {
+    ) -> Result<(Vec<Result<RequestRecord, StoreError>>, Option<String>), StoreError> {
         let filter = Filter { prefix: format!("{}:", self.consumer()), state: Some(State::Done) };
         let listing = store.list(&filter, page).await?;
         let events = listing.found.into_iter().filter_map(|found| {
             let at = self.entry(store, found.key.strip_prefix(&filter.prefix)?)?;
-            found.stored.and_then(|stored| EventRecord::of(at, Some(stored))).transpose()
+            found.stored.and_then(|stored| RequestRecord::of(at, Some(stored))).transpose()
         });
         Ok((events.collect(), listing.next))
     }
@@ -77,32 +77,34 @@ pub(crate) fn id_of_key(key: &Key) -> String {
 }
 
 /// Looks for an id in both spaces.
-pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<EventRecord>, StoreError> {
+pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<RequestRecord>, StoreError> {
     match Space::Requests.read(store, id).await? {
         None => Space::Letters.read(store, id).await,
         found => Ok(found),
     }
 }
 
-/// Reads a key's record, with a few tries.
-pub(crate) async fn read_key(store: &Store, key: &Key) -> Result<Option<Stored>, StoreError> {
-    let entry = Entry { store: store.clone(), key: key.clone() };
-    Ok(entry.amend(First::Unread, |_, _| Ok(Amend::Leave(()))).await?.latest)
-}
-
-/// An event as it was last read or written.
+/// A stored request as it was last read or written.
 #[derive(Debug, Clone)]
-pub(crate) struct EventRecord {
+pub(crate) struct RequestRecord {
     pub(crate) at: Entry,
     pub(crate) stored: Stored,
     /// It may have what its chunks hold, so an update reads the record again.
-    pub(crate) event: StoredEvent,
+    pub(crate) request: StoredRequest,
 }
 
-impl EventRecord {
+impl std::ops::Deref for RequestRecord {
+    type Target = StoredRequest;
+
+    fn deref(&self) -> &StoredRequest {
+        &self.request
+    }
+}
+
+impl RequestRecord {
     pub(crate) fn of(at: Entry, stored: Option<Stored>) -> Result<Option<Self>, StoreError> {
-        let event = StoredEvent::unexpired(stored.as_ref())?;
-        Ok(stored.zip(event).map(|(stored, event)| Self { at, stored, event }))
+        let request = StoredRequest::unexpired(stored.as_ref())?;
+        Ok(stored.zip(request).map(|(stored, request)| Self { at, stored, request }))
     }
 
     pub(crate) async fn read(at: Entry) -> Result<Option<Self>, StoreError> {
@@ -115,8 +117,8 @@ impl EventRecord {
 
     /// Adds the fields that are in a chunk because they are large. `None` if the event has been deleted meanwhile.
     pub(crate) async fn with_head(mut self) -> Result<Option<Self>, StoreError> {
-        match self.event.read_head(&self.at).await {
-            Ok(head) => self.event.letter = head.unwrap_or(self.event.letter),
+        match self.request.read_head(&self.at).await {
+            Ok(head) => self.request.letter = head.unwrap_or(self.request.letter),
             Err(_) if self.has_changed().await? => return Box::pin(Self::read(self.at)).await,
             Err(error) => return Err(error),
         }
@@ -127,9 +129,12 @@ impl EventRecord {
     pub(crate) async fn with_payload(self) -> Result<Option<Self>, StoreError> {
         let mut found = self;
         loop {
-            match found.event.letter.clone().read_chunks(&found.at).await {
+            match found.request.letter.clone().read_chunks(&found.at).await {
                 Ok(letter) => {
-                    return Ok(Some(Self { event: StoredEvent { letter, ..found.event }, ..found }));
+                    return Ok(Some(Self {
+                        request: StoredRequest { letter, ..found.request }.with_value_digest(),
+                        ..found
+                    }));
                 }
                 Err(error) if !found.has_changed().await? => return Err(error),
                 Err(_) => {}
@@ -146,7 +151,7 @@ impl EventRecord {
 
     /// Frees the memory of the payload, for a listing. The event can still be deleted.
     pub(crate) fn without_data(mut self) -> Self {
-        self.event.letter = self.event.letter.without_data();
+        self.request.letter = self.request.letter.without_data();
         self.stored.record.data = Bytes::new();
         self
     }
@@ -157,27 +162,28 @@ impl EventRecord {
 
     /// Whether a route has stored it, and not the receiver of a topic.
     pub(crate) fn is_from_route(&self) -> bool {
-        self.is_in(Space::Requests) || self.event.route().is_some()
+        self.is_in(Space::Requests) || self.request.route().is_some()
     }
 
     /// How much longer a delivery is handling it, unless that has crashed.
     pub(crate) fn busy_for(&self) -> Option<Duration> {
-        let until = Duration::from_millis(self.event.progress.busy_until_age_ms?);
+        let until = Duration::from_millis(self.request.meta.busy_until_age_ms?);
         until.checked_sub(self.stored.full_age())
     }
 
     /// Changes the event while it is open. It still expires at the same time. `change` also gets the record's age.
     pub(crate) async fn update(
         &self,
-        change: impl Fn(&mut StoredEvent, Duration) + Send + Sync,
+        change: impl Fn(&mut StoredRequest, Duration) + Send + Sync,
     ) -> Result<Option<Self>, StoreError> {
         let updated = self.at.amend(First::Unread, |current, stamp| {
-            let Some((stored, mut event)) = StoredEvent::find(current)?.filter(|(_, event)| event.is_open())
+            let Some((stored, mut request)) =
+                StoredRequest::find(current)?.filter(|(_, request)| request.is_open())
             else {
                 return Ok(Amend::Leave(false));
             };
-            change(&mut event, stored.full_age());
-            Ok(Amend::Write(event.updated_record(stored, stamp)?, true))
+            change(&mut request, stored.full_age());
+            Ok(Amend::Write(request.updated_record(stored, stamp)?, true))
         });
         let updated = updated.await?;
         Self::of(self.at.clone(), updated.latest.filter(|_| updated.value))
@@ -185,12 +191,11 @@ impl EventRecord {
 
     /// Deletes the event with its chunks. Returns false if it has changed, as by another arrival.
     pub(crate) async fn delete(&self) -> Result<bool, StoreError> {
-        let mut tombstone = self.event.clone().into_tombstone();
-        if tombstone.erasing.is_empty() && !tombstone.progress.needs_tombstone() {
+        let mut tombstone = self.request.clone().close(Closure::Done);
+        if tombstone.erasing.is_empty() && !tombstone.needs_redirect() {
             return self.at.delete(&self.stored).await;
         }
         // If this is interrupted, the next listing finds the chunks by it. A late copy finds its key by it.
-        tombstone.progress.is_done = true;
         tombstone.strip_head();
         let written = self.at.amend(First::Is(self.stored.clone()), |current, stamp| {
             Ok(match current.filter(|current| current.version == self.stored.version) {
@@ -207,23 +212,27 @@ impl EventRecord {
 
     /// Blanks the chunks that a tombstone names.
     pub(crate) async fn finish_erasing(&self) -> Result<(), StoreError> {
-        if self.event.erasing.is_empty() {
+        if self.request.erasing.is_empty() {
             return Ok(());
         }
-        for blob in &self.event.erasing {
+        for blob in &self.request.erasing {
             blob.erase(&self.at).await?;
         }
-        if self.event.progress.is_done && !self.event.progress.needs_tombstone() {
+        if self.request.is_done() && !self.request.needs_redirect() {
             return self.at.delete(&self.stored).await.map(drop);
         }
         let cleared = self.at.amend(First::Unread, |current, stamp| {
-            Ok(match StoredEvent::find(current)?.filter(|(_, event)| event.erasing == self.event.erasing) {
-                Some((stored, event)) => Amend::Write(
-                    StoredEvent { erasing: Vec::new(), ..event }.updated_record(stored, stamp)?,
-                    (),
-                ),
-                None => Amend::Leave(()),
-            })
+            Ok(
+                match StoredRequest::find(current)?
+                    .filter(|(_, request)| request.erasing == self.request.erasing)
+                {
+                    Some((stored, request)) => Amend::Write(
+                        StoredRequest { erasing: Vec::new(), ..request }.updated_record(stored, stamp)?,
+                        (),
+                    ),
+                    None => Amend::Leave(()),
+                },
+            )
         });
         cleared.await.map(drop)
     }

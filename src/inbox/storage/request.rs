@@ -1,253 +1,368 @@
-//! The request of an event, without its credentials, from which a replay rebuilds the delivery.
+//! `StoredRequest`: the document of one event, with its message and what has happened to it.
 
-use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::ops::{Deref, DerefMut};
 
-use axum::extract::OriginalUri;
-use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::request::Parts;
-use http::{HeaderName, HeaderValue, Uri};
-use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
-use super::base64_bytes;
-use super::credentials::{FieldPolicy, looks_like_credential};
-use crate::delivery::{Delivery, Field, Shape, path_params, unwrapped};
-use crate::sender::{Credentials, Sender, Signing, encode_parameter};
-use pushonce_core::key::hex;
+use super::http::Format;
+use super::letter::{DeadLetterEntry, DeadLetterState, Source};
+use super::wait::Wait;
+use crate::canonical;
+use crate::document::{self, Document};
+use pushonce_core::__private::{Blob, UrlTag, Waiter, event_name};
+use pushonce_core::key::{Key, hex, join};
+use pushonce_core::store::{Record, StoreError};
 
-/// An extension that carries a webhook's signed bytes and their content type past the layer, for the proxy.
-#[derive(Debug, Clone, Default)]
-pub struct OriginalBody(pub Arc<OnceLock<(Bytes, Option<HeaderValue>)>>);
-
-/// The headers and query parameters that an operator adds to a replay. They travel in its body.
-#[derive(Default, Clone, Serialize, Deserialize)]
-pub(crate) struct Supplied {
-    /// Each byte of a value is one character.
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) query: Vec<(String, String)>,
-}
-
-/// The URI before `Router::nest` has cut it.
-pub(crate) fn full_uri(parts: &Parts) -> &Uri {
-    parts.extensions.get::<OriginalUri>().map_or(&parts.uri, |original| &original.0)
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Format {
-    /// The headers and the body have the whole message.
-    Push,
-    Bare,
-    Event,
-}
-
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredRequest {
-    pub(crate) method: String,
-    /// An omitted parameter stands in it as `{name}`.
-    pub(crate) path: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) query: Option<String>,
-    /// Each byte of a value is one character.
-    pub(super) headers: Vec<(String, String)>,
-    pub(crate) format: Format,
-    /// The SHA-256 of the body.
+    #[serde(flatten)]
+    pub(crate) letter: DeadLetterEntry,
+    /// Absent in a dead letter of a topic or of release 0.1.1.
+    #[serde(default, rename = "progress", skip_serializing_if = "is_default")]
+    pub(crate) meta: Metadata,
+    /// At the top level, because release 0.1.2 drops unknown members of `progress`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) by_value: Option<ByValue>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) grants: Vec<Grant>,
+    /// The chunks of a removed payload, until they are blanked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) erasing: Vec<Blob>,
+}
+
+/// Where a stored request stands, whatever its key says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestState {
+    /// Its sender or its timer runs it again.
+    Pending,
+    /// Its sender was acked or has stopped retrying, so only an operator runs it again.
+    GivenUp,
+    /// A published copy does its work.
+    Redriven,
+    /// A tombstone, without the payload.
+    Closed(Closure),
+}
+
+/// Why a request is closed, which decides what happens to a late copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Closure {
+    /// It was discarded while its sender still retried it, so a copy runs.
+    Withdrawn,
+    /// It was discarded, cancelled or erased. A copy is acked without a run.
+    Discarded,
+    /// A copy is led to its key if that isn't today's. Otherwise the record stays only until its chunks are blanked.
+    Done,
+}
+
+/// How a request relates to the key that it names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Binding {
+    /// It runs under that key, or without one if it names none.
+    Named,
+    /// It was rejected before it had a key, so it must not run without one.
+    Missing,
+    /// An earlier rule derived that key, and its success can't complete today's, which other work has.
+    Earlier,
+    /// Later work has taken that key, so it runs under one of its own.
+    Own,
+}
+
+/// What identifies the event, and what its deliveries have left. Times are microseconds since the Unix epoch.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Metadata {
+    /// What its key's record calls it.
+    pub(crate) name: Option<String>,
+    /// A hash of its path and the bytes of its payload.
+    pub(crate) fingerprint: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) url: UrlTag,
+    /// A hash of its key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) key_tag: Option<String>,
+    /// A hash of the key rule at the time, unless that was a closure.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) rule: Option<String>,
+    /// Hashes of the headers, attributes and query parameters that this rule has read, by name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) key_inputs: Vec<(String, String)>,
+    /// The attributes that a redriven copy needs, for the route's rules to find the same in it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) carried: Vec<(String, String)>,
+    /// The digest of its payload's bytes, if the route compares payloads.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) checked_digest: Option<String>,
+    /// The arrival of its last run, or its first arrival. Only a success that covers both arrivals makes it done.
+    pub(crate) since_us: Option<u64>,
+    pub(crate) last_arrival_us: Option<u64>,
+    /// How often it has arrived again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) retries: u32,
+    /// The age of its record until which a delivery is handling it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) busy_until_age_ms: Option<u64>,
+    /// Why its last delivery failed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) error: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) wait: Option<Box<Wait>>,
+    #[serde(flatten)]
+    pub(crate) flags: Flags,
+}
+
+/// The stored form of a request's state and binding. Only the methods of [`StoredRequest`] read and write it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Flags {
+    #[serde(skip_serializing_if = "is_default")]
+    is_unkeyed: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    needs_own_payload: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    is_unrun: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    has_own_key: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    has_restarted: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    lacks_alias: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    is_final: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    is_done: bool,
+}
+
+impl Flags {
+    /// Those of a request that has just arrived.
+    pub(crate) fn new(binding: Binding, needs_own_payload: bool) -> Self {
+        Self { is_unkeyed: binding == Binding::Missing, needs_own_payload, is_unrun: true, ..Self::default() }
+    }
+}
+
+/// Identifies a payload in any formatting. A payload without a canonical form has none, and is compared bytewise.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ByValue {
+    /// Its [`canonical::digest`] in hex, which a key's record can be compared with.
     pub(crate) digest: String,
-    /// `None` if it is the event's data.
-    #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
-    pub(super) body: Option<Bytes>,
-    #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
-    pub(super) original_body: Option<Bytes>,
-    /// Where the body has the event's data in base64, if those are large and not stored apart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) data_at: Option<Range<usize>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    original_type: Option<String>,
-    /// What a replay lacks, such as `query:token`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) omitted: Vec<String>,
-    /// The omitted headers that were attributes too.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) omitted_attributes: Vec<String>,
-    /// Which of the route's secrets has signed it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    secret: Option<u16>,
-    /// Whether a replay's signature fills in the omitted parameters of the path.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) signs_path: bool,
+    /// A hash of its path and that digest.
+    pub(crate) fingerprint: String,
+}
+
+/// The permission to replay an event once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Grant {
+    /// The SHA-256 of its secret, so that read access to the store is not enough to use it.
+    pub(super) hash: String,
+    /// The record's age at which it expires, so that only the store's clock counts.
+    pub(super) until_age_seconds: u64,
+    /// Whether the request may run although its key's history is gone.
+    pub(crate) from_start: bool,
+    /// Whether it may run on another path.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) has_moved: bool,
+    /// Whether it may run although its entity has begun a newer version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) allows_stale: bool,
+    /// Whether it ends the sleep that the event is in.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) skips_wait: bool,
+    /// A hash of the secret and the values that the operator supplies.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) supplied: Option<String>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl Document for StoredRequest {
+    const NAME: &str = "a dead letter";
+
+    fn decode(record: &Record) -> Result<Self, StoreError> {
+        document::decode_json(record).map(Self::with_value_digest)
+    }
+}
+
+impl Deref for StoredRequest {
+    type Target = DeadLetterEntry;
+
+    fn deref(&self) -> &DeadLetterEntry {
+        &self.letter
+    }
+}
+
+impl DerefMut for StoredRequest {
+    fn deref_mut(&mut self) -> &mut DeadLetterEntry {
+        &mut self.letter
+    }
+}
+
+impl From<DeadLetterEntry> for StoredRequest {
+    fn from(letter: DeadLetterEntry) -> Self {
+        Self { letter, meta: Metadata::default(), by_value: None, grants: Vec::new(), erasing: Vec::new() }
+    }
 }
 
 impl StoredRequest {
-    pub(crate) fn capture(
-        head: &Parts,
-        delivery: &Delivery,
-        policy: &FieldPolicy,
-        sender: Option<&dyn Sender>,
-    ) -> Self {
-        let credentials: Credentials = head.extensions.get().cloned().unwrap_or_default();
-        let mut omitted = Vec::new();
-        let mut keeps = |field: Field| {
-            let is_omitted = credentials.fields.contains(&field)
-                || policy.omits(&field).unwrap_or_else(|| is_credential(&field, head, delivery));
-            omitted.extend((is_omitted && !omitted.contains(&field)).then_some(field));
-            !is_omitted
-        };
-        let headers = head.headers.iter().filter(|(name, _)| keeps(Field::header(name.as_str())));
-        let headers = headers.map(|(name, value)| (name.to_string(), to_text(value))).collect();
-        let pairs = full_uri(head).query().unwrap_or_default().split('&');
-        let query =
-            pairs.filter(|pair| keeps(Field::Query(name_of(pair).into()))).collect::<Vec<_>>().join("&");
-        let mut path = full_uri(head).path().to_owned();
-        for (name, value) in path_params(head).iter().flatten() {
-            if !keeps(Field::Path(name.into())) {
-                path = hide_parameter(&path, name, value);
-            }
+    pub(crate) fn state(&self) -> RequestState {
+        let Flags { is_final, is_done, .. } = self.meta.flags;
+        match (self.letter.state, self.source == Source::Unfinished) {
+            (DeadLetterState::Kept, true) => RequestState::Pending,
+            (DeadLetterState::Kept, false) => RequestState::GivenUp,
+            (DeadLetterState::Redriven, _) => RequestState::Redriven,
+            (DeadLetterState::Discarded, _) if is_done => RequestState::Closed(Closure::Done),
+            (DeadLetterState::Discarded, true) if !is_final => RequestState::Closed(Closure::Withdrawn),
+            (DeadLetterState::Discarded, _) => RequestState::Closed(Closure::Discarded),
         }
-        let are_headers = matches!(delivery.shape(), Shape::Event | Shape::Unwrapped);
-        let attributes =
-            delivery.attributes().filter(|(name, _)| are_headers && omitted.contains(&Field::header(name)));
-        let (body, data) = (delivery.body(), delivery.data().ok());
-        let original = head.extensions.get().and_then(|OriginalBody(slot)| slot.get());
-        let original = original.filter(|(bytes, _)| bytes != body);
-        let mut request = Self {
-            method: head.method.to_string(),
-            path,
-            query: Some(query).filter(|query| !query.is_empty()),
-            headers,
-            format: match delivery.shape() {
-                Shape::Event => Format::Event,
-                Shape::Bare => Format::Bare,
-                _ => Format::Push,
-            },
-            digest: hex(&Sha256::digest(body)),
-            body: (data.as_ref() != Some(body)).then(|| body.clone()),
-            original_body: original.map(|(bytes, _)| bytes.clone()),
-            data_at: None,
-            original_type: original.and_then(|(_, media)| media.as_ref().map(to_text)),
-            omitted: Vec::new(),
-            omitted_attributes: attributes.map(|(name, _)| name.to_owned()).collect(),
-            secret: credentials.secret,
-            signs_path: false,
-        };
-        // What the sender signs anew is not missing.
-        if let Some(sender) = sender.filter(|_| !omitted.is_empty()) {
-            let (mut signed, ()) = http::Request::new(()).into_parts();
-            signed.uri = Uri::try_from(request.target_path()).unwrap_or_default();
-            request.restore_head(&mut signed, body, &Supplied::default());
-            request.sign(sender, &mut signed, delivery, std::time::UNIX_EPOCH);
-            request.signs_path = request.has_hidden_parameter() && !full_uri(&signed).path().contains("%7B");
-            omitted.retain(|field| field.read(&signed, &[]).is_none());
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_pending() || self.is_given_up()
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.state() == RequestState::Pending
+    }
+
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.state() == RequestState::GivenUp
+    }
+
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.state() == RequestState::Closed(Closure::Discarded)
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.state() == RequestState::Closed(Closure::Done)
+    }
+
+    /// The tombstone, which names the chunks that are yet to be blanked.
+    pub(crate) fn close(self, closure: Closure) -> Self {
+        let (erasing, mut meta) = (self.blobs(), self.meta);
+        (meta.error, meta.busy_until_age_ms, meta.carried, meta.wait) = (None, None, Vec::new(), None);
+        (meta.flags.is_final, meta.flags.is_done) = (closure == Closure::Discarded, closure == Closure::Done);
+        let letter = DeadLetterEntry { state: DeadLetterState::Discarded, ..self.letter.without_payload() };
+        Self { letter, meta, by_value: self.by_value, grants: Vec::new(), erasing }
+    }
+
+    pub(crate) fn blobs(&self) -> Vec<Blob> {
+        self.chunks.values().chain(&self.erasing).copied().collect()
+    }
+
+    pub(crate) fn binding(&self) -> Binding {
+        match self.meta.flags {
+            Flags { has_own_key: true, .. } => Binding::Own,
+            Flags { lacks_alias: true, .. } => Binding::Earlier,
+            Flags { is_unkeyed: true, .. } if self.key.is_none() => Binding::Missing,
+            _ => Binding::Named,
         }
-        request.omitted = omitted.iter().map(Field::to_string).collect();
-        request
     }
 
-    pub(crate) fn header(&self, wanted: &str) -> Option<&str> {
-        self.headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
+    /// Under any but an earlier key, it has yet to run.
+    pub(crate) fn bind(&mut self, binding: Binding) {
+        let flags = &mut self.meta.flags;
+        (flags.has_own_key, flags.lacks_alias) = (binding == Binding::Own, binding == Binding::Earlier);
+        flags.is_unrun |= binding != Binding::Earlier;
     }
 
-    /// As it was encoded.
-    pub(crate) fn query_pair(&self, name: &str) -> Option<&str> {
-        self.query.as_ref()?.split('&').find(|pair| name_of(pair) == name)
+    /// Whether a late copy finds the event's success only through its tombstone.
+    pub(crate) fn needs_redirect(&self) -> bool {
+        matches!(self.binding(), Binding::Earlier | Binding::Own)
     }
 
-    pub(crate) fn has_hidden_parameter(&self) -> bool {
-        self.path.contains('{')
+    /// Whether a run has reported back. Until then, a key without a record has lost nothing.
+    pub(crate) fn has_run(&self) -> bool {
+        !self.meta.flags.is_unrun
     }
 
-    /// The path to which a replay is sent.
-    pub(crate) fn target_path(&self) -> String {
-        self.path.replace('{', "%7B").replace('}', "%7D")
-    }
-
-    /// The body, given the event's data.
-    pub(crate) fn body(&self, data: Option<&Bytes>) -> Bytes {
-        self.body.as_ref().or(data).cloned().unwrap_or_default()
-    }
-
-    /// Replaces the headers and the query of `parts`.
-    pub(crate) fn restore_head(&self, parts: &mut Parts, body: &Bytes, supplied: &Supplied) {
-        let parse =
-            |(name, value): &(String, String)| Some((HeaderName::try_from(name).ok()?, to_value(value)?));
-        let is_replaced = |name: &str| supplied.headers.iter().any(|(given, _)| given == name);
-        let stored = self.headers.iter().filter(|(name, _)| !is_replaced(name));
-        parts.headers = stored.chain(&supplied.headers).filter_map(parse).collect();
-        if parts.headers.contains_key(CONTENT_LENGTH) {
-            parts.headers.insert(CONTENT_LENGTH, body.len().into());
+    /// A sender's run, which has an `arrival`, stands for the event's earlier arrivals.
+    pub(crate) fn note_run(&mut self, arrival: Option<u64>) {
+        self.meta.flags.is_unrun = false;
+        if let Some(arrival) = arrival {
+            [self.meta.since_us, self.meta.last_arrival_us] = self.arrivals().map(|at| Some(at.max(arrival)));
         }
-        let stored = self.query.iter().flat_map(|query| query.split('&'));
-        let stored = stored.filter(|pair| supplied.query.iter().all(|(given, _)| *given != name_of(pair)));
-        let given = supplied
-            .query
-            .iter()
-            .map(|(name, value)| [name, value].map(|text| encode_parameter(text)).join("="));
-        let query = stored.map(str::to_owned).chain(given).collect::<Vec<_>>().join("&");
-        let with_query = |path: &str| {
-            Uri::try_from(if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") })
-                .unwrap_or_default()
-        };
-        let original = with_query(full_uri(parts).path());
-        parts.uri = with_query(parts.uri.path());
-        parts.extensions.insert(OriginalUri(original));
-        if let Some(OriginalBody(slot)) = parts.extensions.get() {
-            let _ = slot.set(match &self.original_body {
-                Some(original) => (original.clone(), self.original_type.as_deref().and_then(to_value)),
-                None => (body.clone(), parts.headers.get(CONTENT_TYPE).cloned()),
+    }
+
+    /// Whether an operator has let it start over, so that its key doesn't show what it had done before.
+    pub(crate) fn has_restarted(&self) -> bool {
+        self.meta.flags.has_restarted
+    }
+
+    pub(crate) fn note_restart(&mut self) {
+        self.meta.flags.has_restarted = true;
+    }
+
+    /// Whether a success with another payload leaves it open.
+    pub(crate) fn needs_own_payload(&self) -> bool {
+        self.meta.flags.needs_own_payload
+    }
+
+    /// Adds the digest by value if it has its payload, which is all that a request of release 0.1.2 lacks.
+    pub(crate) fn with_value_digest(mut self) -> Self {
+        if let (None, Some(http), Some(data)) = (&self.by_value, &self.http, &self.data) {
+            // The content type of a push says nothing about its data.
+            let content_type = http.header("content-type").filter(|_| http.format != Format::Push);
+            self.by_value = canonical::digest(content_type, data).map(|digest| {
+                let digest = hex(&digest);
+                ByValue { fingerprint: event_name(&join(&[http.path.clone(), digest.clone()])), digest }
             });
         }
+        self
     }
 
-    /// The handler may check the signature too. Without a shared secret the request stays unsigned.
-    pub(crate) fn sign(
-        &self,
-        sender: &dyn Sender,
-        head: &mut Parts,
-        delivery: &Delivery,
-        now: std::time::SystemTime,
-    ) {
-        let (body, id) = (self.original_body.as_ref().unwrap_or(delivery.body()), delivery.message_id());
-        let _ =
-            sender.sign(&mut Signing { head, body, now, id: id.unwrap_or_default(), secret: self.secret });
+    /// Whether both have the same payload by value. Equal bytes without a canonical form don't count.
+    pub(crate) fn has_same_value(&self, other: &Self) -> bool {
+        self.by_value
+            .as_ref()
+            .zip(other.by_value.as_ref())
+            .is_some_and(|(own, other)| own.digest == other.digest)
     }
-}
 
-fn is_credential(field: &Field, head: &Parts, delivery: &Delivery) -> bool {
-    let Field::Header(name) = field else { return looks_like_credential(field) };
-    // Pub/Sub sends no custom headers, so these are the message's own attributes, unless a gateway has added them.
-    let is_attribute = delivery.shape() == Shape::Unwrapped
-        && !unwrapped::is_transport(name)
-        && !["x-", "cf-", "ocp-"].iter().any(|prefix| name.starts_with(prefix));
-    head.headers.get_all(&**name).iter().any(HeaderValue::is_sensitive)
-        || (looks_like_credential(field) && !is_attribute)
-}
+    /// Whether both have the same path and payload.
+    pub(crate) fn has_same_content(&self, other: &Self) -> bool {
+        self.meta.fingerprint == other.meta.fingerprint
+            || (self.by_value.is_some() && self.by_value == other.by_value)
+    }
 
-fn name_of(pair: &str) -> String {
-    percent_decode_str(pair.split('=').next().unwrap_or_default()).decode_utf8_lossy().into()
-}
+    pub(crate) fn name(&self) -> Option<String> {
+        self.meta.name.clone().or_else(|| self.source_message_id.as_deref().map(event_name))
+    }
 
-/// The path with `{name}` in place of a parameter's decoded value.
-fn hide_parameter(path: &str, name: &str, value: &str) -> String {
-    let (decode, placeholder) = (|text| percent_decode_str(text).decode_utf8_lossy(), format!("{{{name}}}"));
-    let mut segments: Vec<_> = path.split('/').collect();
-    match segments.iter().rposition(|segment| decode(segment) == value) {
-        Some(at) => {
-            segments[at] = &placeholder;
-            segments.join("/")
+    /// What a key that it parks calls it.
+    pub(crate) fn waiter(&self) -> Waiter {
+        Waiter { request: self.id.clone(), received_us: self.received_at.timestamp_micros() }
+    }
+
+    /// The arrivals that a success must cover, the earlier one first.
+    pub(crate) fn arrivals(&self) -> [u64; 2] {
+        let received = u64::try_from(self.received_at.timestamp_micros()).unwrap_or_default();
+        [self.meta.since_us, self.meta.last_arrival_us].map(|arrival| arrival.unwrap_or(received))
+    }
+
+    /// The key under which it runs.
+    pub(crate) fn work_key(&self) -> Option<Key> {
+        let key = self.named_key()?;
+        match self.binding() {
+            Binding::Own => {
+                Key::new(key.consumer().clone(), join(&["replay".to_owned(), self.id.clone()])).ok()
+            }
+            _ => Some(key),
         }
-        // It is a part of a segment, or several.
-        None if path.contains(value) => path.replace(value, &placeholder),
-        None => decode(path).replace(value, &placeholder),
     }
-}
 
-pub(crate) fn to_text(value: &HeaderValue) -> String {
-    value.as_bytes().iter().copied().map(char::from).collect()
-}
-
-fn to_value(text: &str) -> Option<HeaderValue> {
-    let bytes = text.chars().map(u8::try_from).collect::<Result<Vec<_>, _>>();
-    HeaderValue::try_from(bytes.ok()?).ok()
+    /// Takes over the key of its own tombstone, which may have its steps.
+    pub(crate) fn resuming(mut self, tombstone: &Self) -> Self {
+        let (own, earlier) = (&mut self.meta, &tombstone.meta);
+        if (earlier.key_tag != own.key_tag || tombstone.binding() == Binding::Own)
+            && !tombstone.is_open()
+            && (!tombstone.is_done() || tombstone.needs_redirect())
+            && tombstone.key.is_some()
+        {
+            let Metadata { key_tag, rule, key_inputs, flags, .. } = earlier.clone();
+            (own.key_tag, own.rule, own.key_inputs) = (key_tag, rule, key_inputs);
+            (own.flags.has_own_key, own.flags.lacks_alias) = (flags.has_own_key, flags.lacks_alias);
+            self.letter.key.clone_from(&tombstone.key);
+        }
+        self
+    }
 }

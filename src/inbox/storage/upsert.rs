@@ -1,9 +1,9 @@
-//! Writes a copy of an event, or merges it into the one that is stored.
+//! Stores a request that has arrived, or merges it into the one that is stored.
 
 use std::time::Duration;
 
-use super::event::StoredEvent;
-use super::records::EventRecord;
+use super::records::RequestRecord;
+use super::request::StoredRequest;
 use crate::document::Document as _;
 use pushonce_core::__private::DEAD_LETTER_TTL;
 use pushonce_core::lease::{Amend, Entry, First};
@@ -15,81 +15,83 @@ const CHUNK_MARGIN: Duration = Duration::from_secs(24 * 60 * 60);
 /// What to do about the event that is stored.
 pub(crate) enum Merge {
     Leave,
-    /// Writes the copy in its place.
+    /// Writes the new one in its place.
     Replace,
     /// Writes this. If it is open, its retention starts again.
-    Update(StoredEvent),
+    Update(StoredRequest),
 }
 
 pub(crate) struct Upserted {
-    pub(crate) record: EventRecord,
-    /// Whether this call has written the copy.
+    pub(crate) record: RequestRecord,
+    /// Whether this call has written the new one.
     pub(crate) is_new: bool,
 }
 
 enum Step {
-    Wrote { replaced: Option<StoredEvent> },
+    Wrote { replaced: Option<StoredRequest> },
     Found,
     NeedsChunks,
-    MustExtend(StoredEvent),
+    MustExtend(StoredRequest),
 }
 
 /// Creates the event, in one round trip if it is new and small. If there is one, `merge` decides.
 pub(crate) async fn upsert(
     at: Entry,
-    mut copy: StoredEvent,
-    merge: impl Fn(StoredEvent) -> Merge + Send + Sync,
+    mut arrived: StoredRequest,
+    merge: impl Fn(StoredRequest) -> Merge + Send + Sync,
 ) -> Result<Upserted, StoreError> {
-    let (mut is_ready, mut is_extended) = (copy.fits()?, false);
+    let (mut is_ready, mut is_extended) = (arrived.fits()?, false);
     // The read saves a duplicate the chunks.
     let mut first = if is_ready { First::Nothing } else { First::Unread };
     loop {
         let amended = at.amend(first, |current, stamp| {
-            let write = |event: &StoredEvent, step| {
-                let record = event.new_record(current, DEAD_LETTER_TTL, stamp)?;
+            let write = |request: &StoredRequest, step| {
+                let record = request.new_record(current, DEAD_LETTER_TTL, stamp)?;
                 Ok(Amend::Write(Box::new(record.stamped(stamp)), step))
             };
-            let found = StoredEvent::find(current)?;
+            let found = StoredRequest::find(current)?;
             let decision = match &found {
                 // An earlier try has landed, and must not erase its own chunks.
-                Some((_, event)) if !copy.chunks.is_empty() && event.chunks == copy.chunks => Merge::Leave,
-                Some((_, event)) if !event.progress.is_done || event.progress.needs_tombstone() => {
-                    merge(event.clone())
+                Some((_, request)) if !arrived.chunks.is_empty() && request.chunks == arrived.chunks => {
+                    Merge::Leave
+                }
+                Some((_, request)) if !request.is_done() || request.needs_redirect() => {
+                    merge(request.clone())
                 }
                 _ => Merge::Replace,
             };
             match (decision, found) {
                 (Merge::Replace, _) if !is_ready => Ok(Amend::Leave(Step::NeedsChunks)),
-                (Merge::Replace, None) => write(&copy, Step::Wrote { replaced: None }),
+                (Merge::Replace, None) => write(&arrived, Step::Wrote { replaced: None }),
                 (Merge::Replace, Some((_, closed))) => {
-                    write(&copy.clone().resuming(&closed), Step::Wrote { replaced: Some(closed) })
+                    write(&arrived.clone().resuming(&closed), Step::Wrote { replaced: Some(closed) })
                 }
-                (Merge::Update(event), Some((stored, _))) if !event.is_open() => {
-                    Ok(Amend::Write(event.updated_record(stored, stamp)?, Step::Found))
+                (Merge::Update(request), Some((stored, _))) if !request.is_open() => {
+                    Ok(Amend::Write(request.updated_record(stored, stamp)?, Step::Found))
                 }
-                (Merge::Update(event), _) if !is_extended && must_extend(&event, &copy) => {
-                    Ok(Amend::Leave(Step::MustExtend(event)))
+                (Merge::Update(request), _) if !is_extended && must_extend(&request, &arrived) => {
+                    Ok(Amend::Leave(Step::MustExtend(request)))
                 }
-                (Merge::Update(mut event), found) => {
-                    found.inspect(|(stored, _)| rebase_grants(&mut event, stored));
-                    write(&event, Step::Found)
+                (Merge::Update(mut request), found) => {
+                    found.inspect(|(stored, _)| rebase_grants(&mut request, stored));
+                    write(&request, Step::Found)
                 }
                 (Merge::Leave, _) => Ok(Amend::Leave(Step::Found)),
             }
         });
         let amended = amended.await.inspect_err(|error| {
             if error.is_transient() && !error.may_have_written() {
-                copy.abandon_chunks(&at);
+                arrived.abandon_chunks(&at);
             }
         })?;
         first = amended.latest.clone().map_or(First::Nothing, First::Is);
         let (unused, is_new) = match amended.value {
             Step::NeedsChunks => {
-                (copy.letter, is_ready) = (copy.letter.write_chunks(&at).await?, true);
+                (arrived.letter, is_ready) = (arrived.letter.write_chunks(&at).await?, true);
                 continue;
             }
-            Step::MustExtend(event) => {
-                for blob in event.chunks.values() {
+            Step::MustExtend(request) => {
+                for blob in request.chunks.values() {
                     match blob.read(&at, DEAD_LETTER_TTL).await {
                         // It is being deleted, which the next look shows.
                         Ok(_) | Err(StoreError::Corrupt { .. }) => is_extended = true,
@@ -99,13 +101,13 @@ pub(crate) async fn upsert(
                 continue;
             }
             Step::Wrote { replaced } => (replaced, true),
-            Step::Found => (Some(copy), false),
+            Step::Found => (Some(arrived), false),
         };
-        let record = EventRecord::of(at, amended.latest)?;
+        let record = RequestRecord::of(at, amended.latest)?;
         let record =
             record.ok_or_else(|| StoreError::unavailable("a stored request expired as it was written"))?;
-        let unused = unused.filter(|unused| unused.chunks.is_empty() || unused.chunks != record.event.chunks);
-        for blob in unused.map(|unused| unused.into_tombstone().erasing).unwrap_or_default() {
+        let unused = unused.filter(|unused| unused.chunks.is_empty() || unused.chunks != record.chunks);
+        for blob in unused.map(|unused| unused.blobs()).unwrap_or_default() {
             if blob.erase(&record.at).await.is_err() {
                 blob.abandon(&record.at);
             }
@@ -116,37 +118,38 @@ pub(crate) async fn upsert(
 
 /// Changes an open event, and starts its retention again. `None` if it is closed or gone.
 pub(crate) async fn renew(
-    record: &EventRecord,
-    change: impl Fn(&mut StoredEvent) + Send + Sync,
-) -> Result<Option<EventRecord>, StoreError> {
-    for blob in record.event.chunks.values() {
+    record: &RequestRecord,
+    change: impl Fn(&mut StoredRequest) + Send + Sync,
+) -> Result<Option<RequestRecord>, StoreError> {
+    for blob in record.chunks.values() {
         blob.read(&record.at, DEAD_LETTER_TTL).await?;
     }
     let renewed = record.at.amend(First::Unread, |current, stamp| {
-        let Some((stored, mut event)) = StoredEvent::find(current)?.filter(|(_, event)| event.is_open())
+        let Some((stored, mut request)) =
+            StoredRequest::find(current)?.filter(|(_, request)| request.is_open())
         else {
             return Ok(Amend::Leave(false));
         };
-        change(&mut event);
-        rebase_grants(&mut event, stored);
-        Ok(Amend::Write(Box::new(event.new_record(current, DEAD_LETTER_TTL, stamp)?.stamped(stamp)), true))
+        change(&mut request);
+        rebase_grants(&mut request, stored);
+        Ok(Amend::Write(Box::new(request.new_record(current, DEAD_LETTER_TTL, stamp)?.stamped(stamp)), true))
     });
     let renewed = renewed.await?;
-    match EventRecord::of(record.at.clone(), renewed.latest.filter(|_| renewed.value))? {
+    match RequestRecord::of(record.at.clone(), renewed.latest.filter(|_| renewed.value))? {
         Some(record) => record.with_head().await,
         None => Ok(None),
     }
 }
 
 /// Grants count by the record's age, which starts again.
-fn rebase_grants(event: &mut StoredEvent, stored: &Stored) {
-    for grant in &mut event.grants {
+fn rebase_grants(request: &mut StoredRequest, stored: &Stored) {
+    for grant in &mut request.grants {
         grant.until_age_seconds = grant.until_age_seconds.saturating_sub(stored.full_age().as_secs());
     }
 }
 
 /// Whether the chunks would expire before the renewed record.
-fn must_extend(event: &StoredEvent, copy: &StoredEvent) -> bool {
-    let age = (copy.received_at - event.received_at).to_std().unwrap_or_default();
-    !event.chunks.is_empty() && age >= CHUNK_MARGIN
+fn must_extend(request: &StoredRequest, arrived: &StoredRequest) -> bool {
+    let age = (arrived.received_at - request.received_at).to_std().unwrap_or_default();
+    !request.chunks.is_empty() && age >= CHUNK_MARGIN
 }

@@ -66,13 +66,25 @@ impl Wait {
         self.secrets.contains(&hash(secret))
     }
 
-    /// The first secret stays, because its timers are most likely the ones that have parked the key.
-    pub(crate) fn add_secret(&mut self, secret: &str) {
-        if !secret.is_empty() && !self.accepts(secret) {
-            self.secrets.push(hash(secret));
+    /// The wait that follows `earlier`, and accepts the timers of both.
+    pub(crate) fn after(&self, earlier: Option<Box<Self>>) -> Box<Self> {
+        let mut wait = match earlier {
+            // A redelivery doesn't change what its event waits for.
+            Some(earlier) if self.reason == WaitReason::Deferred && earlier.reason.parks() => earlier,
+            earlier => Box::new(Self {
+                secrets: earlier.map(|earlier| earlier.secrets).unwrap_or_default(),
+                ..self.clone()
+            }),
+        };
+        for secret in &self.secrets {
+            if !wait.secrets.contains(secret) {
+                wait.secrets.push(secret.clone());
+            }
         }
-        if self.secrets.len() > MAX_SECRETS {
-            self.secrets.remove(1);
+        // The first secret stays, because its timers are most likely the ones that have parked the key.
+        if wait.secrets.len() > MAX_SECRETS {
+            wait.secrets.remove(1);
         }
+        wait
     }
 }

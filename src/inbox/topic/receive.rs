@@ -2,12 +2,13 @@
 
 use chrono::{DateTime, Utc};
 
+use crate::document::read_key;
 use crate::inbox::error::NotKept;
-use crate::inbox::storage::event::StoredEvent;
 use crate::inbox::storage::last_attempt::LastAttempt;
 use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::marker::Marker;
-use crate::inbox::storage::records::{self, EventRecord, Space, read_key};
+use crate::inbox::storage::records::{self, RequestRecord, Space};
+use crate::inbox::storage::request::StoredRequest;
 use crate::inbox::storage::upsert::{Merge, Upserted, upsert};
 use crate::pubsub::Delivery;
 use crate::pubsub::dead_letter::{
@@ -47,9 +48,9 @@ pub async fn receive(
     published: Option<DateTime<Utc>>,
 ) -> Result<(DeadLetterEntry, bool), StoreError> {
     if let Some(request) = find_request(store, &letter).await? {
-        let is_new = request.event.is_open() && request.event.message_id.is_none();
+        let is_new = request.is_open() && request.message_id.is_none();
         let marked =
-            request.update(|event, _| mark_received(event, &letter)).await?.unwrap_or(request).event.letter;
+            request.update(|event, _| mark_received(event, &letter)).await?.unwrap_or(request).request.letter;
         // A second forwarded message may only look the same.
         let is_another = letter.source == Source::Attempts
             && marked.message_id.is_some()
@@ -68,14 +69,14 @@ pub async fn receive(
         if is_outdated { Merge::Replace } else { Merge::Leave }
     });
     let Upserted { record, is_new } = written.await?;
-    if record.event.is_open() {
-        Marker::of_letter(&record.event.id).write(store, DEAD_LETTER_TTL).await?;
+    if record.is_open() {
+        Marker::of_letter(&record.id).write(store, DEAD_LETTER_TTL).await?;
     }
-    Ok((if is_new { letter } else { record.event.letter }, is_new))
+    Ok((if is_new { letter } else { record.request.letter }, is_new))
 }
 
 /// The stored request of the same event. With two entries, an operator's decision about one would miss the other.
-async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<EventRecord>, StoreError> {
+async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<RequestRecord>, StoreError> {
     if letter.source == Source::Attempts {
         let Some(id) = LastAttempt::find(store, letter).await? else { return Ok(None) };
         return Space::Requests.read(store, &id).await;
@@ -83,9 +84,8 @@ async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<
     let (Some(key), Some(_)) = (letter.named_key(), &letter.source_message_id) else { return Ok(None) };
     let named = read_key(store, &key).await?.map(|stored| KeyHistory::of(&stored.record).into_requests());
     for id in named.unwrap_or_default().iter().rev() {
-        let is_same = |found: &EventRecord| {
-            (&found.event.source_message_id, found.event.data_len)
-                == (&letter.source_message_id, letter.data_len)
+        let is_same = |found: &RequestRecord| {
+            (&found.source_message_id, found.data_len) == (&letter.source_message_id, letter.data_len)
         };
         if let Some(found) = Space::Requests.read(store, id).await?.filter(is_same) {
             return Ok(Some(found));
@@ -95,11 +95,11 @@ async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<
 }
 
 /// Makes the request a dead letter, and notes the first message of the topic that it stands for.
-fn mark_received(event: &mut StoredEvent, letter: &DeadLetterEntry) {
+fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
     if event.message_id.is_none() {
         event.message_id.clone_from(&letter.message_id);
         event.attempts = event.attempts.max(letter.attempts.filter(|_| letter.source == Source::Attempts));
-        event.source = if event.is_given_up() { event.source } else { letter.source };
+        event.source = if event.is_pending() { letter.source } else { event.source };
     }
 }
 

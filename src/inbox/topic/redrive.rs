@@ -7,12 +7,12 @@ use std::time::Duration;
 use crate::document;
 use crate::follow::{End, Follow};
 use crate::inbox::error::RedriveError;
-use crate::inbox::reopen::{Via, reopen};
+use crate::inbox::reopen::reopen_for_redrive;
 use crate::inbox::state::Rerun;
-use crate::inbox::storage::event::StoredEvent;
 use crate::inbox::storage::letter::{DeadLetterEntry, DeadLetterState, Republished};
 use crate::inbox::storage::lock::with_lock;
-use crate::inbox::storage::records::{self, EventRecord, Space};
+use crate::inbox::storage::records::{self, RequestRecord, Space};
+use crate::inbox::storage::request::StoredRequest;
 use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES, Message, PublishError, Publisher};
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
 use pushonce_core::key::Key;
@@ -130,7 +130,7 @@ struct RedriveJob {
 impl RedriveJob {
     async fn run(self) -> Result<Redriven, RedriveError> {
         let record = self.read().await?;
-        let entry = &record.event.letter;
+        let entry = &record.request.letter;
         if let Some(before) = &entry.redriven {
             return Ok(Redriven::Before(before.clone()));
         }
@@ -143,7 +143,7 @@ impl RedriveJob {
         if let Some((follow, task)) = task {
             follow.redriven(task).await.map_err(RedriveError::Follow)?;
         }
-        let message_id = match self.publish(&message(&record.event, resumed.as_ref())).await {
+        let message_id = match self.publish(&message(&record.request, resumed.as_ref())).await {
             Ok(message_id) => message_id,
             Err(error) if error.may_have_published() => return Err(RedriveError::Unanswered(error)),
             Err(publish) => return Err(fail_task_again(task, publish).await),
@@ -152,24 +152,20 @@ impl RedriveJob {
     }
 
     /// The dead letter, unless it can't be redriven.
-    async fn read(&self) -> Result<EventRecord, RedriveError> {
+    async fn read(&self) -> Result<RequestRecord, RedriveError> {
         let id = self.id.clone();
-        match records::find(&self.store, &id).await?.filter(|found| !found.event.progress.is_done) {
+        match records::find(&self.store, &id).await?.filter(|found| !found.is_done()) {
             None => Err(RedriveError::Unknown { id }),
-            Some(found) if found.event.state == DeadLetterState::Discarded => {
-                Err(RedriveError::Discarded { id })
-            }
-            Some(found) if !found.event.has_data() => {
-                Err(RedriveError::TooLarge { id, bytes: found.event.data_len })
-            }
+            Some(found) if found.state == DeadLetterState::Discarded => Err(RedriveError::Discarded { id }),
+            Some(found) if !found.has_data() => Err(RedriveError::TooLarge { id, bytes: found.data_len }),
             Some(found) => found.with_payload().await?.ok_or(RedriveError::Unknown { id }),
         }
     }
 
     /// Returns the key if it was rejected and is reset, or would be without a dry run, and again if it has steps to
     /// resume after.
-    async fn reopen_key(&self, record: &EventRecord) -> Result<(Option<Key>, Option<Key>), RedriveError> {
-        let (event, Some(key)) = (&record.event, record.event.named_key()) else { return Ok((None, None)) };
+    async fn reopen_key(&self, record: &RequestRecord) -> Result<(Option<Key>, Option<Key>), RedriveError> {
+        let (event, Some(key)) = (&record.request, record.named_key()) else { return Ok((None, None)) };
         let rejected =
             |stored: &Stored| stored.record.receipt.as_ref().and_then(|receipt| receipt.message.clone());
         // Any publisher can set the attributes that name a key, so its record must confirm a dead letter of a topic.
@@ -181,7 +177,7 @@ impl RedriveJob {
         };
         let at = Entry { store: self.store.clone(), key: key.clone() };
         let (rerun, found) =
-            reopen(&at, event, Via::Redrive, |stored| !self.dry_run && is_confirmed(stored)).await?;
+            reopen_for_redrive(&at, event, |stored| !self.dry_run && is_confirmed(stored)).await?;
         let (status, message) = (found.as_ref().map(Status::of), found.as_ref().and_then(rejected));
         let is_finished = |stored: &Stored| {
             stored.record.receipt.as_ref().is_some_and(|receipt| receipt.progress != Progress::Rejected)
@@ -230,7 +226,7 @@ impl RedriveJob {
     /// Marks the dead letter as redriven.
     async fn mark_redriven(
         self,
-        record: &EventRecord,
+        record: &RequestRecord,
         message_id: Arc<str>,
     ) -> Result<Redriven, RedriveError> {
         let (message_id, now) = (message_id.to_string(), micros(self.store.clock().wall()));
@@ -241,7 +237,7 @@ impl RedriveJob {
             (event.state, event.redriven) = (DeadLetterState::Redriven, Some(republished.clone()));
             if is_request {
                 // The copy's success then makes it done.
-                (event.progress.since_us, event.progress.last_arrival_us) = (Some(now), Some(now));
+                (event.meta.since_us, event.meta.last_arrival_us) = (Some(now), Some(now));
             }
         });
         match marked.await {
@@ -261,9 +257,9 @@ async fn fail_task_again(task: Option<(&dyn Follow, &str)>, publish: PublishErro
 }
 
 /// The message to publish.
-fn message(entry: &StoredEvent, resumed: Option<&Key>) -> Message {
+fn message(entry: &StoredRequest, resumed: Option<&Key>) -> Message {
     let mut attributes = entry.attributes.clone();
-    attributes.extend(entry.progress.carried.iter().cloned());
+    attributes.extend(entry.meta.carried.iter().cloned());
     let from = entry.source_message_id.as_ref().unwrap_or(&entry.id);
     // Pub/Sub would reject a message with one more attribute.
     if attributes.len() < MAX_ATTRIBUTES || attributes.contains_key(REDRIVEN_FROM) {

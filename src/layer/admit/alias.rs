@@ -30,6 +30,7 @@ impl Alias {
             note: today.note.clone(),
             entity: None,
         };
+        let options = ClaimOptions { stops_at_history: false, ..options };
         let (job, acquired) = outlive_caller(|mut caller| async move {
             let acquired = acquire(&job, &mut caller, &options).await;
             (job, acquired)

@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 
-use super::keeper::Keeper;
+use super::keeper::{Keeper, KnownMarker};
 use crate::delivery::Trace;
 use crate::key_rule::EVENT_ID;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use pushonce_core::__private::{
-    Acquired, ClaimOptions, KeyHistory, NotAcquired, OnParked, PayloadHint, Retain, TrackedEvent, Tracking,
-    Versioned, acquire, event_name, short_digest,
+    Acquired, ClaimOptions, KeyHistory, NotAcquired, PayloadHint, Retain, TrackedEvent, Tracking, Versioned,
+    acquire, event_name, short_digest,
 };
 use pushonce_core::key::Key;
+use pushonce_core::store::Record;
 use pushonce_core::task::Caller;
 use pushonce_core::verbs::Job;
 
@@ -32,13 +33,12 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
             tag: keeper.tag(event),
             has_earlier_key: !event.has_derived_key,
             request: (config.keeps_requests || keeper.record.is_some()).then(|| keeper.id(event)),
-            arrival: replayed.map_or_else(|| keeper.arrival(), |record| record.event.arrivals()[1]),
+            arrival: replayed.map_or_else(|| keeper.arrival(), |record| record.arrivals()[1]),
         })
     });
-    let is_checked = event.job.as_ref().is_some_and(|job| job.digest.is_some());
     ClaimOptions {
         is_admitted: event.is_admitted,
-        canonical_digest: is_checked.then(|| delivery.canonical_digest(headers)).flatten().map(Box::new),
+        canonical_digest: event.canonical_digest(headers).map(Box::new),
         tracking: Some(Tracking {
             trace_id: trace.map(|trace| trace.id_bytes()),
             stores_errors: config.stores_errors,
@@ -47,13 +47,8 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
             event: tracked,
             payload: payload_hint(config, event).map(Arc::new),
         }),
-        defers: false,
-        history: None,
-        on_parked: config.queue().map(|_| {
-            let restored = keeper.record.as_ref().filter(|_| keeper.is_restored);
-            let timer = keeper.wake.as_ref().map(|token| token.timer);
-            Arc::new(restored.map_or(OnParked::Report, |record| OnParked::Take(record.event.waiter(), timer)))
-        }),
+        stops_at_history: config.stores_dead_letters(),
+        approval: None,
         versioned: event.version.as_ref().map(|version| {
             // Layers with one scope share their entities, so the name has the consumer.
             let name = event.key().map_or_else(|| keeper.id(event), Key::in_full);
@@ -67,6 +62,13 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
                 allows_stale,
             })
         }),
+    }
+}
+
+/// For a duplicate that no claim has compared with its key.
+pub(super) fn warn_of_other_payload(config: &Config, event: &Event, done: &Record) {
+    if let Some((hint, job)) = payload_hint(config, event).zip(event.job.as_ref()) {
+        hint.compare(&job.entry.key, done, &job.note);
     }
 }
 
@@ -104,14 +106,22 @@ pub(super) async fn claim(
     }
 }
 
-/// Takes note of what the claimed record says about other events.
+/// Takes note of what the claimed record says about its marker and other events.
 pub(super) fn inspect(acquired: &Acquired, keeper: &mut Keeper, event: &Event) {
+    if acquired.record().unknown.is_empty() {
+        return;
+    }
+    if let Some(version) = acquired.record().marker() {
+        keeper.marker = KnownMarker::At(Box::new(version));
+    }
     if !acquired.record().may_have_requests() {
         return;
     }
     let history = KeyHistory::of(acquired.record());
     keeper.siblings = history.clone().into_requests();
-    let retries_differ = keeper.config.sender.as_ref().is_some_and(|sender| sender.retries_differ());
+    // Under a payload check, one event's payloads differ only in formatting.
+    let retries_differ = keeper.config.compares_payloads()
+        || keeper.config.sender.as_ref().is_some_and(|sender| sender.retries_differ());
     if history.steps_owner().zip(history.claimant()).is_some_and(|(steps, own)| {
         (steps.name != own.name || !retries_differ) && steps.payload != own.payload
     }) {

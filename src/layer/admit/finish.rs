@@ -7,19 +7,20 @@ use std::time::Duration;
 use tracing::Instrument as _;
 
 use super::alias::Alias;
-use super::copy::is_checked_copy;
-use super::keeper::{Keeper, as_millis, note_run};
-use crate::inbox::close::{delete_done, read_work_key, sweep};
-use crate::inbox::state::is_done_with_same_payload;
-use crate::inbox::storage::event::StoredEvent;
+use super::keeper::{Keeper, KnownMarker, as_millis};
+use super::load::find_earlier;
+use crate::inbox::close::{delete_done, sweep};
+use crate::inbox::state::{Rerun, rerun};
+use crate::inbox::storage::letter::DeadLetterState;
 use crate::inbox::storage::marker::Marker;
-use crate::inbox::storage::records::{EventRecord, Space};
+use crate::inbox::storage::records::{RequestRecord, Space};
+use crate::inbox::storage::request::StoredRequest;
 use crate::layer::read::key::Event;
 use pushonce_core::__private::{DEAD_LETTER_TTL, PayloadHint};
 use pushonce_core::chain::chain;
-use pushonce_core::key::hidden;
+use pushonce_core::key::{Key, hidden};
 use pushonce_core::lease::{History, Lease};
-use pushonce_core::store::StoreError;
+use pushonce_core::store::{StoreError, Stored};
 use pushonce_core::task;
 use pushonce_core::time::within;
 
@@ -51,185 +52,206 @@ pub(in crate::layer) enum Fate {
     Unchanged,
 }
 
-impl Keeper {
-    /// Whether the inbox needs an update. A first success or a duplicate needs none, unless the route keeps requests.
-    pub(in crate::layer) fn must_finish(&self, event: &Event, fate: &Fate, lease: Option<&Lease>) -> bool {
-        let lists_keyless = event.job.is_none() && self.config.max_failures.is_some();
-        let has_work = match fate {
-            Fate::Unchanged => false,
-            _ if self.record.is_some() => true,
-            Fate::Stale => lists_keyless,
-            Fate::Succeeded => has_history(lease) || lists_keyless || !self.siblings.is_empty(),
-            Fate::Failed { .. } => lease.is_some() || lists_keyless,
-            Fate::GivenUp | Fate::Incomplete => lease.is_some(),
-            Fate::Duplicate | Fate::Continued => false,
+/// Whether the inbox needs an update. A first success or a duplicate needs none, unless the route keeps requests.
+pub(in crate::layer) fn is_needed(
+    keeper: &Keeper,
+    event: &Event,
+    fate: &Fate,
+    lease: Option<&Lease>,
+) -> bool {
+    let lists_keyless = event.job.is_none() && keeper.config.max_failures.is_some();
+    let has_work = match fate {
+        Fate::Unchanged => false,
+        _ if keeper.record.is_some() => true,
+        Fate::Stale => lists_keyless,
+        Fate::Succeeded => has_history(lease) || lists_keyless || !keeper.siblings.is_empty(),
+        Fate::Failed { .. } => (lease.is_some() && keeper.marker != KnownMarker::Written) || lists_keyless,
+        Fate::GivenUp | Fate::Incomplete => lease.is_some(),
+        Fate::Duplicate | Fate::Continued => false,
+    };
+    has_work && !keeper.config.is_disabled
+}
+
+/// Updates the inbox. Call it only if that [`is_needed`].
+pub(in crate::layer) async fn finish(
+    mut keeper: Keeper,
+    event: Arc<Event>,
+    fate: Fate,
+    lease: Option<&Lease>,
+    alias: Option<Box<Alias>>,
+) {
+    // An operator acts on the result, and a lock may depend on it.
+    let limit = if keeper.is_restored { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
+    let (has_lease, has_history) = (lease.is_some(), has_history(lease));
+    let completed = lease.and_then(Lease::take_completed);
+    let update = async move {
+        let (keeper, event) = (&mut keeper, &*event);
+        let is_done = matches!(fate, Fate::Succeeded | Fate::Incomplete) || event.is_done;
+        let updated = match fate {
+            _ if is_done && !complete(alias).await => Ok(()),
+            Fate::Succeeded => Box::pin(delete_succeeded(keeper, event, has_history, completed)).await,
+            Fate::Incomplete => Box::pin(list_incomplete(keeper, event)).await,
+            Fate::Stale => Box::pin(delete_stale(keeper, event)).await,
+            fate => Box::pin(update(keeper, event, fate, has_lease)).await,
         };
-        has_work && !self.config.is_disabled
-    }
+        updated.unwrap_or_else(|error| warn_outdated(event.key(), &error));
+    };
+    drop(within(limit, pin!(task::spawn(update.in_current_span()))).await);
+}
 
-    /// Updates the inbox. Call it only if [`must_finish`](Self::must_finish).
-    pub(in crate::layer) async fn finish(
-        self,
-        event: Arc<Event>,
-        fate: Fate,
-        lease: Option<&Lease>,
-        alias: Option<Box<Alias>>,
-    ) {
-        // An operator acts on the result, and a lock may depend on it.
-        let limit = if self.is_restored { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
-        let (mut keeper, has_lease, has_history) = (self, lease.is_some(), has_history(lease));
-        let update = async move {
-            let must_stay = (matches!(fate, Fate::Succeeded | Fate::Incomplete) || event.is_done)
-                && !complete(alias).await;
-            let updated = match fate {
-                _ if must_stay => Ok(()),
-                Fate::Succeeded => Box::pin(keeper.delete_succeeded(&event, has_history)).await,
-                Fate::Incomplete => Box::pin(keeper.list_incomplete(&event)).await,
-                Fate::Stale => Box::pin(keeper.delete_stale(&event)).await,
-                fate => Box::pin(keeper.update(&event, fate, has_lease)).await,
-            };
-            if let Err(error) = updated {
-                tracing::warn!(
-                    target: "pushonce::layer::keeper",
-                    error = hidden(event.key(), &chain(&error)),
-                    "the failure index or a kept request is out of date: `pushonce failures --scan` doesn't depend on it"
-                );
-            }
+/// Writes the marker of a failed run before its key is released, so that the key can name the marker's version. The
+/// retry then deletes it without a read.
+pub(in crate::layer) async fn mark_failure(keeper: &mut Keeper, event: &Event, lease: &Lease) {
+    if keeper.record.is_some() || lease.is_handed_over() {
+        return;
+    }
+    keeper.marker = KnownMarker::Written;
+    let (config, lease, marker) = (keeper.config.clone(), lease.clone(), marker_of(lease.key(), event));
+    let write = async move {
+        let written = async {
+            // An overloaded store is spared this write.
+            let _permit = config.store.admit().await?;
+            marker.write_versioned(&config.store, config.settings.ttl).await
         };
-        drop(within(limit, pin!(task::spawn(update.in_current_span()))).await);
-    }
+        match written.await {
+            Ok(version) => lease.note_marker(version),
+            Err(error) => warn_outdated(Some(lease.key()), &error),
+        }
+    };
+    drop(within(UPDATE_TIMEOUT, pin!(task::spawn(write.in_current_span()))).await);
+}
 
-    async fn list_incomplete(&mut self, event: &Event) -> Result<(), StoreError> {
-        let deleted = Box::pin(self.delete_succeeded(event, false)).await;
-        if let Some(key) = event.key() {
-            Marker::of_key(key)
-                .for_event(event.delivery.note().message.as_deref())
-                .write(&self.config.store, self.config.settings.ttl)
-                .await?;
-        }
-        deleted
-    }
+fn marker_of(key: &Key, event: &Event) -> Marker {
+    Marker::of_key(key).for_event(event.delivery.note().message.as_deref())
+}
 
-    /// A dead letter stays, because it waits for an operator.
-    async fn delete_stale(&mut self, event: &Event) -> Result<(), StoreError> {
-        if self.record.is_none() {
-            self.find_earlier(event).await?;
-        }
-        let is_pending = |own: &EventRecord| own.event.is_open() && !own.event.is_given_up();
-        if let Some(own) = self.record.as_deref().filter(|own| is_pending(own))
-            && !delete_done(own).await?
-            && let Some(latest) = EventRecord::read(own.at.clone()).await?.filter(is_pending)
-        {
-            delete_done(&latest).await?;
-        }
-        Ok(())
-    }
+fn warn_outdated(key: Option<&Key>, error: &StoreError) {
+    tracing::warn!(
+        target: "pushonce::layer::keeper",
+        error = hidden(key, &chain(error)),
+        "the failure index or a kept request is out of date: `pushonce failures --scan` doesn't depend on it"
+    );
+}
 
-    async fn delete_succeeded(&mut self, event: &Event, has_history: bool) -> Result<(), StoreError> {
-        let store = self.config.store.clone();
-        if event.job.is_none() && self.record.is_none() {
-            self.find_earlier(event).await?;
-        }
-        if let Some(own) = self.open_record()
-            && !delete_done(own).await?
-            && let Some(latest) = EventRecord::read(own.at.clone()).await?
-        {
-            // Without a key, nothing else can tell later that it is done.
-            match latest.event.is_open() && latest.event.work_key().as_ref() != event.key()
-                || event.job.is_none()
-            {
-                true if latest.event.is_open() => drop(delete_done(&latest).await?),
-                _ => drop(sweep(&latest).await?),
-            }
-        }
-        let own = self.record.as_ref().map(|own| own.event.id.as_str());
-        for id in self.siblings.iter().filter(|id| Some(id.as_str()) != own) {
-            if let Some(sibling) = Space::Requests.read(&store, id).await?
-                && sweep(&sibling).await?
-            {
-                self.compare_payloads(event, &sibling.event);
-            }
-        }
-        let Some(marker) = event.key().filter(|_| has_history || self.is_restored).map(Marker::of_key) else {
-            return Ok(());
+async fn list_incomplete(keeper: &mut Keeper, event: &Event) -> Result<(), StoreError> {
+    let deleted = Box::pin(delete_succeeded(keeper, event, false, None)).await;
+    if let Some(key) = event.key() {
+        marker_of(key, event).write(&keeper.config.store, keeper.config.settings.ttl).await?;
+    }
+    deleted
+}
+
+/// A dead letter stays, because it waits for an operator.
+async fn delete_stale(keeper: &mut Keeper, event: &Event) -> Result<(), StoreError> {
+    if keeper.record.is_none() {
+        find_earlier(keeper, event, None).await?;
+    }
+    if let Some(own) = keeper.record.as_deref().filter(|own| own.is_pending())
+        && !delete_done(own).await?
+        && let Some(latest) = RequestRecord::read(own.at.clone()).await?.filter(|latest| latest.is_pending())
+    {
+        delete_done(&latest).await?;
+    }
+    Ok(())
+}
+
+/// `completed` is the key's record, if the run knows what it has written.
+async fn delete_succeeded(
+    keeper: &mut Keeper,
+    event: &Event,
+    has_history: bool,
+    completed: Option<Box<Stored>>,
+) -> Result<(), StoreError> {
+    let store = keeper.config.store.clone();
+    if event.job.is_none() && keeper.record.is_none() {
+        find_earlier(keeper, event, None).await?;
+    }
+    if let Some(own) = keeper.open_record()
+        && !delete_done(own).await?
+        && let Some(latest) = RequestRecord::read(own.at.clone()).await?
+    {
+        // Without a key, or under another one than it names, nothing else can tell later that it is done.
+        match latest.is_open() && (event.job.is_none() || latest.work_key().as_ref() != event.key()) {
+            true => delete_done(&latest).await?,
+            false => sweep(&latest).await?,
         };
-        match Space::Letters.read(&store, &marker.id).await? {
-            Some(older) if older.event.state != crate::dead_letter::DeadLetterState::Discarded => {
-                sweep(&older).await.map(drop)
-            }
+    }
+    for id in keeper.siblings.iter().filter(|id| keeper.record.as_ref().is_none_or(|own| own.id != **id)) {
+        let Some(sibling) = Space::Requests.read(&store, id).await? else { continue };
+        // The run completes the key, an operator resets it, and the sibling arrives again. So only an earlier arrival
+        // is judged by the record that the run has written.
+        let is_covered = completed.as_deref().is_some_and(|key| {
+            sibling.is_open()
+                && sibling.work_key().as_ref() == event.key()
+                && sibling.arrivals()[1] <= key.record.written
+                && rerun(Some(key), &sibling) == Rerun::Done
+        });
+        if if is_covered { delete_done(&sibling).await.map(|_| true)? } else { sweep(&sibling).await? } {
+            compare_payloads(keeper, event, &sibling);
+        }
+    }
+    let Some(marker) = event.key().filter(|_| has_history || keeper.is_restored).map(Marker::of_key) else {
+        return Ok(());
+    };
+    match &keeper.marker {
+        KnownMarker::None => Ok(()),
+        KnownMarker::At(version) => marker.delete_version(&store, version).await,
+        _ => match Space::Letters.read(&store, &marker.id).await? {
+            Some(older) if older.state != DeadLetterState::Discarded => sweep(&older).await.map(drop),
             _ => marker.delete(&store).await,
-        }
+        },
     }
+}
 
-    /// Warns if the event's success has closed one with another payload, which may never come again.
-    fn compare_payloads(&self, event: &Event, closed: &StoredEvent) {
-        let is_silenced = self.config.explicit.check && !self.config.compares_payloads();
-        // A dead letter is often followed by its correction.
-        if is_silenced || !closed.is_open() || closed.is_given_up() {
-            return;
-        }
-        let own = self.copy(event);
-        let fingerprints = closed.progress.fingerprint.as_ref().zip(own.progress.fingerprint.as_ref());
-        if let Some(key) = event.key()
-            && closed.name() != own.name()
-            && fingerprints.is_some_and(|(closed, own)| closed != own)
-        {
-            PayloadHint::warn(key, &self.config.payload_warned_at);
-        }
+/// Warns if the event's success has closed one with another payload, which may never come again.
+fn compare_payloads(keeper: &Keeper, event: &Event, closed: &StoredRequest) {
+    let is_silenced = keeper.config.explicit.check && !keeper.config.compares_payloads();
+    // A dead letter is often followed by its correction.
+    let Some(key) = event.key().filter(|_| !is_silenced && closed.is_pending()) else { return };
+    let own = keeper.arrived(event);
+    if closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own) {
+        PayloadHint::warn(key, &keeper.config.payload_warned_at);
     }
+}
 
-    /// Deletes the request of a duplicate whose claim has found the same payload in another formatting.
-    async fn sweep_reformatted(&self, event: &Event, own: &EventRecord) -> Result<bool, StoreError> {
-        let is_done = own.is_from_route()
-            && own.event.work_key().as_ref() == event.key()
-            && own.event.progress.needs_own_payload
-            && is_checked_copy(event, &own.event)
-            && read_work_key(own).await?.is_some_and(|key| is_done_with_same_payload(&key, &own.event));
-        Ok(is_done && delete_done(own).await?)
-    }
-
-    async fn update(&mut self, event: &Event, fate: Fate, has_lease: bool) -> Result<(), StoreError> {
-        let (config, store) = (self.config.clone(), &self.config.store.clone());
-        match (fate, self.open_record()) {
-            // A replay may have found it done under today's key, which its record doesn't name.
-            (Fate::Duplicate, Some(own)) if self.is_new || event.is_done => delete_done(own).await.map(drop),
-            (Fate::Duplicate, Some(own)) => {
-                match sweep(own).await? || self.sweep_reformatted(event, own).await? {
-                    true => Ok(()),
-                    false => own.update(|stored, _| stored.progress.busy_until_age_ms = None).await.map(drop),
+async fn update(keeper: &mut Keeper, event: &Event, fate: Fate, has_lease: bool) -> Result<(), StoreError> {
+    let config = keeper.config.clone();
+    match (fate, keeper.open_record()) {
+        // A replay may have found it done under today's key, which its record doesn't name.
+        (Fate::Duplicate, Some(own)) if keeper.is_new || event.is_done => delete_done(own).await.map(drop),
+        (Fate::Duplicate, Some(own)) => match sweep(own).await? {
+            true => Ok(()),
+            false => own.update(|stored, _| stored.meta.busy_until_age_ms = None).await.map(drop),
+        },
+        (Fate::Continued, Some(own)) => {
+            let busy = own.update(|stored, age| {
+                stored.note_run(None);
+                (stored.meta.error, stored.meta.busy_until_age_ms) =
+                    (None, Some(as_millis(age + NEXT_SLICE_TIMEOUT)));
+            });
+            busy.await.map(drop)
+        }
+        (Fate::Failed { error, has_run }, own) if own.is_some() || event.job.is_none() => {
+            // An overloaded store is spared these writes.
+            let _permit = config.store.admit().await?;
+            let arrival = (!keeper.is_restored).then(|| keeper.arrival());
+            let error = (!error.is_empty()).then_some(error);
+            let change = |stored: &mut StoredRequest| {
+                stored.meta.busy_until_age_ms = None;
+                stored.meta.error = error.clone().or(stored.meta.error.take());
+                if has_run {
+                    stored.note_run(arrival);
                 }
-            }
-            (Fate::Continued, Some(own)) => {
-                let busy = own.update(|stored, age| {
-                    (stored.progress.is_unrun, stored.progress.error) = (false, None);
-                    stored.progress.busy_until_age_ms = Some(as_millis(age + NEXT_SLICE_TIMEOUT));
-                });
-                busy.await.map(drop)
-            }
-            (Fate::Failed { error, has_run }, own) if own.is_some() || event.job.is_none() => {
-                // An overloaded store is spared these writes.
-                let _permit = store.admit().await?;
-                let arrival = (has_run && !self.is_restored).then(|| self.arrival());
-                let error = (!error.is_empty()).then_some(error);
-                self.write_after_run(event, &|stored| {
-                    stored.progress.is_unrun &= !has_run;
-                    stored.progress.busy_until_age_ms = None;
-                    stored.progress.error = error.clone().or(stored.progress.error.take());
-                    note_run(stored, arrival);
-                })
-                .await
-            }
-            (fate @ (Fate::Failed { .. } | Fate::GivenUp), None) if has_lease && self.record.is_none() => {
-                let Some(key) = event.key() else { return Ok(()) };
-                let ttl = config.settings.ttl;
-                let _permit = store.admit().await?;
-                Marker::of_key(key)
-                    .for_event(event.delivery.note().message.as_deref())
-                    .write(store, if matches!(fate, Fate::GivenUp) { ttl.max(DEAD_LETTER_TTL) } else { ttl })
-                    .await
-            }
-            _ => Ok(()),
+            };
+            keeper.write_after_run(event, &change).await
         }
+        (fate @ (Fate::Failed { .. } | Fate::GivenUp), None) if has_lease && keeper.record.is_none() => {
+            let (Some(key), ttl) = (event.key(), config.settings.ttl) else { return Ok(()) };
+            let _permit = config.store.admit().await?;
+            let ttl = if matches!(fate, Fate::GivenUp) { ttl.max(DEAD_LETTER_TTL) } else { ttl };
+            marker_of(key, event).write(&config.store, ttl).await
+        }
+        _ => Ok(()),
     }
 }
 

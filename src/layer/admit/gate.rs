@@ -1,4 +1,4 @@
-//! Decides whether an event runs.
+//! `Gate`: loads an event's records, has `decide.rs` decide, and applies that until the event runs or has its response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,24 +6,33 @@ use std::time::Duration;
 use http::request::Parts;
 
 use super::alias::Alias;
-use super::claim;
-use super::copy;
-use super::history::HistoryCheck;
-use super::keeper::Keeper;
-use crate::inbox::close::discard;
-use crate::inbox::state::{Rerun, assess};
+use super::decide::{
+    Arrival, Decision, Keys, Policy, Request, Snapshot, Target, TodaysKey, Trigger, decide, gives_up,
+};
+use super::keeper::{Keeper, KnownMarker};
+use super::schedule::{self, Prepared};
+use super::{claim, entity, identity, load};
+use crate::inbox::reopen::reopen_for_replay;
 use crate::inbox::storage::letter::Source;
-use crate::inbox::storage::records::{EventRecord, read_key};
+use crate::inbox::storage::records::RequestRecord;
+use crate::inbox::storage::request::Binding;
+use crate::inbox::storage::restarts::Restarts;
 use crate::layer::config::Config;
-use crate::layer::read::key::Event;
-use crate::layer::read::replay::Replaying;
-use crate::layer::rejection::{Rejection, ReplayRefusal};
+use crate::layer::read::key::{Event, job_under};
+use crate::layer::read::replay::Restored;
+use crate::layer::rejection::{Acked, NotRun, Rejection, ReplayRefusal};
 use crate::layer::task_tracking;
-use pushonce_core::__private::{Acquired, ClaimOptions, EventTag, KeyHistory, NotAcquired, acquire};
-use pushonce_core::key::split;
+use pushonce_core::__private::{Acquired, Approval, ClaimOptions, NotAcquired, Terms, acquire};
 use pushonce_core::lease::{RunError, Skip};
+use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Progress, Verb};
 use pushonce_core::task::Caller;
+
+/// Each further decision follows a write, by this delivery or by a run that competes for its key.
+const MAX_DECISIONS: usize = 8;
+
+const OTHER_PAYLOAD: &str = "its key was used with another payload, or by other work: discard it, unless every step should \
+    run for it too, which `replay --from-start` does";
 
 /// An extension by which the proxy says that no handler can run now.
 #[derive(Debug, Clone, Copy)]
@@ -39,14 +48,30 @@ pub(in crate::layer) struct Gate<'a> {
 }
 
 /// The claims of the run, or `None` if it has no key.
-pub(super) type Admitted = Result<Option<Acquired>, Rejection>;
+pub(super) type Admitted = Result<Option<Acquired>, NotRun>;
 
 impl Gate<'_> {
     /// Admits a sender's delivery. `rejection` is why it can't run, if that is known already.
-    pub(in crate::layer) async fn admit(mut self, rejection: Option<Rejection>) -> Admitted {
-        let acquired = match self.claim_for_sender(rejection).await {
-            Err(Rejection::Parked(parked)) => return Err(Box::pin(self.wait_behind(parked)).await),
-            acquired => acquired?,
+    pub(in crate::layer) async fn admit_sent(mut self, rejection: Option<Rejection>) -> Admitted {
+        let mut rejection = rejection.or_else(|| self.check_service());
+        if rejection.is_none() && (self.event.task_id.is_some() || self.event.todays_job.is_some()) {
+            rejection = Box::pin(self.check_task_and_alias()).await.err();
+        }
+        let acquired = match (&self.event.job, rejection) {
+            (_, rejection) if self.config.stores_requests() => {
+                Box::pin(self.store_and_claim(rejection)).await?
+            }
+            (_, Some(why)) => return Err(why.into()),
+            (None, _) => None,
+            // The fast path: a key without a history needs no decision.
+            (Some(job), _) => match acquire(job, self.caller, &self.options()).await {
+                Ok(acquired) => {
+                    claim::inspect(&acquired, self.keeper, self.event);
+                    Some(acquired)
+                }
+                Err(NotAcquired::Undecided(key)) => Box::pin(self.decide_about(*key)).await?,
+                Err(why) => return Err(RunError::from(why).into()),
+            },
         };
         if self.config.serialize.is_none() {
             return Ok(acquired);
@@ -54,289 +79,392 @@ impl Gate<'_> {
         Box::pin(self.admit_to_entity(acquired)).await
     }
 
-    async fn claim_for_sender(&mut self, rejection: Option<Rejection>) -> Admitted {
-        let mut rejection = rejection.or_else(|| self.check_service().err());
-        if rejection.is_none() && self.event.task_id.is_some() {
-            rejection = Box::pin(self.check_task()).await.err();
-        }
-        if let Some(job) = self.event.todays_job.take().filter(|_| rejection.is_none()) {
-            match Box::pin(Alias::hold(&job, self.options())).await {
-                Ok(alias) => *self.alias = alias.map(Box::new),
-                Err(error) => rejection = Some(error.into()),
+    /// Admits a replay or a wake. `underived` is why today's rules find no key, entity or version.
+    pub(in crate::layer) async fn admit_restored(
+        mut self,
+        restored: Restored,
+        underived: Option<Rejection>,
+    ) -> Admitted {
+        let why = match self.claim_restored(restored, underived).await {
+            Err(NotRun::Rejected(why)) if gives_up(self.trigger(), &why) => why,
+            admitted => return admitted,
+        };
+        let reason = match why {
+            Rejection::Replay(ReplayRefusal::HistoryGone)
+                if self.keeper.open_record().is_some_and(|own| own.needs_own_payload()) =>
+            {
+                OTHER_PAYLOAD.to_owned()
             }
-        }
-        if self.config.stores_requests() {
-            return Box::pin(self.admit_stored(rejection)).await;
-        }
-        rejection.map_or(Ok(()), Err)?;
-        let Some(job) = &self.event.job else { return Ok(None) };
-        let options = ClaimOptions { defers: self.config.stores_dead_letters(), ..self.options() };
-        match acquire(job, self.caller, &options).await {
-            Ok(acquired) => Ok(Some(acquired)),
-            Err(NotAcquired::Failed(error)) if !self.config.allows_replay => Err(error.into()),
-            Err(not_acquired) => Box::pin(self.claim_again(Some(not_acquired))).await,
-        }
+            _ => format!("its timer could not run it: {}", self.config.error_to_store(&why)),
+        };
+        self.keeper.give_up(self.event, Source::Failures, &reason).await?;
+        Err(Acked::GivenUp(Box::new(why)).into())
     }
 
-    async fn admit_stored(&mut self, rejection: Option<Rejection>) -> Admitted {
-        let store = &self.config.store;
-        let permit = if self.event.is_admitted { None } else { Some(store.admit().await?) };
-        self.event.is_admitted = true;
-        let deferral = match rejection.map_or_else(|| self.prepare_deferral(), Err) {
-            Ok(deferral) => deferral,
-            Err(why) => {
-                let error = Some(self.config.error_to_store(&why));
-                let is_open = self.keeper.store_arrival(self.event, error).await?
-                    && !self.keeper.is_discarded_copy(self.event).await?;
-                return Err(if is_open { why } else { Rejection::Discarded });
-            }
+    async fn claim_restored(&mut self, restored: Restored, underived: Option<Rejection>) -> Admitted {
+        let Restored { record, from_start, allows_stale, skips_wait, wake, moved_to } = restored;
+        (self.event.from_start, self.event.allows_stale, self.event.skips_wait) =
+            (from_start, allows_stale, skips_wait);
+        (self.keeper.wake, self.keeper.moved_to) = (wake.map(Box::new), moved_to.map(Into::into));
+        let rejection =
+            self.event.fit_to_request(self.config, &record, underived).or_else(|| self.check_service());
+        if self.keeper.is_wake() && !skips_wait {
+            schedule::wait_out_skew(self.keeper, &record).await;
+        }
+        // Another replay may have had the lock of an event without a key.
+        let record = match record.key.is_none() && !self.keeper.is_wake() {
+            true => RequestRecord::read(record.at).await?,
+            false => Some(record),
         };
-        // A mark can't be taken back, and a lease isn't renewed while chunks are written.
-        let is_concurrent = self.config.settings.verb != Verb::AtMostOnce
-            && deferral.is_none()
-            && self.keeper.copy(self.event).fits()?;
-        let options = ClaimOptions { defers: true, ..self.options() };
-        let (event, keeper, prepared) = (&*self.event, &mut *self.keeper, deferral.as_ref());
+        self.keeper.record = record.filter(|record| !record.is_done()).map(Box::new);
+        let found = load::restored(self.keeper, self.event).await?;
+        let acquired = Box::pin(self.apply(found, rejection, None)).await?;
+        Box::pin(self.admit_to_entity(acquired)).await
+    }
+
+    /// Stores the request, and claims a new key at the same time. If both create their record, the event runs.
+    async fn store_and_claim(&mut self, rejection: Option<Rejection>) -> Admitted {
+        let permit = if self.event.is_admitted { None } else { Some(self.config.store.admit().await?) };
+        self.event.is_admitted = true;
+        let deferral = match rejection {
+            None if self.alias.is_none() => schedule::prepare_deferral(self.keeper, self.event),
+            rejection => rejection.map_or(Ok(None), Err),
+        };
+        let error = deferral.as_ref().err().map(|why| self.config.error_to_store(why));
+        // A mark can't be taken back, and a lease isn't renewed while chunks are written. A wait for an entity can be
+        // long, and the request's heartbeat begins when it is stored.
+        let is_concurrent = matches!(deferral, Ok(None))
+            && self.config.settings.verb != Verb::AtMostOnce
+            && self.keeper.arrived(self.event).fits()?;
+        let (options, event, keeper) = (self.options(), &*self.event, &mut *self.keeper);
+        let wait = deferral.as_ref().ok().and_then(Option::as_ref).map(|deferral| &deferral.wait);
         let stored = async move {
             let _permit = permit;
-            keeper.store_arrival_with(event, None, prepared).await
+            keeper.store_arrival(event, error, wait).await
         };
-        // A wait for the entity can be long, and the request's heartbeat begins when it is stored.
-        let job = event.job.as_ref().filter(|job| is_concurrent && job.entity.is_none());
-        let (stored, first) = match job {
+        let (stored, first) = match event.job.as_ref().filter(|job| is_concurrent && job.entity.is_none()) {
             Some(job) => tokio::join!(stored, async { Some(acquire(job, self.caller, &options).await) }),
             None => (stored.await, None),
         };
-        let has_same_key = self
-            .keeper
-            .record
-            .as_ref()
-            .is_none_or(|record| record.event.work_key().as_ref() == self.event.key());
-        let first = match first {
-            Some(Ok(acquired)) if matches!(stored, Ok(true)) && has_same_key && acquired.is_fresh() => {
-                return Ok(Some(acquired));
+        let is_own_key = matches!(stored, Ok(true)) && self.has_stored_key();
+        match first {
+            Some(Ok(acquired)) if is_own_key && acquired.is_fresh() => return Ok(Some(acquired)),
+            Some(Ok(acquired)) => acquired.give_back().await,
+            Some(Err(NotAcquired::Undecided(key))) if is_own_key => {
+                return Box::pin(self.decide_about(*key)).await;
             }
-            Some(Ok(acquired)) => {
-                acquired.give_back().await;
-                None
+            Some(Err(why)) if is_own_key => return Err(RunError::from(why).into()),
+            _ => {}
+        }
+        let (rejection, deferral) =
+            deferral.map_or_else(|why| (Some(why), None), |deferral| (None, deferral));
+        let found = match stored? {
+            true => self.load_sent(rejection.is_some(), deferral.is_some()).await?,
+            false => Snapshot { request: Request::Discarded, ..Snapshot::of(self.keeper, self.event) },
+        };
+        Box::pin(self.apply(found, rejection, deferral)).await
+    }
+
+    /// Loads what a stored delivery needs before its claim.
+    async fn load_sent(&mut self, is_rejected: bool, is_deferred: bool) -> Result<Snapshot, NotRun> {
+        let mut found = Snapshot::of(self.keeper, self.event);
+        match self.keeper.open_record() {
+            Some(own) if is_rejected || (is_deferred && own.is_pending()) => {
+                // Under its id alone, a deferred event is spared this read. Its wake checks in any case.
+                let may_collide = is_rejected || identity::may_share_id(self.config, self.event);
+                if may_collide && load::is_discarded_copy(self.keeper, self.event).await? {
+                    found.request = Request::Discarded;
+                }
             }
-            Some(Err(not_acquired)) => Some(not_acquired).filter(|_| has_same_key),
-            None => None,
+            Some(own) if !self.has_stored_key() => {
+                found.keys = load::both_keys(self.keeper, self.event, own).await?;
+            }
+            _ if self.event.job.is_none() => {
+                found.request = load::find_earlier(self.keeper, self.event, None).await?;
+            }
+            _ => {}
+        }
+        Ok(found)
+    }
+
+    /// Continues after a first claim that has found a key with a history.
+    async fn decide_about(&mut self, key: Stored) -> Admitted {
+        let mut found = Snapshot::of(self.keeper, self.event);
+        self.observe(&mut found, key).await?;
+        Box::pin(self.apply(found, None, None)).await
+    }
+
+    async fn observe(&mut self, found: &mut Snapshot, key: Stored) -> Result<(), NotRun> {
+        if !self.keeper.is_restored {
+            load::history(self.keeper, self.event, &self.arrival(false), &key, found).await?;
+        }
+        found.keys = Keys::Bound(Some(key));
+        Ok(())
+    }
+
+    async fn apply(
+        &mut self,
+        mut found: Snapshot,
+        mut rejection: Option<Rejection>,
+        mut deferral: Option<Prepared>,
+    ) -> Admitted {
+        for _ in 0..MAX_DECISIONS {
+            let arrival = self.arrival(deferral.is_some());
+            let terms = match decide(&self.policy(), &arrival, &found, rejection.take()) {
+                Decision::Run => return self.resume_task().await.map(|()| None),
+                Decision::Claim(terms) => terms,
+                Decision::Reopen => match self.reopen(&mut found).await? {
+                    true => Terms::default(),
+                    false => continue,
+                },
+                Decision::Bind { to, todays, restarts } => {
+                    self.bind(&mut found, to, todays, restarts).await?;
+                    continue;
+                }
+                Decision::Defer => {
+                    if schedule::defer(self.keeper, self.event, deferral.take()).await {
+                        return Err(Acked::Deferred.into());
+                    }
+                    found = self.load_sent(false, false).await?;
+                    continue;
+                }
+                Decision::Done { by, todays } => {
+                    self.set_aside(todays).await?;
+                    self.event.is_done = true;
+                    // No claim compares the payloads. A replay's operator is told who did the work.
+                    let by = by.filter(|key| !self.event.delivery.is_replay() && key.has_succeeded());
+                    by.iter()
+                        .for_each(|key| claim::warn_of_other_payload(self.config, self.event, &key.record));
+                    let conflict = by.is_some_and(|key| arrival.conflicts_with(&key.record));
+                    return Err(if conflict { Acked::DoneWithOtherPayload } else { Acked::Done }.into());
+                }
+                Decision::Duplicate(skip) => {
+                    if let Keys::Bound(Some(key)) = &found.keys
+                        && !key.record.is_rejected()
+                    {
+                        claim::warn_of_other_payload(self.config, self.event, &key.record);
+                    }
+                    return Err(skip.into());
+                }
+                Decision::CopyOfDeadLetter(skip) => {
+                    self.keeper.drop_new_request(self.event).await?;
+                    return Err(skip.into());
+                }
+                Decision::ListBehind(skip) => {
+                    self.keeper.list_behind_dead_letter(self.event).await?;
+                    return Err(skip.map_or(Acked::Listed.into(), Into::into));
+                }
+                Decision::WaitBehind(parked) => {
+                    schedule::wait_behind(self.keeper, self.event, &parked).await?;
+                    return Err(Acked::Waiting(parked.due_us).into());
+                }
+                Decision::Ack(why) => return Err(why.into()),
+                Decision::Refuse(why) => return Err(why.into()),
+            };
+            if !found.is_contended {
+                self.resume_task().await?;
+            }
+            match self.claim(&found, arrival, terms).await? {
+                Ok(acquired) => return self.confirm(acquired, &found).await,
+                Err(key) => self.observe(&mut found, *key).await?,
+            }
+            found.is_contended = true;
+        }
+        Err(Skip::InProgress { left: Duration::ZERO }.into())
+    }
+
+    /// The inner error is a record that needs another decision.
+    async fn claim(
+        &mut self,
+        found: &Snapshot,
+        arrival: Arrival,
+        terms: Terms,
+    ) -> Result<Result<Acquired, Box<Stored>>, NotRun> {
+        let (Some(job), Keys::Bound(seen)) = (&self.event.job, &found.keys) else {
+            return Err(Skip::InProgress { left: Duration::ZERO }.into());
         };
-        if !stored? {
-            return Err(Rejection::Discarded);
-        }
-        if let Some(deferral) = deferral {
-            self.defer(deferral).await?;
-        }
-        if !has_same_key {
-            self.choose_key(None).await?;
-        }
-        let Some(job) = self.event.job.as_ref().filter(|_| first.is_none()) else {
-            return self.claim_again(first).await;
-        };
-        let options = ClaimOptions { defers: true, ..self.options() };
+        let (policy, found) = (self.policy(), Snapshot { is_contended: true, ..found.clone() });
+        let decide = Box::new(move |key: &Stored| {
+            match decide(
+                &policy,
+                &arrival,
+                &Snapshot { keys: Keys::Bound(Some(key.clone())), ..found.clone() },
+                None,
+            ) {
+                Decision::Claim(terms) => Some(terms),
+                _ => None,
+            }
+        });
+        // Until a sender's delivery has seen a record, it hasn't looked for an earlier request either.
+        let is_loaded = seen.is_some() || self.keeper.is_restored;
+        let approval =
+            is_loaded.then(|| Arc::new(Approval { seen: seen.clone().map(|key| (key, terms)), decide }));
+        let options = ClaimOptions { approval, ..self.options() };
         match claim::claim(job, self.keeper, self.caller, &options).await {
-            Ok(acquired) => Ok(Some(acquired)),
-            Err(not_acquired) => self.claim_again(Some(not_acquired)).await,
+            Err(NotAcquired::Undecided(key)) => Ok(Err(key)),
+            acquired => Ok(Ok(acquired.map_err(RunError::from)?)),
         }
     }
 
-    /// Continues after a first claim that has found the key taken, or with a history of stored requests.
-    async fn claim_again(&mut self, first: Option<NotAcquired>) -> Admitted {
-        let previous = match first {
-            Some(NotAcquired::Failed(error)) => return Err(self.account_for_skip(error).await),
-            Some(NotAcquired::Deferred(previous)) => Some(previous),
-            Some(NotAcquired::Parked(parked)) => return Err(Rejection::Parked(parked)),
-            Some(NotAcquired::Stale(_)) | None => None,
+    async fn confirm(&mut self, acquired: Acquired, found: &Snapshot) -> Admitted {
+        let Keys::Bound(Some(previous)) = &found.keys else {
+            claim::inspect(&acquired, self.keeper, self.event);
+            return Ok(Some(acquired));
         };
-        if !self.keeper.find_earlier(self.event).await? {
-            return Err(Rejection::Discarded);
-        }
-        if previous.is_some()
-            && self.keeper.record.is_none()
-            && self.keeper.is_done_elsewhere(self.event).await?
-        {
-            return Err(Rejection::Done);
-        }
-        let acquired = match self.claim_checked(HistoryCheck::of(self.keeper)).await {
-            Err(Rejection::Run(error)) => return Err(self.account_for_skip(error).await),
-            acquired => acquired?,
-        };
-        let Some(acquired) = acquired else { return Ok(None) };
-        // Until the claim, a listing could take the request for a part of the key's last success, and delete it.
-        let has_succeeded = previous
-            .and_then(|previous| previous.record.receipt)
-            .is_some_and(|receipt| receipt.progress == Progress::Finished);
-        if has_succeeded && self.config.stores_requests() {
-            let stored = self.keeper.store_arrival(self.event, None).await;
+        // This delivery stores its request, a listing takes that for a part of the key's last success and deletes it,
+        // and only then does the claim end that success's window. So the request is stored again.
+        let has_succeeded =
+            previous.record.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Finished);
+        if has_succeeded && self.config.stores_requests() && !self.keeper.is_restored {
+            let stored = self.keeper.store_arrival(self.event, None, None).await;
             if !matches!(stored, Ok(true)) || !acquired.is_fresh() {
                 acquired.give_back().await;
-                let late = RunError::Skipped(Skip::InProgress { left: Duration::ZERO });
-                return Err(if stored? { late.into() } else { Rejection::Discarded });
+                let late = Skip::InProgress { left: Duration::ZERO };
+                return Err(if stored? { late.into() } else { Acked::Discarded.into() });
             }
         }
         claim::inspect(&acquired, self.keeper, self.event);
+        if self.config.keeps_requests && load::named_requests(previous).is_some() {
+            self.keeper.marker = KnownMarker::None;
+        }
         Ok(Some(acquired))
     }
 
-    async fn claim_checked(&mut self, check: Option<Arc<HistoryCheck>>) -> Admitted {
-        let Some(job) = &self.event.job else { return Ok(None) };
-        let options = ClaimOptions { history: check.clone().map(|check| check as _), ..self.options() };
-        match (claim::claim(job, self.keeper, self.caller, &options).await, check) {
-            (Err(NotAcquired::Deferred(key)), Some(check)) => Err(check.reject(&key)),
-            (acquired, _) => Ok(Some(acquired?)),
-        }
+    /// Returns false if the key has changed meanwhile.
+    async fn reopen(&self, found: &mut Snapshot) -> Result<bool, NotRun> {
+        let (Some(job), Keys::Bound(key)) = (&self.event.job, &mut found.keys) else { return Ok(false) };
+        let is_reopened;
+        (is_reopened, *key) = reopen_for_replay(&job.entry, key.take(), &self.keeper.id(self.event)).await?;
+        Ok(is_reopened)
     }
 
-    /// An event that is acked as the duplicate of a rejected one is stored, unless that one stands for it.
-    async fn account_for_skip(&mut self, error: RunError) -> Rejection {
-        let RunError::Skipped(Skip::Duplicate { receipt: Some(receipt), conflict }) = &error else {
-            return error.into();
+    /// Replaces the event's job, which has today's key.
+    async fn bind(
+        &mut self,
+        found: &mut Snapshot,
+        to: Target,
+        beside: TodaysKey,
+        restarts: bool,
+    ) -> Result<(), NotRun> {
+        let Keys::Unbound { stored, todays } = std::mem::replace(&mut found.keys, Keys::None) else {
+            return Ok(());
         };
-        // A lost event that was discarded may have its tombstone under another id.
-        if receipt.progress == Progress::Started && self.keeper.record.is_some() {
-            return match self.keeper.find_earlier(self.event).await {
-                Ok(true) => error.into(),
-                Ok(false) => Rejection::Discarded,
-                Err(error) => error.into(),
-            };
+        if restarts && self.config.newest.is_some() {
+            self.keeper.update_open(&|request| request.note_restart()).await?;
         }
-        let is_nacked = *conflict && copy::needs_own_payload(self.config, self.event);
-        if receipt.progress != Progress::Rejected || is_nacked || !self.config.allows_replay {
-            return error.into();
-        }
-        let has_same_id = receipt.message.is_some() && receipt.message == self.event.delivery.note().message;
-        self.store_unless_copy(has_same_id).await.err().unwrap_or_else(|| error.into())
-    }
-
-    async fn store_unless_copy(&mut self, has_same_id: bool) -> Result<(), Rejection> {
-        let own = self.keeper.tag(self.event);
-        let rejected = match self.event.key().filter(|_| !has_same_id || own.url.path.is_some()) {
-            Some(key) => read_key(&self.config.store, key)
-                .await?
-                .and_then(|stored| KeyHistory::of(&stored.record).claimant().cloned()),
-            None => None,
-        };
-        // Another URL may be another tenant's, whom the key rule has overlooked. Other attributes may be a correction.
-        let is_copy = match has_same_id {
-            true => rejected.is_none_or(|rejected| rejected.url.path == own.url.path),
-            false => rejected.is_some_and(|rejected| EventTag { name: own.name.clone(), ..rejected } == own),
-        };
-        if is_copy {
-            // The copy that has created this record can't delete it, now that this one has changed it.
-            if self.keeper.record.is_some() && !self.keeper.is_new {
-                self.keeper.find_earlier(self.event).await?;
+        self.set_aside(beside).await?;
+        let (key, record) = match (to, stored, todays) {
+            (Target::Stored, Some(stored), _) => (stored.key, stored.record),
+            (Target::Todays, _, Some(todays)) => {
+                self.keeper.rebind(&todays.key, Binding::Named).await?;
+                (todays.key, todays.record)
             }
-            if let Some(own) = self.keeper.record.take().filter(|_| self.keeper.is_new) {
-                // If it has replaced a tombstone, only a new one leads the next copy to the rejected key.
-                match own.event.work_key() == self.keeper.copy(self.event).work_key() {
-                    true => drop(own.delete().await?),
-                    false => drop(discard(self.config.store.clone(), own.event.id.clone()).await?),
+            (Target::Own, stored, todays) => {
+                let named = self.keeper.open_record().and_then(|own| own.named_key());
+                if let Some(named) = named.or(todays.or(stored).map(|candidate| candidate.key)) {
+                    self.keeper.rebind(&named, Binding::Own).await?;
                 }
+                let own = self.keeper.open_record().filter(|own| own.binding() == Binding::Own);
+                (
+                    own.and_then(|own| own.work_key())
+                        .ok_or(Rejection::Replay(ReplayRefusal::HistoryGone))?,
+                    None,
+                )
             }
-        } else if self.keeper.find_earlier(self.event).await? {
-            self.keeper.store_duplicate(self.event).await?;
+            _ => return Ok(()),
+        };
+        if let Some(own) = self.keeper.open_record().filter(|own| own.binding() == Binding::Own) {
+            Restarts::add(own).await?;
+        }
+        self.event.has_derived_key = self.event.key() == Some(&key);
+        self.event.job = Some(job_under(self.config, &self.event.delivery, key)?);
+        // A sender's claim reads the record again, and looks for an earlier request if the key has a history.
+        found.keys = Keys::Bound(record.filter(|_| self.keeper.is_restored));
+        found.request = load::own_request(self.keeper);
+        Ok(())
+    }
+
+    async fn set_aside(&mut self, todays: TodaysKey) -> Result<(), NotRun> {
+        if let (TodaysKey::Alias, Some(job)) = (todays, &self.event.job) {
+            *self.alias = Alias::hold(job, self.options()).await?.map(Box::new);
+        }
+        let has_redirect = self.keeper.open_record().is_some_and(|own| own.needs_redirect());
+        if todays != TodaysKey::Untouched && self.alias.is_none() && !has_redirect {
+            self.keeper.update_open(&|request| request.bind(Binding::Earlier)).await?;
         }
         Ok(())
     }
 
-    /// Admits a replay. `underived` is why today's rule finds no key.
-    pub(in crate::layer) async fn admit_replay(
-        mut self,
-        replaying: Replaying,
-        underived: Option<Rejection>,
-    ) -> Admitted {
-        self.admit_restored(replaying, underived).await
+    async fn admit_to_entity(&mut self, acquired: Option<Acquired>) -> Admitted {
+        let options = self.options();
+        Ok(entity::admit(self.event, self.head, self.keeper, self.caller, options, acquired).await?)
     }
 
-    pub(super) async fn admit_restored(
-        &mut self,
-        replaying: Replaying,
-        underived: Option<Rejection>,
-    ) -> Admitted {
-        match Box::pin(self.claim_for_replay(replaying, underived)).await {
-            Err(Rejection::Parked(parked)) => Err(self.wait_behind(parked).await),
-            acquired => Box::pin(self.admit_to_entity(acquired?)).await,
-        }
-    }
-
-    async fn claim_for_replay(&mut self, replaying: Replaying, underived: Option<Rejection>) -> Admitted {
-        let Replaying { record, from_start, allows_stale, skips_wait, wake, moved_to } = replaying;
-        (self.event.allows_stale, self.event.skips_wait) = (allows_stale, skips_wait);
-        (self.keeper.wake, self.keeper.moved_to) = (wake.map(Box::new), moved_to.map(Into::into));
-        // Another replay may have had the lock of an event without a key.
-        let record = if self.keeper.is_wake() { Some(record) } else { EventRecord::read(record.at).await? };
-        let record = record.filter(|record| !record.event.progress.is_done).ok_or(Rejection::Done)?;
-        if self.keeper.is_wake() {
-            // Whatever rejects it from here on must be able to list it.
-            self.keeper.record = Some(Box::new(record.clone()));
-        }
-        let stored = &record.event;
-        if !stored.is_open() {
-            return Err(ReplayRefusal::Closed.into());
-        }
-        if let (None, Rerun::Held { left }) = (&stored.key, assess(None, Some(&record)).rerun) {
-            return Err(RunError::Skipped(Skip::InProgress { left }).into());
-        }
-        let needs_key = stored.key.is_none() && stored.progress.is_unkeyed;
-        let lacks_version = self.config.newest.is_some() && self.event.version.is_none();
-        let lacks_entity =
-            stored.key.is_none() && self.config.serialize.is_some() && self.event.entity().is_none();
-        underived
-            .filter(|why| {
-                needs_key
-                    || lacks_version
-                    || lacks_entity
-                    || matches!(why, Rejection::Run(RunError::Store(_)))
-            })
-            .map_or(Ok(()), Err)?;
-        // The same rule can't always rebuild a key, which may have a prefix that only the sender's request explains.
-        let is_same_rule = match &stored.progress.rule {
-            Some(rule) => self.config.rule_tag().as_ref() == Some(rule),
-            None => (stored.key.as_deref().and_then(split).zip(self.event.key()))
-                .is_some_and(|(parts, derived)| parts.contains(&derived.text())),
-        };
-        if stored.key.is_some() && is_same_rule {
-            self.event.job.take_if(|job| stored.work_key().as_ref() != Some(&job.entry.key));
-        }
-        let is_incomplete = stored.source == Source::Incomplete;
-        self.keeper.record = Some(Box::new(record));
-        if self.keeper.is_discarded_copy(self.event).await? {
-            return Err(ReplayRefusal::Closed.into());
-        }
-        self.check_service()?;
-        self.choose_key(Some(from_start)).await?;
-        // The task of an incomplete run is completed, and stays so.
-        if let Some(follow) = self.config.follow.as_ref().filter(|_| !is_incomplete) {
-            if !self.keeper.is_wake() {
-                task_tracking::reopen(&**follow, &self.event.delivery).await?;
-            }
-            self.check_task().await?;
-        }
-        let check = HistoryCheck::of(self.keeper).filter(|_| !from_start);
-        let Some(acquired) = self.claim_checked(check).await? else { return Ok(None) };
-        claim::inspect(&acquired, self.keeper, self.event);
-        Ok(Some(acquired))
-    }
-
-    fn check_service(&self) -> Result<(), Rejection> {
+    fn check_service(&self) -> Option<Rejection> {
         let is_down = self.config.settings.verb == Verb::AtMostOnce
             && self.head.extensions.get::<ServiceDown>().is_some();
-        if is_down { Err(Rejection::ServiceDown) } else { Ok(()) }
+        is_down.then_some(Rejection::ServiceDown)
     }
 
-    fn check_task(&self) -> impl Future<Output = Result<(), Rejection>> + Send + '_ {
-        let (follow, event) = (&self.config.follow, &*self.event);
-        async move {
-            let (Some(follow), Some(id), Some(job)) = (follow, &event.task_id, &event.job) else {
-                return Ok(());
-            };
-            task_tracking::check_wanted(&**follow, id, &job.entry, &event.delivery).await
+    /// A redriven message may run under the key of an earlier rule, and then holds today's too.
+    async fn check_task_and_alias(&mut self) -> Result<(), Rejection> {
+        task_tracking::check_wanted(self.config, self.event).await?;
+        if let Some(job) = self.event.todays_job.take() {
+            *self.alias = Alias::hold(&job, self.options()).await?.map(Box::new);
+        }
+        Ok(())
+    }
+
+    /// The task of an incomplete run is completed, and stays so.
+    async fn resume_task(&mut self) -> Result<(), NotRun> {
+        let is_incomplete = self.keeper.open_record().is_some_and(|own| own.source == Source::Incomplete);
+        if let Some(follow) =
+            self.config.follow.as_ref().filter(|_| self.keeper.is_restored && !is_incomplete)
+        {
+            if !self.keeper.is_wake() {
+                task_tracking::resume(&**follow, &self.event.delivery).await?;
+            }
+            task_tracking::check_wanted(self.config, self.event).await?;
+        }
+        Ok(())
+    }
+
+    fn has_stored_key(&self) -> bool {
+        self.keeper.record.as_ref().is_none_or(|own| own.work_key().as_ref() == self.event.key())
+    }
+
+    fn trigger(&self) -> Trigger {
+        match &self.keeper.wake {
+            Some(token) => Trigger::Wake { timer: token.timer },
+            None if self.keeper.is_restored => Trigger::Replay { from_start: self.event.from_start },
+            None => Trigger::Sender,
         }
     }
 
-    pub(super) fn options(&self) -> ClaimOptions {
+    fn policy(&self) -> Policy {
+        let config = self.config;
+        Policy {
+            keeps_requests: config.keeps_requests,
+            has_timers: config.queue().is_some(),
+            ttl: config.settings.ttl,
+        }
+    }
+
+    fn arrival(&self, is_deferred: bool) -> Arrival {
+        let (event, digest) = (&*self.event, self.event.job.as_ref().and_then(|job| job.digest));
+        Arrival {
+            trigger: self.trigger(),
+            at_us: self.keeper.arrival(),
+            message: event.delivery.note().message,
+            tag: self.keeper.tag(event),
+            digests: [digest, event.canonical_digest(&self.head.headers)],
+            needs_own_payload: identity::needs_own_payload(self.config, event),
+            is_deferred,
+            can_wait: self.config.queue().is_some() && schedule::check_can_wait(self.keeper, event).is_ok(),
+        }
+    }
+
+    fn options(&self) -> ClaimOptions {
         claim::options(self.config, self.event, self.keeper, &self.head.headers)
     }
 }

@@ -1,15 +1,15 @@
-//! Admits an event: stores its request if the route keeps them, and claims its key. `finish.rs` updates the request when
-//! the result is known.
+//! Admits an event: may it run, and under which key?
+//!
+//! A sender's delivery, a replay and a wake all take three steps. `load.rs` reads the event's records, `decide.rs` has
+//! the rules as a pure function, and `gate.rs` applies its decision. `decisions.md` shows the rules as tables.
 
 pub(super) mod alias;
-mod choice;
-pub(super) mod claim;
-mod copy;
+mod claim;
+mod decide;
 pub(super) mod entity;
 pub(super) mod finish;
 pub(super) mod gate;
-mod history;
+mod identity;
 pub(super) mod keeper;
-mod rekey;
+mod load;
 pub(super) mod schedule;
-mod waiting;

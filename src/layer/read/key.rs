@@ -1,23 +1,24 @@
 //! Derives the keys of an event.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use http::Method;
 use http::request::Parts;
+use http::{HeaderMap, Method};
 
 use super::{isolation, version};
 use crate::delivery::Delivery;
+use crate::document::read_key;
+use crate::follow::Follow;
 use crate::inbox::reopen::reopen_for_redriven;
-use crate::inbox::storage::records::read_key;
+use crate::inbox::storage::request::{Binding, StoredRequest};
 use crate::key_rule::CONTINUED_KEY;
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, Unkeyed};
-use crate::layer::task_tracking;
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
 use pushonce_core::__private::EventVersion;
-use pushonce_core::key::{Consumer, InvalidKey, Key, join};
+use pushonce_core::key::{Consumer, InvalidKey, Key, join, split};
 use pushonce_core::lease::{Entry, Note, RunError};
 use pushonce_core::store::StoreError;
 use pushonce_core::store::record::{State, Verb};
@@ -33,6 +34,9 @@ pub(in crate::layer) struct Event {
     /// The run of an event that has no key, but an entity.
     pub(in crate::layer) keyless_job: Option<Box<Job>>,
     pub(in crate::layer) version: Option<Box<EventVersion>>,
+    value_digest: OnceLock<Option<Box<[u8; 32]>>>,
+    /// Whether an operator lets it run although its steps are gone.
+    pub(in crate::layer) from_start: bool,
     /// Whether an operator lets it run although it is stale.
     pub(in crate::layer) allows_stale: bool,
     /// Whether an operator lets it run before it is due.
@@ -58,6 +62,8 @@ impl Event {
             todays_job: None,
             keyless_job: None,
             version: None,
+            value_digest: OnceLock::new(),
+            from_start: false,
             allows_stale: false,
             skips_wait: false,
             task_id: None,
@@ -82,6 +88,38 @@ impl Event {
         job.map(|job| &job.entry.key)
     }
 
+    /// The digest of its payload in any formatting, if the route compares payloads.
+    pub(in crate::layer) fn canonical_digest(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
+        self.job.as_ref()?.digest?;
+        self.value_digest
+            .get_or_init(|| self.delivery.canonical_digest(headers).map(Box::new))
+            .as_deref()
+            .copied()
+    }
+
+    /// For a replay or a wake, whose request may have the key that today's rules don't find. `underived` is their error,
+    /// which is returned if the event can't run despite that.
+    pub(in crate::layer) fn fit_to_request(
+        &mut self,
+        config: &Config,
+        request: &StoredRequest,
+        underived: Option<Rejection>,
+    ) -> Option<Rejection> {
+        let lacks_part = request.binding() == Binding::Missing
+            || (config.newest.is_some() && self.version.is_none())
+            || (request.key.is_none() && config.serialize.is_some() && self.entity().is_none());
+        // The same rule can't always rebuild a key, which may have a prefix that only the sender's request explains.
+        let is_same_rule = match &request.meta.rule {
+            Some(rule) => config.rule_tag().as_ref() == Some(rule),
+            None => (request.key.as_deref().and_then(split).zip(self.key()))
+                .is_some_and(|(parts, derived)| parts.contains(&derived.text())),
+        };
+        if request.key.is_some() && is_same_rule {
+            self.job.take_if(|job| request.work_key().as_ref() != Some(&job.entry.key));
+        }
+        underived.filter(|why| lacks_part || matches!(why, Rejection::Run(RunError::Store(_))))
+    }
+
     /// Derives the keys and the version by today's rules.
     pub(in crate::layer) async fn derive_keys(
         &mut self,
@@ -102,7 +140,7 @@ impl Event {
 
     async fn derive_job(&mut self, config: &Config, method: &Method) -> Result<(), Rejection> {
         let delivery = &self.delivery;
-        let id = config.follow.as_deref().and_then(|follow| task_tracking::task_id(follow, delivery));
+        let id = config.follow.as_deref().and_then(|follow| task_id(follow, delivery));
         self.task_id = id.map(str::to_owned);
         let Some(key) = find_key(config, method, delivery, id)? else {
             if !config.is_disabled {
@@ -140,6 +178,11 @@ impl Event {
         self.job = Some(job);
         Ok(())
     }
+}
+
+/// The id of the message's task, if it has one.
+pub(in crate::layer) fn task_id<'a>(follow: &dyn Follow, delivery: &'a Delivery) -> Option<&'a str> {
+    delivery.attribute(follow.attribute()).filter(|id| !id.trim().is_empty() && follow.is_id(id))
 }
 
 /// `None` if the message has no key and the layer allows that. A message without an entity is rejected, because it could

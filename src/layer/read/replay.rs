@@ -6,11 +6,11 @@ use http::{HeaderName, HeaderValue};
 use http_body::Body;
 
 use crate::body::{self, Limits};
-use crate::delivery::Delivery;
-use crate::inbox::storage::event::{Grant, StoredEvent};
-use crate::inbox::storage::grant::{self, GRANT_HEADER};
-use crate::inbox::storage::records::EventRecord;
-use crate::inbox::storage::request::{Format, StoredRequest, Supplied, full_uri};
+use crate::delivery::{Delivery, GRANT_HEADER};
+use crate::inbox::storage::grant;
+use crate::inbox::storage::http::{Format, HttpRequest, Supplied, full_uri};
+use crate::inbox::storage::records::RequestRecord;
+use crate::inbox::storage::request::{Grant, StoredRequest};
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, ReplayRefusal};
 use crate::timer::wake::Token;
@@ -20,9 +20,9 @@ use pushonce_core::store::BoxError;
 const RECEIVED_AT: HeaderName = HeaderName::from_static("pushonce-received-at");
 const MAX_SUPPLIED_BYTES: usize = 256 * 1024;
 
-/// The stored event that a delivery replays.
-pub(in crate::layer) struct Replaying {
-    pub(in crate::layer) record: EventRecord,
+/// The stored request of a replay or a wake, and what its grant allows.
+pub(in crate::layer) struct Restored {
+    pub(in crate::layer) record: RequestRecord,
     pub(in crate::layer) from_start: bool,
     pub(in crate::layer) allows_stale: bool,
     pub(in crate::layer) skips_wait: bool,
@@ -37,38 +37,38 @@ pub(in crate::layer) async fn read_replay<B>(
     config: &Config,
     head: &mut Parts,
     body: B,
-) -> Result<(Delivery, Replaying), Rejection>
+) -> Result<(Delivery, Restored), Rejection>
 where
     B: Body<Error: Into<BoxError>>,
 {
     let (grant, record, secret) = redeem(config, head).await?;
-    let request = find_request(config, &record.event, head, grant.has_moved)?;
+    let request = find_request(config, &record, head, grant.has_moved)?;
     let moved_to = grant.has_moved.then(|| full_uri(head).path().to_owned());
     let supplied = read_supplied(&grant, &secret, body).await?;
-    let delivery = rebuild(config, &record.event, request, &supplied, head)?;
+    let delivery = rebuild(config, &record, request, &supplied, head)?;
     let Grant { from_start, allows_stale, skips_wait, .. } = grant;
-    Ok((delivery, Replaying { record, from_start, allows_stale, skips_wait, wake: None, moved_to }))
+    Ok((delivery, Restored { record, from_start, allows_stale, skips_wait, wake: None, moved_to }))
 }
 
 /// The event's request, if it belongs to this route.
 pub(super) fn find_request<'a>(
     config: &Config,
-    event: &'a StoredEvent,
+    event: &'a StoredRequest,
     head: &Parts,
     has_moved: bool,
-) -> Result<&'a StoredRequest, ReplayRefusal> {
-    let is_here = |request: &&StoredRequest| {
+) -> Result<&'a HttpRequest, ReplayRefusal> {
+    let is_here = |request: &&HttpRequest| {
         request.method == head.method.as_str()
             && (has_moved || request.target_path() == full_uri(head).path())
             && event.consumer.as_deref() == Some(config.consumer.as_str())
     };
-    event.request.as_deref().filter(is_here).ok_or(ReplayRefusal::OtherRoute)
+    event.http.as_deref().filter(is_here).ok_or(ReplayRefusal::OtherRoute)
 }
 
 pub(super) fn rebuild(
     config: &Config,
-    event: &StoredEvent,
-    request: &StoredRequest,
+    event: &StoredRequest,
+    request: &HttpRequest,
     supplied: &Supplied,
     head: &mut Parts,
 ) -> Result<Delivery, Rejection> {
@@ -81,7 +81,7 @@ pub(super) fn rebuild(
     Ok(delivery)
 }
 
-async fn redeem(config: &Config, head: &Parts) -> Result<(Grant, EventRecord, String), Rejection> {
+async fn redeem(config: &Config, head: &Parts) -> Result<(Grant, RequestRecord, String), Rejection> {
     if !config.allows_replay || config.is_disabled {
         return Err(ReplayRefusal::NotAllowed.into());
     }
@@ -112,8 +112,8 @@ where
 }
 
 fn restore(
-    event: &StoredEvent,
-    request: &StoredRequest,
+    event: &StoredRequest,
+    request: &HttpRequest,
     supplied: &Supplied,
     head: &mut Parts,
 ) -> Result<Delivery, Rejection> {

@@ -25,8 +25,7 @@ pub(super) async fn read(
     let mut text = rule.resolve(delivery)?;
     // A dead letter that Pub/Sub has forwarded is redriven with its own id, and only its entry has the original time.
     if let (None, Some(id)) = (&text, delivery.attribute(REDRIVEN_FROM))
-        && let Some(time) =
-            records::find(&config.store, id).await?.and_then(|letter| letter.event.published_at)
+        && let Some(time) = records::find(&config.store, id).await?.and_then(|letter| letter.published_at)
     {
         let time = time.to_rfc3339_opts(SecondsFormat::AutoSi, true);
         text = rule.resolve(&delivery.clone().with_attribute(FIRST_PUBLISHED, time))?;

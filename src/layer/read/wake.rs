@@ -2,11 +2,11 @@
 
 use http::request::Parts;
 
-use super::replay::{Replaying, find_request, rebuild};
+use super::replay::{Restored, find_request, rebuild};
 use crate::body::{self, Buffered};
 use crate::delivery::Delivery;
+use crate::inbox::storage::http::Supplied;
 use crate::inbox::storage::records::Space;
-use crate::inbox::storage::request::Supplied;
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, ReplayRefusal, WakeRefusal};
 use crate::timer::dispatch::LocalWake;
@@ -16,7 +16,7 @@ use crate::timer::wake::Token;
 pub(in crate::layer) async fn read_wake(
     config: &Config,
     head: &mut Parts,
-) -> Result<Option<(Delivery, Replaying, Buffered)>, Rejection> {
+) -> Result<Option<(Delivery, Restored, Buffered)>, Rejection> {
     if config.queue().is_none() {
         return Err(WakeRefusal::NoTimers.into());
     }
@@ -32,27 +32,27 @@ pub(in crate::layer) async fn read_wake(
     }
     let _permit = config.store.admit().await?;
     let record = Space::Requests.read(&config.store, &token.request).await?;
-    let Some(record) = record.filter(|record| record.event.is_open() && !record.event.is_given_up()) else {
+    let Some(record) = record.filter(|record| record.is_pending()) else {
         return Ok(None);
     };
     if local.is_none() {
         // Its own request is gone, and would be asked for until the task expires.
-        if record.event.waiter().received_us != token.received_us {
+        if record.waiter().received_us != token.received_us {
             return Ok(None);
         }
-        if record.event.progress.wait.as_ref().is_none_or(|wait| !wait.accepts(&token.secret)) {
+        if record.meta.wait.as_ref().is_none_or(|wait| !wait.accepts(&token.secret)) {
             return Err(WakeRefusal::Unknown.into());
         }
         config.wake_lookups.refund();
     }
-    let buffered = body::reserve(record.event.data_len, config.limits)?;
-    let Some(record) = record.with_payload().await?.filter(|record| record.event.is_open()) else {
+    let buffered = body::reserve(record.data_len, config.limits)?;
+    let Some(record) = record.with_payload().await?.filter(|record| record.is_open()) else {
         return Ok(None);
     };
-    let request = find_request(config, &record.event, head, false)?;
-    let delivery = rebuild(config, &record.event, request, &Supplied::default(), head)?;
+    let request = find_request(config, &record, head, false)?;
+    let delivery = rebuild(config, &record, request, &Supplied::default(), head)?;
     let skips_wait = local.is_some_and(|local| local.skips_wait());
-    let replaying = Replaying {
+    let restored = Restored {
         record,
         from_start: false,
         allows_stale: false,
@@ -60,5 +60,5 @@ pub(in crate::layer) async fn read_wake(
         wake: Some(token),
         moved_to: None,
     };
-    Ok(Some((delivery, replaying, buffered)))
+    Ok(Some((delivery, restored, buffered)))
 }

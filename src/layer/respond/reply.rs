@@ -10,15 +10,16 @@ use crate::layer::admit::finish::Fate;
 use crate::layer::config::{Config, Mode};
 use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
-use crate::layer::rejection::Rejection;
-use crate::layer::run::end::{Finished, Incomplete, RunEnd};
+use crate::layer::rejection::{Acked, NotRun, Rejection};
+use crate::layer::run::end::{RunEnd, RunNotes};
+use crate::layer::run::handler::inner_verdict;
 use crate::layer::stored_response;
 use pushonce_core::chain::chain;
-use pushonce_core::lease::{Entry, RunError, Skip};
+use pushonce_core::lease::{AfterCommit, DeadLetter, Entry, Lease, RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
 use pushonce_core::store::BoxError;
 use pushonce_core::store::record::{Progress, Verb};
-use pushonce_core::verbs::Uncertain;
+use pushonce_core::verbs::{Ran, Uncertain};
 
 /// The largest `Retry-After`, in seconds: the longest backoff of Pub/Sub.
 const MAX_RETRY_AFTER: u64 = 600;
@@ -64,24 +65,24 @@ impl Reply {
         config: &Config,
         route: &Route,
         event: &Event,
-        why: Rejection,
+        why: NotRun,
     ) -> (Self, Fate) {
+        let why = match why {
+            NotRun::Rejected(why) => why,
+            NotRun::Acked(why) => {
+                let (end, fate) = match why {
+                    // The run of an earlier wake may have crashed before it updated its task.
+                    Acked::Done | Acked::DoneWithOtherPayload => {
+                        (event.is_wake().then_some(End::Completed(None)), Fate::Duplicate)
+                    }
+                    Acked::GivenUp(_) => (Some(End::DeadLettered), Fate::Unchanged),
+                    _ => (None, Fate::Unchanged),
+                };
+                return (Self { end, ..Self::new(why.verdict(), why) }, fate);
+            }
+        };
         let is_closed = matches!(why, Rejection::Unwanted { .. });
         let reply = match why {
-            Rejection::Done | Rejection::DoneWithOtherPayload => {
-                // The run of an earlier wake may have crashed before it updated its task.
-                let end = event.is_wake().then_some(End::Completed(None));
-                return (Self { end, ..Self::rejected(config, why) }, Fate::Duplicate);
-            }
-            Rejection::Discarded | Rejection::Listed | Rejection::Deferred | Rejection::Parked(_) => {
-                return (Self::rejected(config, why), Fate::Unchanged);
-            }
-            Rejection::GivenUp(_) => {
-                return (
-                    Self { end: Some(End::DeadLettered), ..Self::rejected(config, why) },
-                    Fate::Unchanged,
-                );
-            }
             // Its request stays, so that the operator can still override this.
             Rejection::Stale { .. } if event.delivery.is_replay() => {
                 let reply = Self::rejected(config, why);
@@ -110,85 +111,145 @@ impl Reply {
         (reply, fate)
     }
 
-    pub(in crate::layer) fn from_run(config: &Config, event: &Event, finished: Finished) -> (Self, Fate) {
-        let Finished { end, lease, handler_status, diagnosis, incomplete, is_stale } = finished;
-        let dead_letter = |status| Verdict::new(Outcome::DeadLettered, status);
-        let reply = match end {
-            RunEnd::Succeeded { response, result, uncertain } => {
-                let outcome = match uncertain {
-                    _ if event.job.is_none() => Outcome::Unguarded,
-                    None => Outcome::Ran,
-                    Some(_) => Outcome::Uncertain,
-                };
-                // Pub/Sub acks only some of the successes, so it gets 200 for each.
-                let status = if config.mode == Mode::Api { response.status() } else { StatusCode::OK };
-                Self {
-                    verdict: Verdict::new(outcome, status),
-                    response,
-                    handler_status,
-                    error: uncertain
-                        .map(|why| format!("done, but not recorded, so it may run again: {why}").into()),
-                    end: Some(End::Completed(result)),
-                    recorded: uncertain.is_none(),
-                    has_own_status: false,
+    /// `lease` is `None` if the event has no key, or its handler never began.
+    pub(in crate::layer) fn from_run(
+        config: &Config,
+        event: &Event,
+        lease: Option<&Lease>,
+        Ran { result, uncertain, .. }: Ran<()>,
+        RunNotes { end, handler_status, diagnosis }: RunNotes,
+    ) -> (Self, Fate) {
+        let new = |outcome, status, error: BoxError| Self {
+            handler_status,
+            ..Self::new(Verdict::new(outcome, status), error)
+        };
+        let completed = || Some(End::Completed(lease.and_then(Lease::result)));
+        let succeeded =
+            |response| Self { end: completed(), ..Self::succeeded(config, event, response, uncertain) };
+        let failed = |reply: Self| {
+            let fate = reply.failed(config, diagnosis, lease.is_some() || event.job.is_none());
+            (reply, fate)
+        };
+        let (reply, fate) = match (result, end) {
+            (Ok(()), Some(RunEnd::Succeeded(response))) => (succeeded(response), Fate::Succeeded),
+            (Ok(()), Some(RunEnd::Incomplete { response, .. })) => (succeeded(response), Fate::Incomplete),
+            (Ok(()), _) => (succeeded(Response::default()), Fate::Succeeded),
+            (Err(RunError::Work(error)), end) => match end {
+                Some(RunEnd::Incomplete { is_stored: true, .. }) if event.delivery.is_replay() => {
+                    let error = "the replay has left a step unfinished".into();
+                    return (new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR, error), Fate::GivenUp);
                 }
-            }
-            RunEnd::FailedAfterCommit { error, result } => {
-                Self { end: Some(End::Completed(result)), ..Self::new(outcome_of(&*error), error) }
-            }
-            RunEnd::Failed { error, verdict, response } => Self { response, ..Self::new(verdict, error) },
-            RunEnd::GivenUp { error, uncertain: None } if is_stale && event.delivery.is_replay() => Self {
-                end: Some(End::DeadLettered),
-                ..Self::new(Verdict::new(Outcome::Stale, StatusCode::OK), error)
-            },
-            RunEnd::GivenUp { error, uncertain: None } => {
-                Self { end: Some(End::DeadLettered), ..Self::new(dead_letter(StatusCode::OK), error) }
-            }
-            RunEnd::GivenUp { error, uncertain: Some(uncertain) } => {
-                let (status, why) = match uncertain {
-                    // The message is in the topic. A nack would publish it again.
-                    Uncertain::Unrecorded => (StatusCode::OK, "but not recorded yet"),
-                    // Another run has the key, and its result counts.
-                    Uncertain::FencedOut => {
-                        (StatusCode::INTERNAL_SERVER_ERROR, "but another run has the key now")
+                Some(RunEnd::Incomplete { response, is_stored: true }) => {
+                    (succeeded(response), Fate::GivenUp)
+                }
+                Some(RunEnd::NotRouted(response, why)) => {
+                    let status = response.status();
+                    failed(Self {
+                        response,
+                        handler_status: Some(status),
+                        ..new(Outcome::Refused, status, why.into())
+                    })
+                }
+                _ if error.is::<AfterCommit>() => {
+                    let fate = if matches!(end, Some(RunEnd::Incomplete { .. })) {
+                        Fate::Incomplete
+                    } else {
+                        Fate::Succeeded
+                    };
+                    (Self { end: completed(), handler_status, ..Self::new(outcome_of(&*error), error) }, fate)
+                }
+                Some(RunEnd::Stale) if uncertain.is_none() && event.delivery.is_replay() => (
+                    Self { end: Some(End::DeadLettered), ..new(Outcome::Stale, StatusCode::OK, error) },
+                    Fate::GivenUp,
+                ),
+                Some(RunEnd::GivenUp | RunEnd::Stale) => match Self::given_up(error, uncertain) {
+                    reply if reply.end.is_some() => (Self { handler_status, ..reply }, Fate::GivenUp),
+                    reply => failed(Self { handler_status, ..reply }),
+                },
+                Some(RunEnd::NotGivenUp) => {
+                    failed(new(Outcome::DeadLettered, StatusCode::INTERNAL_SERVER_ERROR, error))
+                }
+                Some(RunEnd::Continued) => (new(Outcome::Continued, StatusCode::OK, error), Fate::Continued),
+                Some(RunEnd::Parked(verdict, why)) => {
+                    let handler_status = handler_status.filter(|_| verdict.outcome == Outcome::Failed);
+                    let reply = Self { handler_status, ..Self::new(verdict, why) };
+                    if verdict.status == StatusCode::ACCEPTED {
+                        (reply, Fate::Unchanged)
+                    } else {
+                        failed(reply)
                     }
-                };
-                let error = format!(
-                    "sent to the dead letters, {why}: {}",
-                    error.source().map(chain).unwrap_or_default()
-                );
-                let end = status.is_success().then_some(End::DeadLettered);
-                Self { recorded: false, end, ..Self::new(dead_letter(status), error) }
-            }
-            RunEnd::NotGivenUp(error) => Self::new(dead_letter(StatusCode::INTERNAL_SERVER_ERROR), error),
-            RunEnd::Continued(error) => Self::new(Verdict::new(Outcome::Continued, StatusCode::OK), error),
-            RunEnd::Parked(verdict, why) => Self::new(verdict, why),
-            RunEnd::Aborted(error) => Self::new(outcome_of(&error), error),
-        };
-        let fate = match &reply.end {
-            Some(End::Completed(_))
-                if incomplete == Some(Incomplete::Stored) && event.delivery.is_replay() =>
-            {
-                let verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR);
-                return (Self::new(verdict, "the replay has left a step unfinished"), Fate::GivenUp);
-            }
-            Some(End::Completed(_)) => match incomplete {
-                None => Fate::Succeeded,
-                Some(Incomplete::Stored) => Fate::GivenUp,
-                Some(Incomplete::Listed) => Fate::Incomplete,
+                }
+                Some(RunEnd::Failed { verdict, response }) => {
+                    let error = match DeadLetter::find(&*error) {
+                        Some(_) => format!(
+                            "this route stores no dead letters, and has no topic for them: {}",
+                            chain(&*error)
+                        )
+                        .into(),
+                        None => error,
+                    };
+                    failed(Self { response, handler_status, ..Self::new(verdict, error) })
+                }
+                _ => {
+                    let verdict = match outcome_of(&*error) {
+                        // A panic or the time limit.
+                        found @ Verdict { outcome: Outcome::Failed, .. } => found,
+                        found => inner_verdict(found, StatusCode::INTERNAL_SERVER_ERROR),
+                    };
+                    failed(Self { handler_status, ..Self::new(verdict, error) })
+                }
             },
-            Some(_) => Fate::GivenUp,
-            None if reply.verdict.outcome == Outcome::Continued => Fate::Continued,
-            None if reply.verdict.status == StatusCode::ACCEPTED => Fate::Unchanged,
-            None => reply.failed(config, diagnosis, lease.is_some() || event.job.is_none()),
+            // The store, a shutdown or the handler's own transaction has decided.
+            (Err(error), _) => failed(Self::new(outcome_of(&error), error)),
         };
-        let reply = Self { handler_status, ..reply };
         // `at_most_once` marked the key before the work began, so there is no second run.
         if config.settings.verb == Verb::AtMostOnce && lease.is_some() && !reply.verdict.status.is_success() {
             let verdict = Verdict::new(Outcome::Lost, reply.verdict.status);
             return (Self { verdict, end: Some(End::Lost), recorded: true, ..reply }, fate);
         }
         (reply, fate)
+    }
+
+    fn succeeded(
+        config: &Config,
+        event: &Event,
+        response: Response<Bytes>,
+        uncertain: Option<Uncertain>,
+    ) -> Self {
+        let outcome = match uncertain {
+            _ if event.job.is_none() => Outcome::Unguarded,
+            None => Outcome::Ran,
+            Some(_) => Outcome::Uncertain,
+        };
+        // Pub/Sub acks only some of the successes, so it gets 200 for each.
+        let status = if config.mode == Mode::Api { response.status() } else { StatusCode::OK };
+        Self {
+            verdict: Verdict::new(outcome, status),
+            handler_status: Some(response.status()),
+            response,
+            error: uncertain.map(|why| format!("done, but not recorded, so it may run again: {why}").into()),
+            end: None,
+            recorded: uncertain.is_none(),
+            has_own_status: false,
+        }
+    }
+
+    fn given_up(error: BoxError, uncertain: Option<Uncertain>) -> Self {
+        let doubt = |why| {
+            format!("sent to the dead letters, {why}: {}", error.source().map(chain).unwrap_or_default())
+                .into()
+        };
+        let (status, error) = match uncertain {
+            None => (StatusCode::OK, error),
+            // The message is in the topic. A nack would publish it again.
+            Some(Uncertain::Unrecorded) => (StatusCode::OK, doubt("but not recorded yet")),
+            // Another run has the key, and its result counts.
+            Some(Uncertain::FencedOut) => {
+                (StatusCode::INTERNAL_SERVER_ERROR, doubt("but another run has the key now"))
+            }
+        };
+        let (end, recorded) = (status.is_success().then_some(End::DeadLettered), uncertain.is_none());
+        Self { end, recorded, ..Self::new(Verdict::new(Outcome::DeadLettered, status), error) }
     }
 
     fn failed(&self, config: &Config, diagnosis: Option<String>, has_run: bool) -> Fate {

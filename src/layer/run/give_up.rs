@@ -2,7 +2,7 @@
 
 use chrono::SecondsFormat;
 
-use super::end::Stop;
+use super::end::RunEnd;
 use super::handler::Unsuccessful;
 use super::republish::{InvalidMessage, RepublishError, copy_message, prove, publish};
 use crate::inbox::storage::letter::Source;
@@ -35,7 +35,7 @@ pub(super) async fn give_up_if_due(
     lease: Option<&Lease>,
     failed: Unsuccessful,
     max_failures: Option<u32>,
-) -> (Option<Stop>, BoxError) {
+) -> (Option<RunEnd>, BoxError) {
     let failures = match lease.filter(|_| max_failures.is_some()) {
         Some(lease) => lease
             .failed_runs()
@@ -53,10 +53,10 @@ pub(super) async fn give_up_if_due(
         None => return (None, failed),
     };
     match give_up(config, event, keeper, lease, source, truncate_reason(&reason)).await {
-        Ok(()) => (Some(Stop::GivenUp), Rejected { source: failed }.into()),
+        Ok(()) => (Some(RunEnd::GivenUp), Rejected { source: failed }.into()),
         Err(NotOurs::Committed) => (None, failed),
         Err(NotOurs::Unknown(why)) => (
-            Some(Stop::NotGivenUp),
+            Some(RunEnd::NotGivenUp),
             RepublishError { what: "not sent to the dead letters", why, source: failed }.into(),
         ),
     }
@@ -109,7 +109,7 @@ pub(super) async fn give_up(
 ) -> Result<(), NotOurs> {
     let not_stored = |error| NotOurs::Unknown(chain(&error));
     if let Some(lease) = lease.filter(|_| config.stores_dead_letters()) {
-        lease.retain_for_dead_letter(&keeper.id(event)).await;
+        lease.retain_for_dead_letter(keeper.id(event), keeper.tag(event)).await;
     }
     let limit = prove(lease).await?;
     if let Some(lease) = lease {

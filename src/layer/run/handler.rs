@@ -227,7 +227,7 @@ fn describe(response: &Response<Bytes>) -> Option<String> {
 
 /// The outcome for the layer of an error inside the handler. A duplicate or an outage inside the handler is a failure
 /// of the handler, because it says nothing about the layer's own key.
-pub(super) fn inner_verdict(found: Verdict, status: StatusCode) -> Verdict {
+pub(in crate::layer) fn inner_verdict(found: Verdict, status: StatusCode) -> Verdict {
     match found.outcome {
         Outcome::InProgress | Outcome::Misuse => found,
         _ => Verdict::new(Outcome::Failed, status),

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use super::end::Stop;
+use super::end::RunEnd;
 use super::handler::Unsuccessful;
 use crate::inbox::storage::wait::WaitReason;
 use crate::layer::admit::keeper::Keeper;
-use crate::layer::admit::schedule::Plan;
+use crate::layer::admit::schedule::{Plan, check_can_wait, schedule};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::rejection::WaitsUntil;
@@ -33,13 +33,19 @@ pub(super) enum Retry {
 }
 
 impl Retry {
-    /// For a run that has not asked for anything.
-    pub(super) fn by_default(keeper: &Keeper) -> Self {
-        if keeper.owns_retries() { Self::WithBackoff } else { Self::BySender }
+    /// For a run that has not asked for anything. No sender retries an event that was acked for a timer.
+    pub(super) fn by_default(config: &Config, keeper: &Keeper) -> Self {
+        let has_waited = keeper.open_record().is_some_and(|own| own.is_pending() && own.meta.wait.is_some());
+        if has_waited && keeper.is_restored && config.queue().is_some() {
+            Self::WithBackoff
+        } else {
+            Self::BySender
+        }
     }
 
     /// Replaces the failure if it asks for a timer that it can't have.
     pub(super) fn of(
+        config: &Config,
         event: &Event,
         keeper: &Keeper,
         lease: Option<&Lease>,
@@ -49,9 +55,9 @@ impl Retry {
         let of_steps =
             lease.filter(|_| DeadLetter::find(failed.error()).is_none()).and_then(Lease::longest_delay);
         let Some(delay) = RetryAfter::find(failed.error()).max(of_steps) else {
-            return Self::by_default(keeper);
+            return Self::by_default(config, keeper);
         };
-        let Err(why) = keeper.check_can_wait(event) else { return Self::After(delay) };
+        let Err(why) = check_can_wait(keeper, event) else { return Self::After(delay) };
         *failed = misuse(why);
         Self::BySender
     }
@@ -86,16 +92,21 @@ pub(super) fn plan_sleep(
         return (!has_failed).then(|| Err(Unsuccessful::Error(why.into())));
     }
     let plan = Plan { reason: WaitReason::Sleep, step: Some(name), due_us: until_us };
-    Some(keeper.check_can_wait(event).map(|()| plan).map_err(misuse))
+    Some(check_can_wait(keeper, event).map(|()| plan).map_err(misuse))
 }
 
 /// Parks a run that has not failed. It counts as no run, even if it gets no timer.
-pub(super) async fn pause(event: &Event, keeper: &mut Keeper, lease: &Lease, plan: Plan) -> (Stop, BoxError) {
+pub(super) async fn pause(
+    event: &Event,
+    keeper: &mut Keeper,
+    lease: &Lease,
+    plan: Plan,
+) -> (RunEnd, BoxError) {
     let error = keeper.stored_error().filter(|_| plan.reason != WaitReason::Sleep);
     let stop = match park(event, keeper, lease, plan, error).await {
-        Ok(until) => Stop::Parked(Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED), until.into()),
+        Ok(until) => RunEnd::Parked(Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED), until.into()),
         Err(why) => {
-            Stop::Parked(Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE), why.into())
+            RunEnd::Parked(Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE), why.into())
         }
     };
     (stop, Continued.into())
@@ -108,7 +119,7 @@ pub(super) async fn retry_later(
     keeper: &mut Keeper,
     lease: &Lease,
     (retry, error): (Retry, &str),
-) -> Option<Stop> {
+) -> Option<RunEnd> {
     let (reason, outcome, delay) = match retry {
         Retry::BySender => return None,
         Retry::After(delay) => (WaitReason::RetryAfter, Outcome::Waiting, delay),
@@ -117,9 +128,9 @@ pub(super) async fn retry_later(
             (WaitReason::Backoff, Outcome::Failed, random::jitter(backoff.min(MAX_BACKOFF)))
         }
     };
-    let plan = keeper.plan(reason, delay);
+    let plan = Plan::after(keeper, reason, delay);
     match park(event, keeper, lease, plan, Some(config.text_to_store(error))).await {
-        Ok(until) => Some(Stop::Parked(
+        Ok(until) => Some(RunEnd::Parked(
             Verdict::new(outcome, StatusCode::ACCEPTED),
             format!("{error}; {until}").into(),
         )),
@@ -143,7 +154,7 @@ async fn park(
         NotOurs::Committed => "it can't wait, because it has committed its key".to_owned(),
         NotOurs::Unknown(why) => format!("it can't wait, because {why}"),
     })?;
-    let parked = keeper.schedule(event, plan, error).await.map_err(|error| chain(&error))?;
+    let parked = schedule(keeper, event, plan, error).await.map_err(|error| chain(&error))?;
     let until = WaitsUntil(parked.due_us);
     lease.park_afterwards(parked).await;
     Ok(until)

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 
-use super::end::Stop;
+use super::end::RunEnd;
 use super::handler::Unsuccessful;
 use super::republish::{InvalidMessage, RepublishError, copy_message, prove, publish};
 use crate::key_rule::CONTINUED_KEY;
@@ -30,17 +30,17 @@ pub(super) async fn publish_next_slice(
     config: &Config,
     event: &Event,
     lease: Option<&Lease>,
-) -> (Stop, BoxError) {
-    let Some((publisher, topic)) = &config.next_slices else { return (Stop::Continued, Continued.into()) };
+) -> (RunEnd, BoxError) {
+    let Some((publisher, topic)) = &config.next_slices else { return (RunEnd::Continued, Continued.into()) };
     let published =
         async { publish(&**publisher, topic, next_slice(config, event), prove(lease).await?).await };
     match published.await {
-        Ok(()) | Err(NotOurs::Committed) => (Stop::Continued, Continued.into()),
+        Ok(()) | Err(NotOurs::Committed) => (RunEnd::Continued, Continued.into()),
         Err(NotOurs::Unknown(why)) => {
             let verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR);
             let error =
                 RepublishError { what: "not published for the next slice", why, source: Continued.into() };
-            (Stop::Failed { verdict, response: Response::default() }, error.into())
+            (RunEnd::Failed { verdict, response: Response::default() }, error.into())
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::end::Stop;
+use super::end::RunEnd;
 use super::give_up::give_up;
 use super::republish::RepublishError;
 use crate::inbox::storage::letter::Source;
@@ -29,7 +29,7 @@ pub(super) async fn list_stale(
     keeper: &mut Keeper,
     lease: Option<&Lease>,
     (stale, has_steps): &(Stale, bool),
-) -> (Stop, BoxError) {
+) -> (RunEnd, BoxError) {
     let reason = match stale {
         Stale::OtherSteps { .. } => stale.to_string(),
         _ if *has_steps => format!(
@@ -41,7 +41,10 @@ pub(super) async fn list_stale(
              state, or its steps have expired. Check that state, then discard this event"
         ),
     };
-    list(config, event, keeper, lease, &reason).await
+    match list(config, event, keeper, lease, &reason).await {
+        (RunEnd::GivenUp, error) if !matches!(stale, Stale::OtherSteps { .. }) => (RunEnd::Stale, error),
+        listed => listed,
+    }
 }
 
 /// Lists a run beside which another event of its entity has begun. `None` for any other run.
@@ -50,7 +53,7 @@ pub(super) async fn list_if_overtaken(
     event: &Event,
     keeper: &mut Keeper,
     lease: &Lease,
-) -> Option<(Stop, BoxError)> {
+) -> Option<(RunEnd, BoxError)> {
     let key = lease.key();
     let give_up_at = Instant::now() + CHECK_TIMEOUT.min(lease.time_left() / 2);
     let mut checked = lease.is_overtaken().await;
@@ -70,7 +73,7 @@ pub(super) async fn list_if_overtaken(
     }
     let listed = list(config, event, keeper, Some(lease), OVERTAKEN).await;
     // Its key is lost too. A retry would be acked as stale, and nobody would hear of this run.
-    if matches!(listed.0, Stop::NotGivenUp) && config.stores_dead_letters() {
+    if matches!(listed.0, RunEnd::NotGivenUp) && config.stores_dead_letters() {
         let _ = keeper.give_up(event, Source::Stale, OVERTAKEN).await;
     }
     Some(listed)
@@ -82,14 +85,14 @@ async fn list(
     keeper: &mut Keeper,
     lease: Option<&Lease>,
     reason: &str,
-) -> (Stop, BoxError) {
+) -> (RunEnd, BoxError) {
     let why = match give_up(config, event, keeper, lease, Source::Stale, reason).await {
-        Ok(()) => return (Stop::GivenUp, Rejected { source: reason.into() }.into()),
+        Ok(()) => return (RunEnd::GivenUp, Rejected { source: reason.into() }.into()),
         Err(NotOurs::Committed) => "its key is committed".to_owned(),
         Err(NotOurs::Unknown(why)) => why,
     };
     (
-        Stop::NotGivenUp,
+        RunEnd::NotGivenUp,
         RepublishError { what: "not sent to the dead letters", why, source: reason.into() }.into(),
     )
 }

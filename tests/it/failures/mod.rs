@@ -2,12 +2,14 @@
 
 mod attempts;
 mod causes;
+mod corrections;
 mod credentials;
 mod giving_up;
 mod incomplete;
 mod kept_requests;
 mod replay;
 mod retention;
+mod store_calls;
 mod topics;
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -32,4 +32,4 @@ mod serialize;
 mod services;
 mod slices;
 mod timers;
-mod topic;
+pub(crate) mod topic;

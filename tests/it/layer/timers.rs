@@ -269,6 +269,29 @@ async fn an_operator_runs_a_sleeper_now_or_cancels_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cancel_stops_an_event_that_sleeps_beside_later_work() {
+    let trial = Trial::new();
+    let (layer, inbox) = (|| trial.world.layer().key("/id").ttl(HOUR).timers(), trial.inbox());
+    let order = |id| with_data(id, r#"{"id":"k"}"#);
+    let reject = async || -> pushonce::Result { Err(Failure::dead_letter("no")) };
+    message(&app(post(reject), layer()), &order("first")).await;
+    sleep(2 * HOUR).await;
+    assert_eq!(message(&app(post(async || ()), layer()), &order("later")).await.result(), (200, "ran"));
+
+    let app = started(trial.app(layer(), DAY));
+    let id = inbox.failures().await.unwrap().found.remove(0).request.unwrap().id;
+    inbox.replay(&id).from_start().send(app.clone()).await.unwrap();
+    assert_eq!(inbox.waiting_for(&key("k")).await.unwrap().unwrap().request.id, id);
+    assert_eq!(inbox.cancel(&key("k")).await.unwrap(), Cancelled::Unfinished);
+    assert_eq!(inbox.cancel(&key("k")).await.unwrap(), Cancelled::AlreadyDone);
+    assert!(inbox.waiting().await.unwrap().is_empty());
+
+    sleep(2 * DAY).await;
+    assert_eq!(message(&app, &order("first")).await.result(), (204, "duplicate"));
+    assert_eq!((trial.effects(), trial.failures().await), (vec![("welcome", 7200)], vec![]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_event_whose_timer_is_lost_is_stuck_and_a_replay_recovers_it() {
     let trial = Trial::new();
     let app = started(trial.app(trial.world.layer().timers(), HOUR));

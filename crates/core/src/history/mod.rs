@@ -239,8 +239,8 @@ impl KeyHistory {
         self.with_request(request).write(next);
     }
 
-    pub(crate) fn note_dead_letter(next: &mut Record, id: &str, event: Option<EventTag>) {
-        Self { claimed_by: event, ..Self::of(next) }.with_request(Some(id)).write(next);
+    pub(crate) fn note_dead_letter(next: &mut Record, id: &str, event: EventTag) {
+        Self { claimed_by: Some(event), ..Self::of(next) }.with_request(Some(id)).write(next);
     }
 
     /// Lets the key's success delete this request.

@@ -10,7 +10,7 @@ use super::machine::{self, Ask, HolderWrite, Op, Taken};
 use super::parked::unpark;
 use super::steps::Journal;
 use super::tracking::{OpenAttempt, Tracking};
-use super::{Contender, Entry, MAX_ATTEMPTS, claim_timeout, pause, undo};
+use super::{Contender, Entry, MAX_ATTEMPTS, Terms, claim_timeout, pause, undo};
 use crate::store::record::{Id, Receipt, Record, State, Verb};
 use crate::store::{Standing, StoreError, Stored, Swap, Version};
 use crate::time::{Stopwatch, micros, within};
@@ -159,27 +159,22 @@ impl Attempt {
     async fn run(&mut self, contender: &mut Contender) -> Result<Result<Claim, Taken>, StoreError> {
         if self.ask.verb == Verb::Mutex {
             Box::pin(self.read_with_retry(0)).await?;
+        } else {
+            self.standing = contender.take_seen();
         }
         let mut tries = 0;
         loop {
             if let Some(claim) = self.find_own_claim() {
                 return Ok(Ok(claim));
             }
-            if let Some(left) =
-                self.standing.as_ref().and_then(|stored| contender.must_yield(&self.entry, stored))
-            {
-                return Ok(Err(Taken::Held { left }));
-            }
+            let terms = match self.standing.as_ref().map(|stored| contender.examine(&self.entry, stored)) {
+                Some(Err(left)) => return Ok(Err(Taken::Held { left })),
+                Some(Ok(terms)) => terms,
+                None => Terms::default(),
+            };
             let since = Stopwatch::start(self.entry.store.clock());
             let stamp = Entry::stamp_at(since.wall());
-            let on_parked = contender.options.on_parked.as_deref();
-            let unparked = match self.standing.as_ref().map_or(Ok(None), |stored| unpark(stored, on_parked)) {
-                Ok(unparked) => unparked,
-                Err(parked) => {
-                    contender.parked = Some(parked);
-                    return Ok(Err(Taken::Held { left: Duration::ZERO }));
-                }
-            };
+            let unparked = self.standing.as_ref().and_then(|stored| unpark(stored, terms.unparks));
             let standing = unparked.as_deref().or(self.standing.as_deref());
             let canonical = contender.options.canonical_digest.as_deref();
             let mut next = match machine::claim_payload(&self.ask, canonical, standing, stamp) {
@@ -196,12 +191,7 @@ impl Attempt {
             if let Some(tracking) =
                 contender.options.tracking.as_ref().filter(|_| self.ask.verb != Verb::Mutex)
             {
-                let history = contender.options.history.as_deref().filter(|_| {
-                    standing.is_some_and(|stored| {
-                        !machine::has_other_payload(&stored.record, self.ask.digest, canonical)
-                    })
-                });
-                tracking.amend_claim(&mut next, standing, history, &self.ask, stamp);
+                tracking.amend_claim(&mut next, standing, terms.resumes, &self.ask, stamp);
             }
             if let Some(versioned) =
                 contender.options.versioned.as_ref().filter(|_| self.ask.verb == Verb::Mutex)

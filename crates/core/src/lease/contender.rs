@@ -1,10 +1,10 @@
 //! A run that competes for a key: when it must leave a free key to another run, and how it avoids starvation.
 
-use std::fmt::Debug;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Entry, OnParked, Parked, Retain, Stale, Status, Tracking, Versioned, machine};
+use super::{Entry, Retain, Stale, Status, Tracking, Versioned, is_started, machine};
 use crate::background::background;
 use crate::random::{self, Id};
 use crate::store::Stored;
@@ -21,25 +21,41 @@ pub struct ClaimOptions {
     pub canonical_digest: Option<Box<[u8; 32]>>,
     /// Makes the run record its attempt with the key.
     pub tracking: Option<Tracking>,
-    /// Leaves a free key unclaimed if it may have stored requests, so that the layer can look at those first. An undo
-    /// is no substitute, because it would restart the ttl of the key's steps.
-    pub defers: bool,
-    /// Set for an event with a stored request.
-    pub history: Option<Arc<dyn HistoryRule>>,
+    /// Leaves a key unclaimed if it may have stored requests, so that the layer can look at those first. An undo is no
+    /// substitute, because it would restart the ttl of the key's steps.
+    pub stops_at_history: bool,
+    /// Set once the layer has looked.
+    pub approval: Option<Arc<Approval>>,
     /// Makes the claim of an entity compare and raise its version.
     pub versioned: Option<Arc<Versioned>>,
-    /// Set on a route with timers.
-    pub on_parked: Option<Arc<OnParked>>,
 }
 
-/// What the record of a free key means for one event. The claim is conditional on the record that the rule has seen.
+/// The layer's decision to claim a key. Another event can change the key's record at any moment, so the claim is
+/// conditional on a record that the layer has approved.
 #[doc(hidden)]
-pub trait HistoryRule: Debug + Send + Sync {
-    /// Whether the key stays unclaimed.
-    fn forbids(&self, key: &Stored) -> bool;
+pub struct Approval {
+    /// The record that the layer has decided about, from which the claim starts, and what it has decided.
+    pub seen: Option<(Stored, Terms)>,
+    /// Decides about any other record. `None` leaves the key unclaimed.
+    pub decide: Decide,
+}
 
-    /// Whether the run resumes after the key's steps, even if its ttl has passed.
-    fn resumes(&self, key: &Stored) -> bool;
+type Decide = Box<dyn Fn(&Stored) -> Option<Terms> + Send + Sync>;
+
+impl fmt::Debug for Approval {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Approval").finish_non_exhaustive()
+    }
+}
+
+/// What a claim may do beyond the rules of the lease.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// Resume after the key's steps, even if its ttl has passed.
+    pub resumes: bool,
+    /// Take the key although it is parked.
+    pub unparks: bool,
 }
 
 #[derive(Debug, Default)]
@@ -47,14 +63,14 @@ pub(crate) struct Contender {
     /// Whether it belongs to work that admission control has already let in.
     pub(crate) is_admitted: bool,
     pub(super) options: ClaimOptions,
-    /// The record that [`ClaimOptions::defers`] or [`HistoryRule::forbids`] has left unclaimed.
-    pub(crate) deferred: Option<Box<Stored>>,
+    /// Whether the next claim starts from [`Approval::seen`]. Its age is outdated after a wait.
+    is_first: bool,
+    /// The record that the layer must decide about.
+    pub(crate) undecided: Option<Box<Stored>>,
     /// For the claim of an entity: whether the event's key has steps.
     pub(super) has_steps: bool,
     /// Why [`ClaimOptions::versioned`] has left the entity unclaimed.
     pub(crate) stale: Option<Box<Stale>>,
-    /// What [`ClaimOptions::on_parked`] reports.
-    pub(crate) parked: Option<Box<Parked>>,
     /// The id under which it reserves a mutex.
     reservation: Option<Id>,
     /// The first holder that it has met.
@@ -72,20 +88,35 @@ impl Contender {
         Self { has_steps, ..self }
     }
 
-    /// Looks at the current record. Returns how long to wait if the key is free, but not for this run.
-    pub(super) fn must_yield(&mut self, entry: &Entry, stored: &Stored) -> Option<Duration> {
-        self.find_other_turn(entry, stored).or_else(|| {
-            // Release 0.1.1 only retains the key of a kept request.
-            let keeps =
-                self.options.tracking.as_ref().is_some_and(|tracking| tracking.retain == Retain::OnClaim);
-            let has_requests =
-                stored.record.may_have_requests() || (keeps && stored.record.has(Member::Retained));
-            let is_free_key = stored.record.verb != Verb::Mutex && Status::of(stored).is_free();
-            let is_forbidden = || self.options.history.as_ref().is_some_and(|rule| rule.forbids(stored));
-            let defers = is_free_key && ((self.options.defers && has_requests) || is_forbidden());
-            self.deferred = defers.then(|| Box::new(stored.clone()));
-            defers.then_some(Duration::ZERO)
-        })
+    pub(crate) fn first(self) -> Self {
+        Self { is_first: true, ..self }
+    }
+
+    /// The record that the layer has read already.
+    pub(super) fn take_seen(&mut self) -> Option<Box<Stored>> {
+        let (stored, _) = self.options.approval.as_ref()?.seen.as_ref()?;
+        std::mem::take(&mut self.is_first).then(|| Box::new(stored.clone()))
+    }
+
+    /// Looks at the current record. The error is how long to wait if this run must not claim the key.
+    pub(super) fn examine(&mut self, entry: &Entry, stored: &Stored) -> Result<Terms, Duration> {
+        self.find_other_turn(entry, stored).map_or(Ok(()), Err)?;
+        let (record, options) = (&stored.record, &self.options);
+        let is_running = matches!(Status::of(stored), Status::Held { .. }) && record.parked().is_none();
+        // Release 0.1.1 only retains the key of a kept request.
+        let keeps = options.tracking.as_ref().is_some_and(|tracking| tracking.retain == Retain::OnClaim);
+        let has_history =
+            || record.may_have_requests() || (keeps && (record.has(Member::Retained) || is_started(record)));
+        let terms = match options.approval.as_deref() {
+            _ if is_running || record.verb == Verb::Mutex => Some(Terms::default()),
+            Some(Approval { seen: Some((seen, terms)), .. }) if seen.version == stored.version => {
+                Some(*terms)
+            }
+            Some(Approval { decide, .. }) => decide(stored),
+            None => (!(options.stops_at_history && has_history())).then(Terms::default),
+        };
+        self.undecided = terms.is_none().then(|| Box::new(stored.clone()));
+        terms.ok_or(Duration::ZERO)
     }
 
     fn find_other_turn(&mut self, entry: &Entry, stored: &Stored) -> Option<Duration> {

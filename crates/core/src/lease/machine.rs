@@ -122,11 +122,18 @@ fn bind_digest(raw: [u8; 32], canonical: Option<&[u8; 32]>) -> Option<String> {
     Some(hex(&Sha256::digest([raw, *canonical?].concat())))
 }
 
-pub(super) fn has_other_payload(
-    record: &Record,
-    digest: Option<[u8; 32]>,
-    canonical: Option<&[u8; 32]>,
-) -> bool {
+/// Whether the record's payload has the canonical form whose digest is this hex string.
+#[doc(hidden)]
+pub fn has_payload_value(record: &Record, canonical: &str) -> bool {
+    let byte = |index: usize| u8::from_str_radix(canonical.get(2 * index..2 * index + 2)?, 16).ok();
+    let canonical = std::array::from_fn(|index| byte(index).unwrap_or_default());
+    let bound = record.digest.and_then(|raw| bind_digest(raw, Some(&canonical)));
+    bound.is_some() && record.get(Member::CanonicalDigest) == bound
+}
+
+/// Whether both have a digest, and their payloads differ in more than their formatting.
+#[doc(hidden)]
+pub fn has_other_payload(record: &Record, digest: Option<[u8; 32]>, canonical: Option<&[u8; 32]>) -> bool {
     record.digest.zip(digest).is_some_and(|(stored, asked)| {
         stored != asked
             && bind_digest(stored, canonical)

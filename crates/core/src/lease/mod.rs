@@ -36,7 +36,7 @@ pub use self::claim::{Claim, claim};
 pub use self::commit::Completion;
 pub(crate) use self::contender::Contender;
 #[doc(hidden)]
-pub use self::contender::{ClaimOptions, HistoryRule};
+pub use self::contender::{Approval, ClaimOptions, Terms};
 pub use self::entry::Entry;
 pub use self::error::{
     AfterCommit, CommitError, Continued, Misuse, Panicked, Rejected, RunError, Shutdown, Skip, TimedOut,
@@ -48,7 +48,7 @@ pub use self::machine::{Ask, Force, HolderWrite, Note, Op, Stamp, Taken, higher}
 pub use self::newest::{EventVersion, InvalidVersion, Stale, Versioned};
 pub use self::operator::{Inspected, Reset};
 #[doc(hidden)]
-pub use self::parked::{OnParked, Parked, Waiter};
+pub use self::parked::{Parked, Waiter};
 #[doc(hidden)]
 pub use self::payload_hint::PayloadHint;
 pub use self::rejection::DeadLetter;

@@ -44,15 +44,6 @@ struct Stamped {
     holder: Id,
 }
 
-/// What a claim does about a parked key, instead of waiting for it like any held key.
-#[doc(hidden)]
-#[derive(Debug)]
-pub enum OnParked {
-    Report,
-    /// Takes the key if this event has parked it, and with this timer if one is given. Reports it otherwise.
-    Take(Waiter, Option<Id>),
-}
-
 impl Record {
     /// What the key waits for, even if that is overdue.
     #[doc(hidden)]
@@ -86,26 +77,12 @@ pub(super) fn park(released: &Record, parked: &Parked, stamp: Stamp) -> Record {
 }
 
 /// A parked key as the claim sees it: released, if it is overdue or this claim may take it. `None` leaves it as it is.
-pub(super) fn unpark(
-    stored: &Stored,
-    on_parked: Option<&OnParked>,
-) -> Result<Option<Box<Stored>>, Box<Parked>> {
-    let Some(parked) = stored.record.parked() else { return Ok(None) };
-    let is_free = match on_parked {
-        _ if Status::of(stored) == Status::Lapsed => true,
-        None => return Ok(None),
-        Some(OnParked::Report) => false,
-        Some(OnParked::Take(waiter, timer)) => {
-            parked.waiter == *waiter && timer.is_none_or(|timer| timer == parked.timer)
-        }
-    };
-    if !is_free {
-        return Err(Box::new(parked));
-    }
+pub(super) fn unpark(stored: &Stored, may_take: bool) -> Option<Box<Stored>> {
+    stored.record.parked().filter(|_| may_take || Status::of(stored) == Status::Lapsed)?;
     let mut released = Box::new(stored.clone());
     released.record.state = State::Released;
     released.record.remove(Member::Parked);
-    Ok(Some(released))
+    Some(released)
 }
 
 impl Entry {

@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ClaimOptions;
-use super::machine::{Ask, Note, has_other_payload};
+use super::machine::{Ask, Note};
 use crate::history::event_name;
 use crate::key::Key;
 use crate::store::Record;
 use crate::store::members::Member;
-use crate::store::record::{Progress, State};
+use crate::store::record::Progress;
 use crate::sync::lock;
-use crate::verbs::Job;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -39,15 +37,23 @@ impl PayloadHint {
         claimed.set(Member::PayloadHint, prefix(ask.note.message.as_deref()) + &self.payload);
     }
 
-    pub(super) fn compare(&self, key: &Key, done: &Record, note: &Note) {
+    /// Warns if the record's work was done with another payload.
+    pub fn compare(&self, key: &Key, done: &Record, note: &Note) {
         let Some((receipt, hint)) = done.receipt.as_ref().zip(done.get::<String>(Member::PayloadHint)) else {
             return;
         };
         let is_other =
             hint.strip_prefix(&prefix(receipt.message.as_deref())).is_some_and(|done| done != self.payload);
         let is_retry = self.retries_differ && receipt.message == note.message;
-        if is_other && !is_retry && receipt.progress != Progress::Rejected {
-            Self::warn(key, &self.warned_at);
+        match receipt.progress {
+            _ if !is_other || is_retry => {}
+            Progress::Rejected => tracing::warn!(
+                event = "behind-dead-letter",
+                %key,
+                "acked without a run and not stored, because another event with its key was rejected. If this one should \
+                 run, reset the key, then send it again"
+            ),
+            _ => Self::warn(key, &self.warned_at),
         }
     }
 
@@ -65,23 +71,5 @@ impl PayloadHint {
                  step has published, do that on the publisher's route. If not, set the payload check to off"
             );
         }
-    }
-}
-
-impl ClaimOptions {
-    /// Compares payloads as a claim would, for a job that is found done without one. Returns whether they conflict.
-    pub fn compare_payload(&self, job: &Job, key: &Key, record: &Record) -> bool {
-        if record.state != State::Done {
-            return false;
-        }
-        if let Some(hint) = self.tracking.as_ref().and_then(|tracking| tracking.payload.as_ref()) {
-            hint.compare(key, record, &job.note);
-        }
-        self.has_conflict(job, record)
-    }
-
-    /// Whether both have a digest, and their payloads differ in more than their formatting.
-    pub fn has_conflict(&self, job: &Job, record: &Record) -> bool {
-        has_other_payload(record, job.digest, self.canonical_digest.as_deref())
     }
 }

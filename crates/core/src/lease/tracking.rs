@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::{Attempt, AttemptLog, AttemptOutcome};
-use super::contender::HistoryRule;
 use super::machine::{Ask, Note, Op, Stamp};
 use super::payload_hint::PayloadHint;
 use super::status::Status;
 use super::{Amend, Claim, Continued, First, Lease, Panicked, Parked, Rejected, RunError, TimedOut};
 use crate::chain::chain;
-use crate::history::{KeyHistory, TrackedEvent};
+use crate::history::{EventTag, KeyHistory, TrackedEvent};
 use crate::key::hex;
 use crate::outcome::Outcome;
 use crate::store::members::Member;
 use crate::store::record::{Ended, State, Verb};
-use crate::store::{Record, Stored};
+use crate::store::{Record, Stored, Version};
 
 const MAX_STEP_BYTES: usize = 200;
 const MAX_ERROR_BYTES: usize = 500;
@@ -50,8 +49,8 @@ pub(crate) struct OpenAttempt {
     /// In microseconds since the Unix epoch.
     pub(super) began: u64,
     pub(crate) failure: Option<Box<RunFailure>>,
-    /// The id of the request that the run stores as a dead letter.
-    pub(super) dead_letter: Option<String>,
+    /// The id and the event of the request that the run stores as a dead letter.
+    pub(super) dead_letter: Option<Box<(String, EventTag)>>,
     /// What the key waits for after the run.
     pub(super) parked: Option<Box<Parked>>,
 }
@@ -62,6 +61,7 @@ pub(crate) struct RunFailure {
     step: Option<String>,
     error: String,
     message: Option<String>,
+    marker: Option<Version>,
 }
 
 /// The layer's reading of a handler's failure.
@@ -74,12 +74,13 @@ pub struct Diagnosis {
 }
 
 impl Tracking {
-    /// Completes the record of a claim. `previous` is the record that it replaces.
+    /// Completes the record of a claim. `previous` is the record that it replaces, after whose steps it `resumes` even
+    /// beyond their ttl.
     pub(super) fn amend_claim(
         &self,
         next: &mut Record,
         previous: Option<&Stored>,
-        history: Option<&dyn HistoryRule>,
+        resumes: bool,
         ask: &Ask,
         stamp: Stamp,
     ) {
@@ -92,13 +93,10 @@ impl Tracking {
         }
         let message = ask.note.message.as_deref();
         let arrival = self.event.as_ref().map_or(stamp.now, |event| event.arrival);
-        let mut key_history = previous.map(|stored| KeyHistory::of(&stored.record)).unwrap_or_default();
-        let resumes = |stored: &&Stored| {
-            !stored.is_past_ttl()
-                || stored.record.is_retained_for(message)
-                || history.is_some_and(|rule| rule.resumes(stored))
-        };
-        match previous.filter(resumes) {
+        let mut history = previous.map(|stored| KeyHistory::of(&stored.record)).unwrap_or_default();
+        match previous
+            .filter(|stored| resumes || !stored.is_past_ttl() || stored.record.is_retained_for(message))
+        {
             Some(stored @ Stored { record, .. }) => {
                 next.data = record.data.clone();
                 if record.is_rejected() {
@@ -109,12 +107,12 @@ impl Tracking {
             }
             None => {
                 let previous_end = previous.map_or(0, |stored| stored.record.window_end());
-                key_history.begin_work(next, arrival, previous_end);
+                history.begin_work(next, arrival, previous_end);
                 AttemptLog::clear(next);
             }
         }
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
-            key_history.note_claim(next, self.event.as_deref(), arrival);
+            history.note_claim(next, self.event.as_deref(), arrival);
         }
         if self.retain == Retain::OnClaim {
             next.retain_for(message);
@@ -156,12 +154,8 @@ impl OpenAttempt {
         held: impl Fn() -> Duration,
         stamp: Stamp,
     ) {
-        if let Some(id) = self.dead_letter.as_ref().filter(|_| !matches!(op, Op::Complete(_))) {
-            KeyHistory::note_dead_letter(
-                next,
-                id,
-                self.tracking.event.as_ref().map(|event| event.tag.clone()),
-            );
+        if let Some((id, event)) = self.dead_letter.as_deref().filter(|_| !matches!(op, Op::Complete(_))) {
+            KeyHistory::note_dead_letter(next, id, event.clone());
             *next = next.clone().stamped(stamp);
         }
         let failure = self.failure.as_deref();
@@ -180,6 +174,16 @@ impl OpenAttempt {
         }
         let is_success = outcome == AttemptOutcome::Succeeded;
         let failure = failure.filter(|_| !is_success);
+        match failure.and_then(|failure| failure.marker.as_ref()) {
+            // Under release 0.1.1, the marker of a retained key leads to a stored request too.
+            Some(version) if claimed.has(Member::Marker) || !claimed.has(Member::Retained) => {
+                match version.as_number() {
+                    Some(number) => next.set(Member::Marker, number),
+                    None => next.set(Member::Marker, version.as_text()),
+                }
+            }
+            _ => _ = next.remove(Member::Marker),
+        }
         let may_be_forwarded = self.tracking.retain == Retain::OnFailure && !next.data.is_empty();
         match next.receipt.as_ref().filter(|_| outcome == AttemptOutcome::Incomplete) {
             Some(receipt) => next.set(Member::Incomplete, receipt.at),
@@ -213,6 +217,16 @@ impl OpenAttempt {
     }
 }
 
+impl Record {
+    /// The version of the marker that the last failed run has written.
+    #[doc(hidden)]
+    pub fn marker(&self) -> Option<Version> {
+        self.get(Member::Marker)
+            .map(Version::number)
+            .or_else(|| self.get::<String>(Member::Marker).map(Version::text))
+    }
+}
+
 impl Claim {
     /// Adds the attempt of an incomplete run to the record that its own transaction has completed.
     pub(crate) async fn record_incomplete(&self) {
@@ -243,13 +257,32 @@ impl Lease {
         self.steps().diagnosis = Some(diagnosis);
     }
 
+    /// Makes the release of the key name its marker.
+    #[doc(hidden)]
+    pub fn note_marker(&self, version: Option<Version>) {
+        self.steps().marker = version;
+    }
+
+    pub(crate) fn note_completed(&self, key: &Claim) {
+        if key.record.may_have_requests() {
+            let (record, version) = ((*key.record).clone(), key.version.clone());
+            self.steps().completed = Some(Box::new(Stored { record, version, age: Duration::ZERO }));
+        }
+    }
+
+    /// The record with which a run has completed a key that had failed before and has stored requests.
+    #[doc(hidden)]
+    pub fn take_completed(&self) -> Option<Box<Stored>> {
+        self.0.steps.get().and_then(|_| self.steps().completed.take())
+    }
+
     /// Makes the key outlive this dead letter, from the run's next write on.
     #[doc(hidden)]
-    pub async fn retain_for_dead_letter(&self, id: &str) {
+    pub async fn retain_for_dead_letter(&self, id: String, event: EventTag) {
         if let Some(mut held) = self.claims().await
             && let Some(attempt) = held.as_mut().and_then(|claims| claims.key.attempt.as_mut())
         {
-            attempt.dead_letter = Some(id.to_owned());
+            attempt.dead_letter = Some(Box::new((id, event)));
         }
     }
 
@@ -293,6 +326,7 @@ impl Lease {
             step: step.map(|step| truncate(step, MAX_STEP_BYTES)),
             error: truncate(error, MAX_ERROR_BYTES),
             message: self.0.note.message.as_deref().map(str::to_owned),
+            marker: self.steps().marker.take(),
         })
     }
 }

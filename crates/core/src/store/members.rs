@@ -18,6 +18,8 @@ pub(crate) enum Member {
     Erased,
     /// The time of the receipt, if its run was acked although a step had not finished.
     Incomplete,
+    /// The version of the failed key's marker, by which a success deletes that.
+    Marker,
     /// The newest version that an entity has begun.
     Newest,
     /// A mutex's holder, and the waiter whose turn follows it.
@@ -48,6 +50,7 @@ impl Member {
             Self::CanonicalDigest => "canonical_digest",
             Self::Erased => "erased",
             Self::Incomplete => "incomplete_us",
+            Self::Marker => "marker",
             Self::Newest => "newest",
             Self::NextTurn => "next_turn",
             Self::Parked => "parked",

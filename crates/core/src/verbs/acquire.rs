@@ -10,8 +10,8 @@ use super::job::Job;
 use super::settings::Settings;
 use crate::background::background;
 use crate::lease::{
-    Ask, Claim, ClaimOptions, Claims, Contender, Entry, Misuse, Parked, RunError, Shutdown, Skip, Stale,
-    Taken, can_undo, claim_as,
+    Ask, Claim, ClaimOptions, Claims, Contender, Entry, Misuse, RunError, Shutdown, Skip, Stale, Taken,
+    can_undo, claim_as,
 };
 use crate::random;
 use crate::store::{StoreError, Stored};
@@ -78,7 +78,9 @@ pub(super) async fn claim_keys(
 ) -> Result<Box<Claims>, NotAcquired> {
     // A verb inside other work on the same store is part of that work.
     let is_nested = HELD_KEYS.try_with(|holds| holds.key.store.is(&job.entry.store)).unwrap_or_default();
-    let key = match try_claim(job, &mut Contender::new(options, options.is_admitted || is_nested)).await {
+    let key = match try_claim(job, &mut Contender::new(options, options.is_admitted || is_nested).first())
+        .await
+    {
         Ok(claim) => claim,
         Err(ClaimError::Final(error)) => return Err(error),
         Err(busy) => Box::pin(wait_for_release(job, busy, caller, Contender::new(options, false))).await?,
@@ -154,12 +156,10 @@ pub(super) async fn give_back(claim: Claim) {
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum NotAcquired {
-    /// The key is free and has this record: see [`ClaimOptions::defers`] and [`ClaimOptions::history`].
-    Deferred(Box<Stored>),
+    /// The layer must decide about this record: see [`ClaimOptions::stops_at_history`] and [`ClaimOptions::approval`].
+    Undecided(Box<Stored>),
     /// The key is an entity with a newer version: see [`ClaimOptions::versioned`].
     Stale(Box<Stale>),
-    /// The key waits for a timer: see [`ClaimOptions::on_parked`].
-    Parked(Box<Parked>),
     Failed(RunError),
 }
 
@@ -172,7 +172,7 @@ impl From<RunError> for NotAcquired {
 impl From<NotAcquired> for RunError {
     fn from(why: NotAcquired) -> Self {
         match why {
-            NotAcquired::Deferred(_) | NotAcquired::Stale(_) | NotAcquired::Parked(_) => {
+            NotAcquired::Undecided(_) | NotAcquired::Stale(_) => {
                 Self::Skipped(Skip::InProgress { left: Duration::ZERO })
             }
             NotAcquired::Failed(error) => error,
@@ -274,10 +274,9 @@ async fn try_claim(job: &Job, contender: &mut Contender) -> Result<Claim, ClaimE
         Ok(Ok(_)) if task::draining() => RunError::Shutdown(Shutdown { began: false }),
         Ok(Ok(claim)) => return Ok(claim),
         Ok(Err(Taken::Held { left })) => {
-            let deferred = contender.deferred.take().map(NotAcquired::Deferred);
+            let undecided = contender.undecided.take().map(NotAcquired::Undecided);
             let stale = contender.stale.take().map(NotAcquired::Stale);
-            let parked = contender.parked.take().map(NotAcquired::Parked);
-            return Err(deferred.or(stale).or(parked).map_or(ClaimError::Held(left), ClaimError::Final));
+            return Err(undecided.or(stale).map_or(ClaimError::Held(left), ClaimError::Final));
         }
         Ok(Err(Taken::Done { receipt, conflict })) => {
             RunError::Skipped(Skip::Duplicate { receipt, conflict })

@@ -102,6 +102,9 @@ async fn settle_by_result<T>(
         }
     };
     times.settled();
+    if key.record.runs > 0 && is_completed && stored == Some(HolderWrite::Recorded) {
+        lease.note_completed(key);
+    }
     let uncertain = match stored {
         Some(HolderWrite::Recorded | HolderWrite::AlreadyDone) => None,
         _ if !is_done => None,

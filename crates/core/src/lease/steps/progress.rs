@@ -21,7 +21,7 @@ use crate::chain::chain;
 use crate::lease::RetryAfter;
 use crate::lease::{Claims, Diagnosis, HolderWrite, Lease, MAX_ATTEMPTS, Misuse};
 use crate::store::record::Verb;
-use crate::store::{BoxError, Reserved, StoreError};
+use crate::store::{BoxError, Reserved, StoreError, Stored, Version};
 use crate::sync::lock;
 use crate::task::run_in_task;
 
@@ -45,6 +45,8 @@ pub(in crate::lease) struct Steps {
     pub(super) failed: Option<FailedStep>,
     pub(in crate::lease) unfinished: Unfinished,
     pub(in crate::lease) diagnosis: Option<Diagnosis>,
+    pub(in crate::lease) marker: Option<Version>,
+    pub(in crate::lease) completed: Option<Box<Stored>>,
     /// The reason given to [`Lease::dead_letter`].
     pub(in crate::lease) rejection: Option<String>,
     /// What the run leaves for duplicates.

@@ -1,7 +1,8 @@
-//! Builds the stored copy of an event, and decides what counts as the same event.
+//! Builds the stored request of an event, and decides what counts as the same event.
 //!
 //! An event's id doesn't depend on the key rule, so that a retry still finds its request after the rule has changed. Two
-//! events with one id and different keys, such as those of two tenants, collide: the later one takes a second id.
+//! events with one id and different keys, such as those of two tenants, collide: the later one takes a second id. Under a
+//! payload check, ids hash the payload's value, so that a copy in another formatting is the same event.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use sha2::{Digest as _, Sha256};
 
 use crate::delivery::{Delivery, Field, Shape, path_params};
 use crate::document::time;
-use crate::inbox::storage::event::{Progress, StoredEvent};
+use crate::inbox::storage::http::{Format, HttpRequest, full_uri};
 use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::records::id_of;
-use crate::inbox::storage::request::{Format, StoredRequest, full_uri};
+use crate::inbox::storage::request::{Binding, ByValue, Flags, Metadata, StoredRequest};
 use crate::layer::config::Config;
 use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
@@ -83,17 +84,15 @@ pub(super) fn needs_own_payload(config: &Config, event: &Event) -> bool {
         || (config.check != PayloadCheck::Off && config.is_keyed_by_id(event.task_id.as_deref()))
 }
 
-/// Whether a payload check of the event holds for the stored one too, because both have the same bytes.
-pub(super) fn is_checked_copy(event: &Event, stored: &StoredEvent) -> bool {
-    let digest = event.job.as_ref().and_then(|job| job.digest.as_ref());
-    digest.is_some_and(|digest| stored.progress.checked_digest == Some(short_digest(digest)))
+/// Whether another event may have the same first id.
+pub(super) fn may_share_id(config: &Config, event: &Event) -> bool {
+    !config.is_keyed_by_id(event.task_id.as_deref()) || config.check != PayloadCheck::Off
 }
 
 /// The event as it is first stored, under its first id.
-pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -> StoredEvent {
+pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -> StoredRequest {
     let (delivery, parts) = (&event.delivery, head.parts());
-    let mut request =
-        StoredRequest::capture(&parts, delivery, &config.field_policy, config.sender.as_deref());
+    let mut request = HttpRequest::capture(&parts, delivery, &config.field_policy, config.sender.as_deref());
     request.omitted.extend(head.whole.is_none().then(|| "header:*".to_owned()));
     if event.is_undecoded {
         request.format = Format::Push;
@@ -107,22 +106,20 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
     };
     let EventTag { name, payload, url, .. } = tag(delivery, url);
     let carried = config.rules().flat_map(|rule| rule.carried_attributes(delivery));
-    let progress = Progress {
+    let binding = if event.job.is_none() && !event.is_unguarded { Binding::Missing } else { Binding::Named };
+    let meta = Metadata {
+        name: Some(name),
         fingerprint: Some(event_name(&join(&[request.path.clone(), payload.clone()]))),
         url,
         key_tag: event.key().map(key_tag),
         rule: config.rule_tag(),
         carried: carried.filter(|(_, value)| value.len() <= MAX_VALUE_BYTES).collect(),
         checked_digest: (config.check != PayloadCheck::Off).then_some(payload),
-        needs_own_payload: needs_own_payload(config, event),
         since_us: Some(arrival),
         last_arrival_us: Some(arrival),
-        is_unrun: true,
-        is_unkeyed: event.job.is_none() && !event.is_unguarded,
-        name: Some(name.clone()),
-        ..Progress::default()
+        flags: Flags::new(binding, needs_own_payload(config, event)),
+        ..Metadata::default()
     };
-    let id = first_id(config, delivery, name, &request, &parts);
     let letter = DeadLetterEntry {
         consumer: Some(config.consumer.to_string()),
         key: event.key().map(|key| key.text().to_owned()),
@@ -132,28 +129,67 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
         published_at: delivery.publish_time(),
         attributes: attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         ordering_key: delivery.ordering_key().map(str::to_owned),
-        request: Some(Box::new(request)),
-        ..DeadLetterEntry::new(id, Source::Unfinished, delivery.data().ok(), time(arrival))
+        http: Some(Box::new(request)),
+        ..DeadLetterEntry::new(String::new(), Source::Unfinished, delivery.data().ok(), time(arrival))
     };
+    let mut request = StoredRequest { meta, ..letter.into() }.with_value_digest();
     let inputs =
-        key_input_names(config).into_iter().filter_map(|name| Some((key_input(&letter, &name)?, name)));
-    let key_inputs = inputs.map(|(value, name)| (name, value)).collect();
-    StoredEvent { progress: Progress { key_inputs, ..progress }, ..letter.into() }
+        key_input_names(config).into_iter().filter_map(|name| Some((key_input(&request, &name)?, name)));
+    request.meta.key_inputs = inputs.map(|(value, name)| (name, value)).collect();
+    if let (None, Some(value)) = (&request.source_message_id, checked_value(&request)) {
+        request.meta.name = Some(event_name(&value.digest));
+    }
+    request.id = first_id(delivery, &request, request.meta.name.as_deref(), &parts);
+    request
 }
 
-fn first_id(
-    config: &Config,
-    delivery: &Delivery,
-    name: String,
-    request: &StoredRequest,
-    head: &Parts,
-) -> String {
-    let mut parts = vec!["event".to_owned(), config.consumer.to_string(), name, request.method.clone()];
-    parts.extend(path_params(head).map(|_| request.path.clone()));
-    parts.extend(delivery.subscription().map(str::to_owned));
-    parts.extend(delivery.event().map(|event| event.source().to_owned()));
-    parts.extend(sorted_attributes(delivery, |_| true));
-    id_of(&parts)
+fn checked_value(request: &StoredRequest) -> Option<&ByValue> {
+    request.by_value.as_ref().filter(|_| request.meta.checked_digest.is_some())
+}
+
+fn first_id(delivery: &Delivery, request: &StoredRequest, name: Option<&str>, head: &Parts) -> String {
+    let http = request.http.as_deref();
+    let parts = [
+        Some("event"),
+        request.consumer.as_deref(),
+        name,
+        http.map(|http| http.method.as_str()),
+        http.filter(|_| path_params(head).is_some()).map(|http| http.path.as_str()),
+        delivery.subscription(),
+        delivery.event().map(|event| event.source()),
+    ];
+    let parts = parts.into_iter().flatten().map(str::to_owned);
+    id_of(&parts.chain(sorted_attributes(delivery, |_| true)).collect::<Vec<_>>())
+}
+
+fn second_id(first: &String, request: &StoredRequest, fingerprint: Option<&String>) -> String {
+    // A sender's id stands for the query, which may change between its copies.
+    let query = request.meta.url.query.as_ref().filter(|_| request.source_message_id.is_none());
+    let parts = [Some(first), request.meta.key_tag.as_ref(), fingerprint, query];
+    id_of(&parts.into_iter().flatten().cloned().collect::<Vec<_>>())
+}
+
+/// The request's id, and the one that it takes if another event has that.
+pub(super) fn ids(request: &StoredRequest) -> [String; 2] {
+    let fingerprint =
+        checked_value(request).map(|value| &value.fingerprint).or(request.meta.fingerprint.as_ref());
+    [request.id.clone(), second_id(&request.id, request, fingerprint)]
+}
+
+/// The other ids under which release 0.1.2 stores the event, because it hashes the payload's bytes.
+pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredRequest) -> Vec<String> {
+    if checked_value(arrived).is_none() {
+        return Vec::new();
+    }
+    let first = (arrived.source_message_id.is_none())
+        .then(|| first_id(delivery, arrived, arrived.meta.checked_digest.as_deref(), &head.parts()));
+    let second = second_id(first.as_ref().unwrap_or(&arrived.id), arrived, arrived.meta.fingerprint.as_ref());
+    first.into_iter().chain([second]).collect()
+}
+
+/// Whether release 0.1.2 would have given the event another id than `own_id`.
+pub(super) fn may_have_bytewise_id(arrived: &StoredRequest, own_id: &str) -> bool {
+    checked_value(arrived).is_some() && (arrived.source_message_id.is_none() || own_id != arrived.id)
 }
 
 /// Names and values. None if they are headers, some of which differ in each retry.
@@ -179,7 +215,7 @@ fn key_input_names(config: &Config) -> Vec<String> {
 
 /// A hash of the input with this name. `None` for a tombstone.
 fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
-    let request = letter.request.as_ref()?;
+    let request = letter.http.as_ref()?;
     let value = match name.strip_prefix('?') {
         Some(parameter) => request.query_pair(parameter),
         None => request.header(name).or(letter.attributes.get(name).map(String::as_str)),
@@ -187,55 +223,46 @@ fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     Some(event_name(value.unwrap_or_default()))
 }
 
-/// The id that the copy takes if another event has its first.
-pub(super) fn second_id(copy: &StoredEvent) -> String {
-    let Progress { key_tag, fingerprint, url, .. } = &copy.progress;
-    // A sender's id stands for the query, which may change between its copies.
-    let query = url.query.as_ref().filter(|_| copy.source_message_id.is_none());
-    let parts = [Some(&copy.id), key_tag.as_ref(), fingerprint.as_ref(), query];
-    id_of(&parts.into_iter().flatten().cloned().collect::<Vec<_>>())
-}
-
-/// Whether what was found under one of the copy's ids is the same event. A retry may have another payload, but
+/// Whether what was found under one of an arrival's ids is the same event. A retry may have another payload, but
 /// after the ttl that is a reused id.
-pub(super) fn is_same(found: &StoredEvent, copy: &StoredEvent, ttl: Duration) -> bool {
-    let (theirs, own) = (&found.progress, &copy.progress);
+pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Duration) -> bool {
+    let (theirs, own) = (&found.meta, &arrived.meta);
     if theirs.fingerprint.is_none() {
         // Release 0.1.1 has stored it, under an id that is made of the key.
-        let digest = |event: &StoredEvent| event.request.as_ref().map(|request| request.digest.clone());
-        return found.source_message_id == copy.source_message_id
-            && (copy.source_message_id.is_some() || digest(found) == digest(copy));
+        let digest = |event: &StoredRequest| event.http.as_ref().map(|http| http.digest.clone());
+        return found.source_message_id == arrived.source_message_id
+            && (arrived.source_message_id.is_some() || digest(found) == digest(arrived));
     }
-    let is_late = (copy.received_at - found.received_at).to_std().is_ok_and(|age| age >= ttl);
+    let is_late = (arrived.received_at - found.received_at).to_std().is_ok_and(|age| age >= ttl);
     let is_refused = theirs
         .checked_digest
         .as_ref()
         .zip(own.checked_digest.as_ref())
-        .is_some_and(|(one, other)| one != other);
+        .is_some_and(|(one, other)| one != other && !found.has_same_value(arrived));
     let has_same_query = theirs.url.query == own.url.query;
     let has_same_content =
-        theirs.fingerprint == own.fingerprint && (has_same_query || copy.source_message_id.is_some());
+        found.has_same_content(arrived) && (has_same_query || arrived.source_message_id.is_some());
     if theirs.key_tag.is_some() && theirs.key_tag == own.key_tag {
         return has_same_content || (!is_refused && !is_late);
     }
     // With different keys, they are one event only if neither rule can tell them apart.
-    let agrees = |one: &StoredEvent, other: &StoredEvent| {
-        one.progress.key_inputs.iter().all(|(name, value)| {
+    let agrees = |one: &StoredRequest, other: &StoredRequest| {
+        one.meta.key_inputs.iter().all(|(name, value)| {
             // A sender may add a field for the new rule.
-            let was_read = other.progress.key_inputs.iter().any(|(read, _)| read == name);
+            let was_read = other.meta.key_inputs.iter().any(|(read, _)| read == name);
             key_input(other, name).map_or(has_same_query || !name.starts_with('?'), |given| {
                 given == *value || (!was_read && given == event_name(""))
             })
         })
     };
     // The key of a redriven message also depends on other records, which may have changed since it was stored.
-    let original = copy.attributes.get(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
+    let original = arrived.attributes.get(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
     let has_original_key = original.is_some_and(|(_, text)| found.key.as_deref() == Some(text));
     let may_have_moved =
-        copy.attributes.contains_key(REDRIVEN_FROM) && (has_original_key || found.is_final_tombstone());
+        arrived.attributes.contains_key(REDRIVEN_FROM) && (has_original_key || found.is_discarded());
     let has_same_rule =
         theirs.rule == own.rule && theirs.key_tag.is_some() && own.key_tag.is_some() && !may_have_moved;
     // What a closure reads is unknown.
     let is_comparable = has_same_query || (theirs.rule.is_some() && own.rule.is_some());
-    has_same_content && is_comparable && !has_same_rule && agrees(found, copy) && agrees(copy, found)
+    has_same_content && is_comparable && !has_same_rule && agrees(found, arrived) && agrees(arrived, found)
 }

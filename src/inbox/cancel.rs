@@ -1,0 +1,61 @@
+//! Stops the work of a key for an operator.
+
+use super::close::{erase_event, read_work_key, sweep};
+use super::state::{EventState, assess};
+use super::storage::records::Space;
+use super::storage::restarts::Restarts;
+use pushonce_core::__private::KeyHistory;
+use pushonce_core::key::Key;
+use pushonce_core::lease::{Entry, Status};
+use pushonce_core::store::{Store, StoreError};
+
+/// What [`Inbox::cancel`](super::Inbox::cancel) has found. The key is done in each case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cancelled {
+    /// The work was waiting, failing or a dead letter. The rest of it never runs.
+    Unfinished,
+    /// A run was in flight. It can't record a step any more, but one more may have its effect.
+    Running,
+    /// No work had begun, or its ttl was over. An event that comes within the ttl is a duplicate.
+    NotBegun,
+    /// The work had succeeded, or was cancelled before. Nothing has changed.
+    AlreadyDone,
+}
+
+pub(super) async fn cancel(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
+    // Before the key itself, whose cancel may close their requests.
+    let mut found = Vec::new();
+    for own in Restarts::own_keys(store, key).await? {
+        found.push(cancel_one(store, &own).await?);
+    }
+    let plain = cancel_one(store, key).await?;
+    found.push(plain);
+    Ok([Cancelled::Running, Cancelled::Unfinished]
+        .into_iter()
+        .find(|open| found.contains(open))
+        .unwrap_or(plain))
+}
+
+async fn cancel_one(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
+    let (found, is_replaced) = Entry { store: store.clone(), key: key.clone() }.cancel().await?;
+    let Some(found) = found else { return Ok(Cancelled::NotBegun) };
+    let parked = found.record.parked().map(|parked| parked.waiter.request);
+    // A request that the key doesn't name is deleted by its wake, or by a listing.
+    for id in KeyHistory::of(&found.record).into_requests().into_iter().chain(parked) {
+        let Some(request) = Space::Requests.read(store, &id).await? else { continue };
+        let state = assess(read_work_key(&request).await?.as_ref(), Some(&request)).state;
+        // Without its steps, a copy under a new key rule would start over.
+        if is_replaced && request.is_open() && state == EventState::Done {
+            erase_event(&request).await?;
+        } else {
+            sweep(&request).await?;
+        }
+    }
+    Ok(match Status::of(&found) {
+        _ if !is_replaced => Cancelled::AlreadyDone,
+        Status::Held { .. } if found.parked().is_none() => Cancelled::Running,
+        Status::Expired if !found.record.is_rejected() => Cancelled::NotBegun,
+        _ => Cancelled::Unfinished,
+    })
+}

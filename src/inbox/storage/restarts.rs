@@ -1,0 +1,58 @@
+//! Leads from a key to the events that `--from-start` runs beside its later work, each under a key of its own.
+
+use serde::{Deserialize, Serialize};
+
+use super::records::{RequestRecord, Space, id_of_key};
+use super::request::Binding;
+use crate::document::{self, Document};
+use pushonce_core::__private::DEAD_LETTER_TTL;
+use pushonce_core::key::{Consumer, Key};
+use pushonce_core::lease::{Amend, Entry, First};
+use pushonce_core::store::{Store, StoreError};
+
+/// The ids fill about half of a record.
+const MAX_REQUESTS: usize = 800;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Restarts {
+    requests: Vec<String>,
+}
+
+impl Document for Restarts {
+    const NAME: &str = "a key's restarted events";
+}
+
+impl Restarts {
+    /// Call it before each claim of the request's own key. The record then lives as long as the request.
+    pub(crate) async fn add(request: &RequestRecord) -> Result<(), StoreError> {
+        let Some(at) = request.named_key().and_then(|key| entry(&request.at.store, &key)) else {
+            return Ok(());
+        };
+        let added = at.amend(First::Nothing, |current, stamp| {
+            let mut all = Self::unexpired(current)?.unwrap_or_default();
+            all.requests.retain(|id| *id != request.id);
+            all.requests.insert(0, request.id.clone());
+            all.requests.truncate(MAX_REQUESTS);
+            Ok(Amend::Write(Box::new(all.new_record(current, DEAD_LETTER_TTL, stamp)?.stamped(stamp)), ()))
+        });
+        added.await.map(drop)
+    }
+
+    /// The keys under which the open ones run.
+    pub(crate) async fn own_keys(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
+        let Some(at) = entry(store, key) else { return Ok(Vec::new()) };
+        let mut keys = Vec::new();
+        for id in document::load::<Self>(&at).await?.unwrap_or_default().requests {
+            let found = Space::Requests.read(store, &id).await?;
+            let is_own = |found: &RequestRecord| {
+                found.is_open() && found.binding() == Binding::Own && found.named_key().as_ref() == Some(key)
+            };
+            keys.extend(found.filter(is_own).and_then(|found| found.work_key()));
+        }
+        Ok(keys)
+    }
+}
+
+fn entry(store: &Store, key: &Key) -> Option<Entry> {
+    Some(Entry { store: store.clone(), key: Key::new(Consumer::reserved("restarts"), id_of_key(key)).ok()? })
+}

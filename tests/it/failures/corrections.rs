@@ -1,0 +1,125 @@
+//! An event whose key another event has left rejected, and a copy in another formatting.
+
+use axum::Router;
+use axum::routing::post;
+use pushonce::dead_letter::Source;
+use pushonce::inbox::{Inbox, OpenFailure, ReplayOutcome};
+use pushonce::layer::PayloadCheck;
+use pushonce::store::Force;
+use pushonce::{Ack, Delivery, Failure, IdempotentLayer, IntoKey as _, sender};
+use pushonce_testing::own::log::Log;
+
+use super::Shop;
+use crate::layer::fixture::{Runs, World, app, http, mentions, message, send, with_data};
+use crate::layer::topic::{TOPIC, Topic};
+
+const WRONG: &str = r#"{"order":"po-1","article":"none"}"#;
+const CORRECTED: &str = r#"{"order":"po-1","article":"tea"}"#;
+const REFORMATTED: &str = r#"{ "article": "tea", "order": "po-1" }"#;
+
+fn orders(layer: IdempotentLayer, runs: &Runs) -> Router {
+    let runs = runs.clone();
+    let handler = async move |delivery: Delivery| -> pushonce::Result {
+        if delivery.data()? == WRONG {
+            return Err(Failure::dead_letter("no such article"));
+        }
+        runs.add();
+        Ok(Ack)
+    };
+    app(post(handler), layer.key("/order"))
+}
+
+/// Sends the wrong order and its correction, each with copies. Returns the correction's failure.
+async fn reject_and_correct(world: &World, app: &Router) -> OpenFailure {
+    let (log, _guard) = Log::capture();
+    assert_eq!(message(app, &with_data("m1", WRONG)).await.result(), (200, "dead-lettered"));
+    for (id, data) in [("m1", WRONG), ("m1-again", WRONG), ("m2", CORRECTED), ("m2", CORRECTED)] {
+        assert_eq!(message(app, &with_data(id, data)).await.result(), (204, "duplicate"));
+    }
+    let mut found = Inbox::new(&world.store).failures().await.unwrap().found;
+    assert_eq!((found.len(), mentions(&log, "another event with its key was rejected")), (2, 1));
+    found.retain(|failure| failure.request.as_ref().unwrap().source == Source::Duplicate);
+    found.remove(0)
+}
+
+#[tokio::test]
+async fn a_correction_on_a_default_route_runs_after_a_reset() {
+    for id in ["m2", "m3"] {
+        let (world, runs) = (World::new(), Runs::default());
+        let app = orders(world.layer(), &runs);
+        let failure = reject_and_correct(&world, &app).await;
+        assert!(
+            failure.error.ends_with("reset the key, then send it again or redrive it"),
+            "{}",
+            failure.error
+        );
+
+        let _ = Inbox::new(&world.store).reset(&failure.key.unwrap(), Force::No).await.unwrap();
+        assert_eq!(message(&app, &with_data(id, CORRECTED)).await.result(), (200, "ran"));
+        assert_eq!(message(&app, &with_data("m2", CORRECTED)).await.result(), (204, "duplicate"));
+        assert_eq!((runs.count(), world.listed().await, world.letters().await.len()), (1, 0, 0));
+    }
+}
+
+#[tokio::test]
+async fn a_correction_on_a_default_route_runs_after_a_redrive() {
+    let (world, runs) = (World::new(), Runs::default());
+    let (app, inbox, topic) = (orders(world.layer(), &runs), Inbox::new(&world.store), Topic::of(&world));
+    let id = reject_and_correct(&world, &app).await.request.unwrap().id;
+    let _ = inbox.reset(&("orders", "po-1").into_key().unwrap(), Force::No).await.unwrap();
+    inbox.redrive(id).to(&topic.publisher(), TOPIC).await.unwrap();
+
+    let published = topic.messages().remove(0);
+    let mut copy = with_data("m3", &published.data);
+    copy["attributes"] = serde_json::json!(published.attributes);
+    assert_eq!(message(&app, &copy).await.result(), (200, "ran"));
+    assert_eq!((runs.count(), world.listed().await), (1, 0));
+}
+
+#[tokio::test]
+async fn a_correction_on_a_route_with_replays_runs_by_a_replay() {
+    for options in [IdempotentLayer::allow_replay, IdempotentLayer::keep_requests] {
+        let (world, runs) = (World::new(), Runs::default());
+        let app = orders(options(world.layer()), &runs);
+        let failure = reject_and_correct(&world, &app).await;
+        assert!(failure.error.ends_with("replay it"), "{}", failure.error);
+
+        let replayed = Inbox::new(&world.store).replay(failure.request.unwrap().id).send(app).await.unwrap();
+        assert_eq!((replayed.outcome, runs.count(), world.listed().await), (ReplayOutcome::Succeeded, 1, 0));
+    }
+}
+
+#[tokio::test]
+async fn a_correction_is_logged_if_dead_letters_only_go_to_a_topic() {
+    let (world, (log, _guard)) = (World::new(), Log::capture());
+    let layer = world.layer().dead_letters(Topic::of(&world).publisher(), TOPIC);
+    let app = orders(layer, &Runs::default());
+    for (id, data) in [("m1", WRONG), ("m1", WRONG), ("m2", CORRECTED)] {
+        message(&app, &with_data(id, data)).await;
+    }
+    assert_eq!(mentions(&log, "not stored, because another event with its key was rejected"), 1);
+}
+
+#[tokio::test]
+async fn a_copy_in_another_formatting_is_the_same_event() {
+    for check in [PayloadCheck::Alert, PayloadCheck::Refuse] {
+        for id in [&[("x-id", "m")][..], &[]] {
+            let (world, shop) = (World::new(), Shop::default());
+            let layer = world.layer().key("/order").payload_check(check).keep_requests().max_failures(2);
+            let app =
+                app(shop.route(), if id.is_empty() { layer } else { layer.sender(sender::header("x-id")) });
+            for (body, outcome) in
+                [(CORRECTED, "failed"), (REFORMATTED, "dead-lettered"), (CORRECTED, "duplicate")]
+            {
+                assert_eq!(send(&app, http("POST /", id, body)).await.outcome(), outcome, "{check:?} {id:?}");
+                assert_eq!(world.letters().await.len(), 1, "{check:?} {id:?}");
+            }
+
+            drop(Inbox::new(&world.store).discard(&world.letter().await.id).await.unwrap());
+            for body in [REFORMATTED, CORRECTED] {
+                assert_eq!(send(&app, http("POST /", id, body)).await.result(), (204, "duplicate"));
+            }
+            assert_eq!((world.listed().await, shop.runs(), shop.charges.count()), (0, 2, 1));
+        }
+    }
+}
