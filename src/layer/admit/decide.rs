@@ -446,3 +446,6 @@ impl Candidate {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,158 @@
+//! Lets the real layer write the records that the tables of `tests.rs` decide about.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use axum::Router;
+use axum::routing::post;
+use serde_json::json;
+use tokio::sync::Notify;
+use tower::ServiceExt as _;
+
+use crate::document::read_key;
+use crate::inbox::storage::records::Space;
+use crate::inbox::storage::request::StoredRequest;
+use crate::layer::PayloadCheck;
+use crate::store::{BoxError, BoxFuture, Force, Memory, Page, Stored};
+use crate::timer::queue::Queue;
+use crate::timer::wake::Timer;
+use crate::{Ack, Clock, Failure, IdempotentLayer, IntoKey as _, Key, Lease, Store, sender};
+
+pub(super) const TTL: Duration = Duration::from_secs(3600);
+
+/// How a handler ends, after its first step.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum End {
+    Succeeds,
+    Fails,
+    Rejects,
+    Sleeps,
+    Hangs,
+}
+
+/// Each event is named by its id, and has a payload of its own. `A2` is `A` published again.
+#[derive(Clone, Copy)]
+pub(super) enum Act {
+    Run(&'static str, End),
+    /// The same under a new key rule.
+    RunToday(&'static str, End),
+    Wait(Duration),
+    Reset,
+    Cancel,
+    Purge,
+    Refusing,
+    AtMostOnce,
+}
+
+#[derive(Debug, Default)]
+struct Hands(AtomicU64);
+
+impl Clock for Hands {
+    fn wall(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000) + self.monotonic()
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::from_secs(self.0.load(Ordering::SeqCst))
+    }
+}
+
+/// A fake queue, which never wakes anything.
+#[derive(Debug)]
+struct Silent;
+
+impl Queue for Silent {
+    fn create<'a>(&'a self, _: &'a Timer, _: Duration) -> BoxFuture<'a, Result<(), BoxError>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+pub(super) struct Scene {
+    clock: Arc<Hands>,
+    memory: Arc<Memory>,
+    store: Store,
+    pub(super) check: PayloadCheck,
+    pub(super) is_at_most_once: bool,
+    /// The request of `A` as it was last stored.
+    pub(super) request: Option<StoredRequest>,
+}
+
+pub(super) fn key(is_todays: bool) -> Key {
+    ("shop", if is_todays { "new" } else { "old" }).into_key().unwrap()
+}
+
+impl Scene {
+    fn on(clock: Arc<Hands>) -> Self {
+        let memory = Arc::new(Memory::with_clock(clock.clone()));
+        let store = Store::from(memory.clone()).with_clock(clock.clone());
+        Self { clock, memory, store, check: PayloadCheck::Off, is_at_most_once: false, request: None }
+    }
+
+    pub(super) async fn after(acts: impl IntoIterator<Item = &Act>) -> Self {
+        let mut scene = Self::on(Arc::default());
+        for act in acts {
+            match *act {
+                Act::Run(id, end) => scene.run(id, end, false).await,
+                Act::RunToday(id, end) => scene.run(id, end, true).await,
+                Act::Wait(time) => _ = scene.clock.0.fetch_add(time.as_secs(), Ordering::SeqCst),
+                Act::Reset => _ = scene.store.reset(&key(false), Force::No).await.unwrap(),
+                Act::Cancel => _ = crate::inbox::Inbox::new(&scene.store).cancel(&key(false)).await.unwrap(),
+                Act::Purge => scene.memory.forget(&key(false)),
+                Act::Refusing => scene.check = PayloadCheck::Refuse,
+                Act::AtMostOnce => scene.is_at_most_once = true,
+            }
+            scene.clock.0.fetch_add(1, Ordering::SeqCst);
+            scene.request = scene.read_request("A").await.or(scene.request);
+        }
+        scene
+    }
+
+    /// The request of an event that arrives now, and the record of its claim in an empty store.
+    pub(super) async fn arrival_of(&self, id: &str) -> (StoredRequest, Stored) {
+        let empty = Self { check: self.check, ..Self::on(self.clock.clone()) };
+        empty.run(id, End::Hangs, false).await;
+        (empty.read_request(id).await.unwrap(), empty.record(false).await.unwrap())
+    }
+
+    pub(super) async fn record(&self, is_todays: bool) -> Option<Stored> {
+        read_key(&self.store, &key(is_todays)).await.unwrap()
+    }
+
+    async fn read_request(&self, id: &str) -> Option<StoredRequest> {
+        let (found, _) = Space::Requests.list(&self.store, &Page { after: None, limit: 10 }).await.unwrap();
+        let mut requests = found.into_iter().map(|found| found.unwrap().request);
+        requests.find(|request| request.is_open() && request.source_message_id.as_deref() == Some(id))
+    }
+
+    async fn run(&self, id: &str, end: End, is_today: bool) {
+        let hangs = Arc::new(Notify::new());
+        let has_hung = hangs.clone();
+        let handler = async move |lease: Lease| -> crate::Result {
+            lease.step("charge", async |_| Ok::<_, String>(())).await?;
+            match end {
+                End::Succeeds => {}
+                End::Fails => return Err("mail is down".into()),
+                End::Rejects => return Err(Failure::dead_letter("no such article")),
+                End::Sleeps => lease.sleep("trial", 100 * TTL).await?,
+                End::Hangs => {
+                    hangs.notify_one();
+                    std::future::pending::<()>().await;
+                }
+            }
+            Ok(Ack)
+        };
+        let layer = IdempotentLayer::without_env("shop", &self.store).sender(sender::header("x-id")).ttl(TTL);
+        let layer =
+            layer.key(if is_today { "/new" } else { "/old" }).payload_check(self.check).keep_requests();
+        let layer =
+            if self.is_at_most_once { layer.at_most_once() } else { layer.timers_in(Arc::new(Silent)) };
+        let body = json!({ "old": "old", "new": "new", "payload": &id[..1] }).to_string();
+        let request = http::Request::post("/").header("x-id", id).body(axum::body::Body::from(body)).unwrap();
+        let response = tokio::spawn(Router::new().route("/", post(handler).layer(layer)).oneshot(request));
+        tokio::select! {
+            _ = response => {}
+            () = has_hung.notified() => {}
+        }
+    }
+}
