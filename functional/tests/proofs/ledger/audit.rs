@@ -20,6 +20,7 @@ pub(super) struct RawRequest {
     pub(super) event: usize,
     pub(super) key: Option<String>,
     pub(super) is_given_up: bool,
+    pub(super) has_own_key: bool,
 }
 
 /// The stored requests that are neither discarded nor redriven, and the data of all records as text.
@@ -50,6 +51,7 @@ pub(super) async fn read_raw(memory: &Memory) -> (Vec<RawRequest>, String) {
                 event: number[1].as_str().unwrap().parse().unwrap(),
                 key: entry["key"].as_str().map(str::to_owned),
                 is_given_up: entry["source"] != "unfinished",
+                has_own_key: entry["progress"]["has_own_key"] == true,
             });
         }
     }

@@ -48,6 +48,7 @@ pub(super) struct Account {
     pub(super) event: Event,
     /// The arrivals that pushonce is responsible for.
     pub(super) owed: Vec<Duration>,
+    pub(super) copies: usize,
     /// Its sender's last copy.
     pub(super) arrived_at: Option<Duration>,
     /// Until then, an operator or a success without a key has dealt with every arrival.
@@ -169,6 +170,7 @@ impl Book {
         self.accounts.push(Account {
             event,
             owed: Vec::new(),
+            copies: 0,
             arrived_at: None,
             settled_at: None,
             keys: BTreeSet::new(),
@@ -198,6 +200,7 @@ impl Book {
         let (now, route) = (self.now(), self.route);
         let account = &mut self.accounts[event];
         account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
+        account.copies += 1;
         let (key, previous) = (route.key(&account.event), account.arrived_at.replace(now));
         // A replay doesn't renew the request, and only that leads to the steps under another key.
         if !account.was_stored && previous.is_some_and(|at| at + RETENTION < now) {
@@ -271,7 +274,8 @@ impl Book {
             account.recorded.clear();
         }
         let is_done = account.done_at.is_some_and(|at| !is_forgotten(at) && Some(at) > account.restarted_at);
-        let is_same = delivery.data().unwrap() == account.event.data();
+        let is_same =
+            String::from_utf8_lossy(&delivery.data().unwrap()).replace(", ", ",") == account.event.data();
         let is_duplicate = account.deduplicated.is_some_and(|(at, rule)| {
             rule == self.route.rule && at < process.started && process.started + SLACK < at + self.route.ttl
         }) && !account.may_miss_request;
@@ -287,6 +291,14 @@ impl Book {
         // Without kept requests, only a dead letter's key knows of it.
         if is_discarded && (self.route.keeps || (key.is_some() && account.keys.len() == 1)) {
             self.violate(Invariant::DecisionStays, event, "runs after its discard");
+        }
+        let Account { arrived_at, restarted_at, ref waits, .. } = self.accounts[event];
+        if process.is_wake
+            && waits
+                .cancelled_at
+                .is_some_and(|at| at < process.started && Some(at) > arrived_at.max(restarted_at))
+        {
+            self.violate(Invariant::DecisionStays, event, "is woken under a key of its own after a cancel");
         }
         if is_duplicate && !process.is_replay && key.is_some() {
             self.violate(Invariant::NotRepeated, event, "runs again within the ttl of its success");

@@ -64,6 +64,8 @@ pub(super) struct Route {
     pub(super) sender: Sender,
     pub(super) region_in: RegionIn,
     pub(super) rule: Rule,
+    /// Other options may imply it.
+    pub(super) allows_replay: bool,
     pub(super) keeps: bool,
     pub(super) max_failures: Option<u32>,
     pub(super) at_most_once: bool,
@@ -133,6 +135,7 @@ impl Route {
             sender,
             region_in: rng.pick(&[RegionIn::Path, RegionIn::Query]),
             rule: Self::draw_rule(rng),
+            allows_replay: true,
             keeps: rng.chance(0.75),
             max_failures: rng.pick(&[None, Some(1), Some(2)]).filter(|_| !at_most_once),
             at_most_once,
@@ -170,7 +173,7 @@ impl Route {
     }
 
     /// A deploy may give the sender another `version` of the URL.
-    pub(super) fn request(&self, event: &Event, version: usize) -> Request<Body> {
+    pub(super) fn request(&self, event: &Event, version: usize, is_reformatted: bool) -> Request<Body> {
         let start = match self.region_in {
             RegionIn::Path => format!("/hooks/{}?", event.region),
             RegionIn::Query => format!("/hooks?region={}&", event.region),
@@ -179,7 +182,7 @@ impl Route {
             .header("content-type", "application/json")
             .header("x-tenant", event.tenant)
             .header("x-number", event.number);
-        let data = event.data();
+        let data = if is_reformatted { event.data().replace(',', ", ") } else { event.data() };
         let (request, body) = match self.sender {
             Sender::PubSub => {
                 let data = BASE64_STANDARD.encode(data);
@@ -203,7 +206,6 @@ impl Route {
 
     fn layer(&self, process: &Arc<Process>) -> IdempotentLayer {
         let mut layer = IdempotentLayer::without_env("shop", process.store())
-            .allow_replay()
             .lease(LEASE)
             .time_limit(LEASE)
             .ttl(self.ttl)
@@ -225,7 +227,8 @@ impl Route {
             Fields::StoreToken => layer.store_fields([format!("query:{TOKEN}")]),
             Fields::OmitPage => layer.omit_fields(["query:page"]),
         };
-        let switches: [(bool, fn(_) -> _); 6] = [
+        let switches: [(bool, fn(_) -> _); 7] = [
+            (self.allows_replay, IdempotentLayer::allow_replay),
             (self.is_strict, IdempotentLayer::strict),
             (self.keeps, IdempotentLayer::keep_requests),
             (self.at_most_once, IdempotentLayer::at_most_once),

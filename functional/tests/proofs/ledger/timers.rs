@@ -61,6 +61,8 @@ pub(super) struct Waits {
     pub(super) is_hurried: bool,
     /// The time that its last run has asked for.
     pub(super) retry_at: Option<Duration>,
+    /// When its key was cancelled while it ran under one of its own.
+    pub(super) cancelled_at: Option<Duration>,
     /// When a process was last to fail, which may be between noting a wait and creating its timer.
     pub(super) faulted_at: Option<Duration>,
 }
@@ -206,8 +208,16 @@ impl World {
 
     pub(super) async fn cancel(&self, key: &str, process: &Arc<Process>) {
         let (inbox, key) = (Inbox::new(process.store()), ("shop", key).into_key().unwrap());
+        let (requests, _) = read_raw(&self.memory).await;
         let cancelled = process.run(inbox.cancel(&key)).await;
         let mut book = self.book();
+        for request in
+            requests.iter().filter(|found| found.has_own_key && found.key.as_deref() == Some(key.text()))
+        {
+            if matches!(cancelled, Some(Ok(_))) {
+                book.accounts[request.event].waits.cancelled_at = Some(process.started);
+            }
+        }
         book.log(format!("    cancelled {key}: {cancelled:?}"));
         book.seen.extend(cancelled.and_then(Result::ok).map(|found| format!("cancel {found:?}")));
     }

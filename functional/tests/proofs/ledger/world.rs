@@ -98,6 +98,8 @@ impl World {
                 ..route
             };
         }
+        // Only a replay can finish a step that a success has left out.
+        route.allows_replay = !route.is_strict || seed.is_multiple_of(3);
         let book = Arc::new(Mutex::new(Book::new(clock.clone(), route)));
         Self {
             rng: Mutex::new(rng),
@@ -311,12 +313,16 @@ impl World {
     async fn deliver(&self, number: usize, bug: Bug, fault: Option<Fault>) {
         let process =
             Arc::new(Process { delivers: Some(number), serves: Some(number), ..self.process(fault) });
-        let (route, event, version) = {
+        let (route, event, version, copies) = {
             let mut book = self.book();
             book.note_arrival(number);
-            (book.route, book.accounts[number].event.clone(), book.url_version)
+            (book.route, book.accounts[number].event.clone(), book.url_version, book.accounts[number].copies)
         };
-        let request = route.request(&event, version);
+        let is_reformatted = (copies + number).is_multiple_of(3);
+        if is_reformatted {
+            self.book().log("    in another formatting");
+        }
+        let request = route.request(&event, version, is_reformatted);
         let response = process.run(route.app(&process, &self.book, bug).oneshot(request)).await;
         let response = response.map(|response| {
             let response = response.unwrap();
