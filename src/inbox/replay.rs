@@ -14,9 +14,10 @@ use tower_service::Service;
 use super::close::read_work_key;
 use super::failure::OpenFailure;
 use super::state::{Rerun, assess};
-use super::storage::grant::{self, Terms};
+use super::storage::grant;
 use super::storage::http::{HttpRequest, Supplied, to_text};
 use super::storage::records::{self, RequestRecord};
+use super::storage::request::Overrides;
 use crate::delivery::GRANT_HEADER;
 use pushonce_core::key::Key;
 use pushonce_core::outcome::HEADER;
@@ -45,9 +46,7 @@ pub(crate) const LOST: &str = "it is at-most-once, and its run has begun: use `p
 pub struct Replay {
     store: Store,
     id: String,
-    from_start: bool,
-    allows_stale: bool,
-    skips_wait: bool,
+    overrides: Overrides,
     path: Option<PathAndQuery>,
     supplied: Supplied,
 }
@@ -127,37 +126,29 @@ fn refused(why: impl Into<String>) -> Conclusion {
 
 impl Replay {
     pub(super) fn new(store: Store, id: String) -> Self {
-        Self {
-            store,
-            id,
-            from_start: false,
-            allows_stale: false,
-            skips_wait: false,
-            path: None,
-            supplied: Supplied::default(),
-        }
+        Self { store, id, overrides: Overrides::default(), path: None, supplied: Supplied::default() }
     }
 
     /// Also runs an event whose key's history is gone or belongs to other work, so that all of its steps run. Steps that
     /// are still recorded are skipped in any case.
     pub fn from_start(self) -> Self {
-        Self { from_start: true, ..self }
+        Self { overrides: Overrides { from_start: true, ..self.overrides }, ..self }
     }
 
     /// Also runs an event that is stale under [`newest`](crate::IdempotentLayer::newest), which can overwrite newer state.
     /// Its entity keeps the newer version.
     pub fn allow_stale(self) -> Self {
-        Self { allows_stale: true, ..self }
+        Self { overrides: Overrides { allows_stale: true, ..self.overrides }, ..self }
     }
 
     /// Also ends the [sleep](crate::Lease::sleep) that the event is in. Otherwise its handler runs, and sleeps on.
     pub fn now(self) -> Self {
-        Self { skips_wait: true, ..self }
+        Self { overrides: Overrides { skips_wait: true, ..self.overrides }, ..self }
     }
 
     /// Sends it to this path instead of the stored one, for a route that has moved. A query in it is ignored.
     pub fn path(self, path: PathAndQuery) -> Self {
-        Self { path: Some(path), ..self }
+        Self { path: Some(path), overrides: Overrides { has_moved: true, ..self.overrides }, ..self }
     }
 
     /// Gives the handler this header, such as an omitted credential. The value is never stored.
@@ -178,31 +169,25 @@ impl Replay {
     /// [`StoreError`]. Try again.
     pub async fn dry_run(self) -> Result<Replayed, StoreError> {
         let Some((record, stored)) = self.read().await? else { return Ok(self.report(None, unknown())) };
-        let conclusion =
-            match (self.check(&record, stored.as_ref()), assess(stored.as_ref(), Some(&record)).rerun) {
-                (Err(conclusion), _) => conclusion,
-                (_, Rerun::Done) => (ReplayOutcome::AlreadyDone, None),
-                (_, Rerun::Gone | Rerun::Superseded) if !self.from_start => refused(HISTORY_GONE),
-                (Ok(request), rerun) => {
-                    let resumed = record
-                        .work_key()
-                        .zip(stored)
-                        .filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
-                    let steps = match resumed {
-                        Some((key, stored)) => self.store.steps(&key, &stored.record).await?,
-                        None => Vec::new(),
-                    };
-                    let after = match &steps[..] {
-                        [] => "from the start".to_owned(),
-                        [step] => format!("after the step `{}`", step.name),
-                        steps => format!("after {} steps", steps.len()),
-                    };
-                    (
-                        ReplayOutcome::WouldReplay,
-                        Some(format!("{} {}, {after}", request.method, request.path)),
-                    )
-                }
-            };
+        let rerun = assess(stored.as_ref(), Some(&record)).rerun;
+        let conclusion = match (self.check(&record, stored.as_ref()), rerun) {
+            (Err(conclusion), _) => conclusion,
+            (_, Rerun::Done) => (ReplayOutcome::AlreadyDone, None),
+            (_, Rerun::Gone | Rerun::Superseded) if !self.overrides.from_start => refused(HISTORY_GONE),
+            (Ok(http), _) => {
+                let resumes = matches!(rerun, Rerun::Resume | Rerun::Held { .. });
+                let steps = match record.work_key().zip(stored).filter(|_| resumes) {
+                    Some((key, stored)) => self.store.steps(&key, &stored.record).await?,
+                    None => Vec::new(),
+                };
+                let after = match &steps[..] {
+                    [] => "from the start".to_owned(),
+                    [step] => format!("after the step `{}`", step.name),
+                    steps => format!("after {} steps", steps.len()),
+                };
+                (ReplayOutcome::WouldReplay, Some(format!("{} {}, {after}", http.method, http.path)))
+            }
+        };
         Ok(self.report(Some(&record), conclusion))
     }
 
@@ -290,14 +275,7 @@ impl Replay {
         };
         let has_values = !self.supplied.headers.is_empty() || !self.supplied.query.is_empty();
         let body = has_values.then(|| serde_json::to_string(&self.supplied).unwrap_or_default());
-        let terms = Terms {
-            from_start: self.from_start,
-            allows_stale: self.allows_stale,
-            skips_wait: self.skips_wait,
-            has_moved: self.path.is_some(),
-            supplied: body.as_deref(),
-        };
-        let Some(grant) = grant::issue(record, &terms).await? else {
+        let Some(grant) = grant::issue(record, self.overrides, body.as_deref()).await? else {
             return Ok(is_last.then(|| refused("its dead letter is gone")));
         };
         let (body, path) = (body.unwrap_or_default(), self.path.as_ref().map(|path| path.path().to_owned()));
@@ -380,7 +358,7 @@ impl fmt::Debug for Replay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replay")
             .field("id", &self.id)
-            .field("from_start", &self.from_start)
+            .field("from_start", &self.overrides.from_start)
             .finish_non_exhaustive()
     }
 }

@@ -11,7 +11,6 @@ use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use http_body::Body;
 use serde::de::IgnoredAny;
-use tower_service::Service;
 use tracing::{Instrument as _, Span};
 
 use super::admit::finish::{self, Fate};
@@ -28,6 +27,7 @@ use super::respond::consumer_collision::{self, Route};
 use super::respond::path_collision;
 use super::respond::reply::Reply;
 use super::run::end::{RunEnd, RunNotes};
+use super::run::handler::Handler;
 use super::run::work::run;
 use super::{span, task_tracking};
 use crate::delivery::{Delivery, GRANT_HEADER, Origin};
@@ -59,20 +59,12 @@ enum Via {
     Store(Box<Restored>),
 }
 
-pub(super) async fn handle_request<S, B, R>(
+pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> + Send + 'static>(
     mut pipeline: Pipeline,
-    ready: S,
+    ready: impl Handler<B> + Clone,
     request: Request<B>,
     caller: Caller,
-) -> Response<Bytes>
-where
-    S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send>
-        + Clone
-        + Send
-        + 'static,
-    B: Body<Error: Into<BoxError>> + From<Bytes> + Send + 'static,
-    R: Body<Error: Into<BoxError>> + Send + 'static,
-{
+) -> Response<Bytes> {
     let (config, (mut head, body)) = (&pipeline.config, request.into_parts());
     // Its grant authenticates a replay. The rare paths are boxed, to keep the future of a push small.
     if head.headers.keys().any(|name| name == GRANT_HEADER) {
@@ -117,21 +109,13 @@ impl Pipeline {
     }
 
     /// The sender gets one response for the whole batch, and sends all of it again if one event is not done.
-    async fn handle_batch<S, B, R>(
+    async fn handle_batch<B: From<Bytes> + Send + 'static>(
         self,
-        ready: S,
+        ready: impl Handler<B> + Clone,
         head: Parts,
         events: Vec<Delivery>,
         body_length: usize,
-    ) -> Response<Bytes>
-    where
-        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send>
-            + Clone
-            + Send
-            + 'static,
-        B: From<Bytes> + Send + 'static,
-        R: Body<Error: Into<BoxError>> + Send + 'static,
-    {
+    ) -> Response<Bytes> {
         // The ready instance may hold a permit, for which its clones would wait.
         let fresh = ready.clone();
         drop(ready);
@@ -159,12 +143,12 @@ impl Pipeline {
         responses.buffer_unordered(BATCH_CONCURRENCY).fold(Response::default(), first_failure).await
     }
 
-    async fn handle_wake<S, B, R>(self, ready: S, mut head: Parts, caller: Caller) -> Response<Bytes>
-    where
-        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
-        B: From<Bytes> + Send + 'static,
-        R: Body<Error: Into<BoxError>> + Send + 'static,
-    {
+    async fn handle_wake<B: From<Bytes> + Send + 'static>(
+        self,
+        ready: impl Handler<B>,
+        mut head: Parts,
+        caller: Caller,
+    ) -> Response<Bytes> {
         match read_wake(&self.config, &mut head).await {
             Ok(Some((delivery, restored, buffered))) => {
                 let origin = Origin::Wake { received_at: restored.record.received_at };
@@ -176,18 +160,13 @@ impl Pipeline {
         }
     }
 
-    async fn handle_replay<S, B, R>(
+    async fn handle_replay<B: Body<Error: Into<BoxError>> + From<Bytes> + Send + 'static>(
         self,
-        ready: S,
+        ready: impl Handler<B>,
         mut head: Parts,
         body: B,
         caller: Caller,
-    ) -> Response<Bytes>
-    where
-        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
-        B: Body<Error: Into<BoxError>> + From<Bytes> + Send + 'static,
-        R: Body<Error: Into<BoxError>> + Send + 'static,
-    {
+    ) -> Response<Bytes> {
         let (delivery, restored) = match read_replay(&self.config, &mut head, body).await {
             Ok(read) => read,
             Err(why) => return self.reject(why),
@@ -220,34 +199,24 @@ impl Pipeline {
         span
     }
 
-    fn handle_event<S, B, R>(
+    fn handle_event<B: From<Bytes> + Send + 'static>(
         mut self,
-        ready: S,
+        ready: impl Handler<B>,
         arrived: Arrived,
         via: Via,
         caller: Caller,
-    ) -> impl Future<Output = Response<Bytes>>
-    where
-        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
-        B: From<Bytes> + Send + 'static,
-        R: Body<Error: Into<BoxError>> + Send + 'static,
-    {
+    ) -> impl Future<Output = Response<Bytes>> {
         let span = self.switch_span(&arrived);
         self.run_stages(ready, arrived, via, caller).instrument(span)
     }
 
-    async fn run_stages<S, B, R>(
+    async fn run_stages<B: From<Bytes> + Send + 'static>(
         self,
-        ready: S,
+        ready: impl Handler<B>,
         arrived: Arrived,
         via: Via,
         mut caller: Caller,
-    ) -> Response<Bytes>
-    where
-        S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
-        B: From<Bytes> + Send + 'static,
-        R: Body<Error: Into<BoxError>> + Send + 'static,
-    {
+    ) -> Response<Bytes> {
         let (config, Arrived { head, delivery, undecoded, buffered: _buffered }) = (&*self.config, arrived);
         let mut event = Event::new(delivery);
         event.is_undecoded = undecoded.is_some();

@@ -31,7 +31,6 @@
 
 mod background;
 pub mod chain;
-mod close;
 mod compat;
 pub mod disabled;
 #[doc(hidden)]
@@ -44,6 +43,7 @@ pub mod key;
 pub mod lease;
 pub mod measure;
 pub mod meter;
+mod operator;
 pub mod outcome;
 pub mod random;
 pub mod store;
@@ -66,8 +66,9 @@ pub mod __private {
     pub use crate::lease::{
         Approval, Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, InvalidVersion, MAX_WAIT,
         OutgoingEvent, Parked, PayloadHint, Repair, Retain, Sleeper, Stale, Terms, Tracking, UnfinishedStep,
-        VALUE_LIMIT, Versioned, Waiter, crash_of, dismissed, is_step_or_item, reopened,
+        VALUE_LIMIT, Versioned, Waiter, crash_of, is_step_or_item,
     };
+    pub use crate::operator::reopen::{dismissed, reopened};
     pub use crate::verbs::legacy::LegacyOptions;
     pub use crate::verbs::{Acquired, NotAcquired, acquire};
     pub use crate::{env, store::startup};

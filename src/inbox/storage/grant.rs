@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::records::{self, RequestRecord, Space};
-use super::request::{Grant, StoredRequest};
+use super::request::{Grant, Overrides, StoredRequest};
 use crate::document::Document as _;
 use pushonce_core::key::join;
 use pushonce_core::key::spaces::hash;
@@ -18,30 +18,21 @@ const GRANT_TTL: Duration = Duration::from_secs(5 * 60);
 /// Several operators may replay one event at once.
 const MAX_GRANTS: usize = 4;
 
-/// What a grant allows.
-#[derive(Debug, Default)]
-pub(crate) struct Terms<'a> {
-    pub(crate) from_start: bool,
-    pub(crate) has_moved: bool,
-    pub(crate) allows_stale: bool,
-    pub(crate) skips_wait: bool,
-    /// The body of the replay's request, if it has one.
-    pub(crate) supplied: Option<&'a str>,
-}
-
-/// Writes a grant, and returns the value of [`GRANT_HEADER`](crate::delivery::GRANT_HEADER). `None` if the event is gone, redriven or discarded.
-pub(crate) async fn issue(record: &RequestRecord, terms: &Terms<'_>) -> Result<Option<String>, StoreError> {
+/// Writes a grant for a replay whose request has this `body`, and returns the value of its header. `None` if the event
+/// is gone, redriven or discarded.
+pub(crate) async fn issue(
+    record: &RequestRecord,
+    overrides: Overrides,
+    body: Option<&str>,
+) -> Result<Option<String>, StoreError> {
     let secret = random::id().to_string();
     let issued = record.update(|request, age| {
         request.grants.retain(|grant| grant.hash != hash(&secret));
         request.grants.push(Grant {
             hash: hash(&secret),
             until_age_seconds: (age + GRANT_TTL).as_secs(),
-            from_start: terms.from_start,
-            has_moved: terms.has_moved,
-            allows_stale: terms.allows_stale,
-            skips_wait: terms.skips_wait,
-            supplied: terms.supplied.map(|body| seal(&secret, body)),
+            overrides,
+            supplied: body.map(|body| seal(&secret, body)),
         });
         request.grants.drain(..request.grants.len().saturating_sub(MAX_GRANTS));
     });
@@ -52,7 +43,7 @@ pub(crate) async fn issue(record: &RequestRecord, terms: &Terms<'_>) -> Result<O
 /// Issues a grant for the event with this id.
 pub async fn issue_grant(store: &Store, id: &str, from_start: bool) -> Result<Option<String>, StoreError> {
     let Some(record) = records::find(store, id).await? else { return Ok(None) };
-    issue(&record, &Terms { from_start, ..Terms::default() }).await
+    issue(&record, Overrides { from_start, ..Overrides::default() }, None).await
 }
 
 /// With the secret in it, a reader of the store can't test guesses of the values.

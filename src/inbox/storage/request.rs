@@ -155,20 +155,28 @@ pub(crate) struct Grant {
     pub(super) hash: String,
     /// The record's age at which it expires, so that only the store's clock counts.
     pub(super) until_age_seconds: u64,
-    /// Whether the request may run although its key's history is gone.
-    pub(crate) from_start: bool,
-    /// Whether it may run on another path.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) has_moved: bool,
-    /// Whether it may run although its entity has begun a newer version.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) allows_stale: bool,
-    /// Whether it ends the sleep that the event is in.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) skips_wait: bool,
+    #[serde(flatten)]
+    pub(crate) overrides: Overrides,
     /// A hash of the secret and the values that the operator supplies.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) supplied: Option<String>,
+}
+
+/// What an operator lets a replay do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Overrides {
+    /// Run although its key's history is gone.
+    pub(crate) from_start: bool,
+    /// Run on another path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) has_moved: bool,
+    /// Run although its entity has begun a newer version.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) allows_stale: bool,
+    /// End the sleep that the event is in.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) skips_wait: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

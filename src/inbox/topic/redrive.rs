@@ -94,41 +94,16 @@ impl Redrive {
     /// # Errors
     /// [`RedriveError`]. Each variant says whether the message was published, and what to do.
     pub async fn to(self, publisher: &Arc<dyn Publisher>, topic: &str) -> Result<Redriven, RedriveError> {
-        let Self { store, id, follow, dry_run, from_start } = self;
+        let (store, id) = (self.store.clone(), self.id.clone());
         if Space::Letters.entry(&store, &id).is_none() {
             return Err(RedriveError::Unknown { id });
         }
-        let (publisher, topic) = (publisher.clone(), topic.to_owned());
-        let work = RedriveJob {
-            store: store.clone(),
-            id: id.clone(),
-            follow,
-            publisher,
-            topic,
-            dry_run,
-            from_start,
-        };
-        if dry_run {
-            // A dry run must not write, so it takes no lock.
-            return work.run().await;
-        }
-        with_lock(&store, &id, work.run()).await?
+        // A dry run must not write, so it takes no lock.
+        let (dry_run, work) = (self.dry_run, self.run(publisher.clone(), topic.to_owned()));
+        if dry_run { work.await } else { with_lock(&store, &id, work).await? }
     }
-}
 
-/// A redrive that runs.
-struct RedriveJob {
-    store: Store,
-    id: String,
-    follow: Option<Arc<dyn Follow>>,
-    publisher: Arc<dyn Publisher>,
-    topic: String,
-    dry_run: bool,
-    from_start: bool,
-}
-
-impl RedriveJob {
-    async fn run(self) -> Result<Redriven, RedriveError> {
+    async fn run(self, publisher: Arc<dyn Publisher>, topic: String) -> Result<Redriven, RedriveError> {
         let record = self.read().await?;
         let entry = &record.request.letter;
         if let Some(before) = &entry.redriven {
@@ -138,17 +113,17 @@ impl RedriveJob {
         let task = self.task(entry).await?;
         if self.dry_run {
             let task = task.map(|(_, task)| task.to_owned());
-            return Ok(Redriven::WouldPublish { topic: self.topic, key, task, bytes: entry.data_len });
+            return Ok(Redriven::WouldPublish { topic, key, task, bytes: entry.data_len });
         }
         if let Some((follow, task)) = task {
             follow.redriven(task).await.map_err(RedriveError::Follow)?;
         }
-        let message_id = match self.publish(&message(&record.request, resumed.as_ref())).await {
+        let message_id = match publish(&*publisher, &topic, &message(&record, resumed.as_ref())).await {
             Ok(message_id) => message_id,
             Err(error) if error.may_have_published() => return Err(RedriveError::Unanswered(error)),
             Err(publish) => return Err(fail_task_again(task, publish).await),
         };
-        self.mark_redriven(&record, message_id).await
+        self.mark_redriven(&record, message_id, topic).await
     }
 
     /// The dead letter, unless it can't be redriven.
@@ -217,21 +192,15 @@ impl RedriveJob {
         Ok(is_known.then_some((follow, id)))
     }
 
-    async fn publish(&self, message: &Message) -> Result<Arc<str>, PublishError> {
-        let published = within(PUBLISH_TIMEOUT, pin!(self.publisher.publish(&self.topic, message))).await;
-        let what = || format!("no response within {PUBLISH_TIMEOUT:?}");
-        published.unwrap_or_else(|| Err(PublishError::Unanswered { what: what(), source: None }))
-    }
-
     /// Marks the dead letter as redriven.
     async fn mark_redriven(
         self,
         record: &RequestRecord,
         message_id: Arc<str>,
+        topic: String,
     ) -> Result<Redriven, RedriveError> {
         let (message_id, now) = (message_id.to_string(), micros(self.store.clock().wall()));
-        let republished =
-            Republished { message_id: message_id.clone(), topic: self.topic, at: document::time(now) };
+        let republished = Republished { message_id: message_id.clone(), topic, at: document::time(now) };
         let is_request = record.is_from_route();
         let marked = record.update(|event, _| {
             (event.state, event.redriven) = (DeadLetterState::Redriven, Some(republished.clone()));
@@ -245,6 +214,16 @@ impl RedriveJob {
             Err(source) => Err(RedriveError::NotMarked { message_id, source }),
         }
     }
+}
+
+async fn publish(
+    publisher: &dyn Publisher,
+    topic: &str,
+    message: &Message,
+) -> Result<Arc<str>, PublishError> {
+    let published = within(PUBLISH_TIMEOUT, pin!(publisher.publish(topic, message))).await;
+    let what = || format!("no response within {PUBLISH_TIMEOUT:?}");
+    published.unwrap_or_else(|| Err(PublishError::Unanswered { what: what(), source: None }))
 }
 
 /// Marks the task as failed again, because its message was not published.

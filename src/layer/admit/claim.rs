@@ -52,7 +52,7 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
         versioned: event.version.as_ref().map(|version| {
             // Layers with one scope share their entities, so the name has the consumer.
             let name = event.key().map_or_else(|| keeper.id(event), Key::in_full);
-            let (version, allows_stale) = ((**version).clone(), event.allows_stale);
+            let (version, allows_stale) = ((**version).clone(), event.overrides.allows_stale);
             let is_stable = config.newest.as_ref().is_some_and(|rule| !rule.is_of_delivery());
             Arc::new(Versioned {
                 is_stable,

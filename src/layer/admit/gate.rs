@@ -13,6 +13,7 @@ use super::keeper::{Keeper, KnownMarker};
 use super::schedule::{self, Prepared};
 use super::{claim, entity, identity, load};
 use crate::inbox::reopen::reopen_for_replay;
+use crate::inbox::storage::http::full_uri;
 use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::records::RequestRecord;
 use crate::inbox::storage::request::Binding;
@@ -102,13 +103,12 @@ impl Gate<'_> {
     }
 
     async fn claim_restored(&mut self, restored: Restored, underived: Option<Rejection>) -> Admitted {
-        let Restored { record, from_start, allows_stale, skips_wait, wake, moved_to } = restored;
-        (self.event.from_start, self.event.allows_stale, self.event.skips_wait) =
-            (from_start, allows_stale, skips_wait);
-        (self.keeper.wake, self.keeper.moved_to) = (wake.map(Box::new), moved_to.map(Into::into));
+        let Restored { record, overrides, wake } = restored;
+        (self.event.overrides, self.keeper.wake) = (overrides, wake.map(Box::new));
+        self.keeper.moved_to = overrides.has_moved.then(|| full_uri(self.head).path().into());
         let rejection =
             self.event.fit_to_request(self.config, &record, underived).or_else(|| self.check_service());
-        if self.keeper.is_wake() && !skips_wait {
+        if self.keeper.is_wake() && !overrides.skips_wait {
             schedule::wait_out_skew(self.keeper, &record).await;
         }
         // Another replay may have had the lock of an event without a key.
@@ -146,7 +146,7 @@ impl Gate<'_> {
             Some(job) => tokio::join!(stored, async { Some(acquire(job, self.caller, &options).await) }),
             None => (stored.await, None),
         };
-        let is_own_key = matches!(stored, Ok(true)) && self.has_stored_key();
+        let is_own_key = matches!(stored, Ok(true)) && load::has_stored_key(self.keeper, self.event);
         match first {
             Some(Ok(acquired)) if is_own_key && acquired.is_fresh() => return Ok(Some(acquired)),
             Some(Ok(acquired)) => acquired.give_back().await,
@@ -159,32 +159,10 @@ impl Gate<'_> {
         let (rejection, deferral) =
             deferral.map_or_else(|why| (Some(why), None), |deferral| (None, deferral));
         let found = match stored? {
-            true => self.load_sent(rejection.is_some(), deferral.is_some()).await?,
+            true => load::sent(self.keeper, self.event, rejection.is_some(), deferral.is_some()).await?,
             false => Snapshot { request: Request::Discarded, ..Snapshot::of(self.keeper, self.event) },
         };
         Box::pin(self.apply(found, rejection, deferral)).await
-    }
-
-    /// Loads what a stored delivery needs before its claim.
-    async fn load_sent(&mut self, is_rejected: bool, is_deferred: bool) -> Result<Snapshot, NotRun> {
-        let mut found = Snapshot::of(self.keeper, self.event);
-        match self.keeper.open_record() {
-            Some(own) if is_rejected || (is_deferred && own.is_pending()) => {
-                // Under its id alone, a deferred event is spared this read. Its wake checks in any case.
-                let may_collide = is_rejected || identity::may_share_id(self.config, self.event);
-                if may_collide && load::is_discarded_copy(self.keeper, self.event).await? {
-                    found.request = Request::Discarded;
-                }
-            }
-            Some(own) if !self.has_stored_key() => {
-                found.keys = load::both_keys(self.keeper, self.event, own).await?;
-            }
-            _ if self.event.job.is_none() => {
-                found.request = load::find_earlier(self.keeper, self.event, None).await?;
-            }
-            _ => {}
-        }
-        Ok(found)
     }
 
     /// Continues after a first claim that has found a key with a history.
@@ -225,7 +203,7 @@ impl Gate<'_> {
                     if schedule::defer(self.keeper, self.event, deferral.take()).await {
                         return Err(Acked::Deferred.into());
                     }
-                    found = self.load_sent(false, false).await?;
+                    found = load::sent(self.keeper, self.event, false, false).await?;
                     continue;
                 }
                 Decision::Done { by, todays } => {
@@ -283,16 +261,13 @@ impl Gate<'_> {
         let (Some(job), Keys::Bound(seen)) = (&self.event.job, &found.keys) else {
             return Err(Skip::InProgress { left: Duration::ZERO }.into());
         };
-        let (policy, found) = (self.policy(), Snapshot { is_contended: true, ..found.clone() });
+        let (policy, later) = (self.policy(), Snapshot { is_contended: true, ..found.clone() });
         let decide = Box::new(move |key: &Stored| {
-            match decide(
-                &policy,
-                &arrival,
-                &Snapshot { keys: Keys::Bound(Some(key.clone())), ..found.clone() },
-                None,
-            ) {
-                Decision::Claim(terms) => Some(terms),
-                _ => None,
+            let found = Snapshot { keys: Keys::Bound(Some(key.clone())), ..later.clone() };
+            if let Decision::Claim(terms) = decide(&policy, &arrival, &found, None) {
+                Some(terms)
+            } else {
+                None
             }
         });
         // Until a sender's delivery has seen a record, it hasn't looked for an earlier request either.
@@ -365,11 +340,7 @@ impl Gate<'_> {
                     self.keeper.rebind(&named, Binding::Own).await?;
                 }
                 let own = self.keeper.open_record().filter(|own| own.binding() == Binding::Own);
-                (
-                    own.and_then(|own| own.work_key())
-                        .ok_or(Rejection::Replay(ReplayRefusal::HistoryGone))?,
-                    None,
-                )
+                (own.and_then(|own| own.work_key()).ok_or(ReplayRefusal::HistoryGone)?, None)
             }
             _ => return Ok(()),
         };
@@ -429,25 +400,20 @@ impl Gate<'_> {
         Ok(())
     }
 
-    fn has_stored_key(&self) -> bool {
-        self.keeper.record.as_ref().is_none_or(|own| own.work_key().as_ref() == self.event.key())
-    }
-
     fn trigger(&self) -> Trigger {
         match &self.keeper.wake {
             Some(token) => Trigger::Wake { timer: token.timer },
-            None if self.keeper.is_restored => Trigger::Replay { from_start: self.event.from_start },
+            None if self.keeper.is_restored => {
+                Trigger::Replay { from_start: self.event.overrides.from_start }
+            }
             None => Trigger::Sender,
         }
     }
 
     fn policy(&self) -> Policy {
         let config = self.config;
-        Policy {
-            keeps_requests: config.keeps_requests,
-            has_timers: config.queue().is_some(),
-            ttl: config.settings.ttl,
-        }
+        let has_timers = config.queue().is_some();
+        Policy { keeps_requests: config.keeps_requests, has_timers, ttl: config.settings.ttl }
     }
 
     fn arrival(&self, is_deferred: bool) -> Arrival {

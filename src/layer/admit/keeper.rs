@@ -123,18 +123,8 @@ impl Keeper {
         self.wake.is_some()
     }
 
-    /// What the event last waited for.
-    pub(in crate::layer) fn wait(&self) -> Option<&Wait> {
-        self.open_record()?.meta.wait.as_deref()
-    }
-
     pub(in crate::layer) fn now_us(&self) -> u64 {
         micros(self.config.store.clock().wall())
-    }
-
-    /// Why its last delivery failed.
-    pub(in crate::layer) fn stored_error(&self) -> Option<String> {
-        self.open_record()?.meta.error.clone()
     }
 
     /// Stores the request before its run, with the error that rejects it or the wait that defers it. Returns false if

@@ -33,6 +33,34 @@ pub(super) fn own_request(keeper: &Keeper) -> Request {
     }
 }
 
+/// Whether today's rule derives the key that the request names, if there is one.
+pub(super) fn has_stored_key(keeper: &Keeper, event: &Event) -> bool {
+    keeper.record.as_ref().is_none_or(|own| own.work_key().as_ref() == event.key())
+}
+
+/// Loads what a sender's stored delivery needs before its claim.
+pub(super) async fn sent(
+    keeper: &mut Keeper,
+    event: &Event,
+    is_rejected: bool,
+    is_deferred: bool,
+) -> Result<Snapshot, StoreError> {
+    let mut found = Snapshot::of(keeper, event);
+    match keeper.open_record() {
+        Some(own) if is_rejected || (is_deferred && own.is_pending()) => {
+            // Under its id alone, a deferred event is spared this read. Its wake checks in any case.
+            let may_collide = is_rejected || identity::may_share_id(&keeper.config, event);
+            if may_collide && is_discarded_copy(keeper, event).await? {
+                found.request = Request::Discarded;
+            }
+        }
+        Some(own) if !has_stored_key(keeper, event) => found.keys = both_keys(keeper, event, own).await?,
+        _ if event.job.is_none() => found.request = find_earlier(keeper, event, None).await?,
+        _ => {}
+    }
+    Ok(found)
+}
+
 /// Loads the request and the keys of a replay or a wake.
 pub(super) async fn restored(keeper: &Keeper, event: &Event) -> Result<Snapshot, StoreError> {
     let mut found = Snapshot::of(keeper, event);
@@ -49,11 +77,7 @@ pub(super) async fn restored(keeper: &Keeper, event: &Event) -> Result<Snapshot,
 }
 
 /// Reads the key that the request names and the one of today's rule.
-pub(super) async fn both_keys(
-    keeper: &Keeper,
-    event: &Event,
-    request: &StoredRequest,
-) -> Result<Keys, StoreError> {
+async fn both_keys(keeper: &Keeper, event: &Event, request: &StoredRequest) -> Result<Keys, StoreError> {
     let store = &keeper.config.store;
     let stored = request.work_key().map(|key| key.in_logs(keeper.config.key_in_logs));
     let todays = event.key().filter(|key| Some(*key) != stored.as_ref()).cloned();
@@ -168,7 +192,7 @@ async fn is_done_elsewhere(others: &[RequestRecord]) -> Result<bool, StoreError>
 }
 
 /// Whether the request is a late copy of an event that was discarded under another id. It is then deleted.
-pub(super) async fn is_discarded_copy(keeper: &Keeper, event: &Event) -> Result<bool, StoreError> {
+async fn is_discarded_copy(keeper: &Keeper, event: &Event) -> Result<bool, StoreError> {
     let Some(own) = keeper.open_record().filter(|own| !own.has_run()) else { return Ok(false) };
     let ids = identity::ids(own).into_iter().chain(keeper.bytewise_ids(event));
     for found in read_same_event(keeper, own, ids.map(|id| (Space::Requests, id)).collect()).await? {

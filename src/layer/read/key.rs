@@ -12,7 +12,7 @@ use crate::delivery::Delivery;
 use crate::document::read_key;
 use crate::follow::Follow;
 use crate::inbox::reopen::reopen_for_redriven;
-use crate::inbox::storage::request::{Binding, StoredRequest};
+use crate::inbox::storage::request::{Binding, Overrides, StoredRequest};
 use crate::key_rule::CONTINUED_KEY;
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, Unkeyed};
@@ -35,12 +35,7 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) keyless_job: Option<Box<Job>>,
     pub(in crate::layer) version: Option<Box<EventVersion>>,
     value_digest: OnceLock<Option<Box<[u8; 32]>>>,
-    /// Whether an operator lets it run although its steps are gone.
-    pub(in crate::layer) from_start: bool,
-    /// Whether an operator lets it run although it is stale.
-    pub(in crate::layer) allows_stale: bool,
-    /// Whether an operator lets it run before it is due.
-    pub(in crate::layer) skips_wait: bool,
+    pub(in crate::layer) overrides: Overrides,
     /// The id of the message's task, if the layer has a [`Follow`](crate::layer::Follow).
     pub(in crate::layer) task_id: Option<String>,
     /// Whether it has passed admission control, because it called the store before its claim.
@@ -63,9 +58,7 @@ impl Event {
             keyless_job: None,
             version: None,
             value_digest: OnceLock::new(),
-            from_start: false,
-            allows_stale: false,
-            skips_wait: false,
+            overrides: Overrides::default(),
             task_id: None,
             is_admitted: false,
             is_unguarded: false,

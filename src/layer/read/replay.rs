@@ -10,7 +10,7 @@ use crate::delivery::{Delivery, GRANT_HEADER};
 use crate::inbox::storage::grant;
 use crate::inbox::storage::http::{Format, HttpRequest, Supplied, full_uri};
 use crate::inbox::storage::records::RequestRecord;
-use crate::inbox::storage::request::{Grant, StoredRequest};
+use crate::inbox::storage::request::{Grant, Overrides, StoredRequest};
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, ReplayRefusal};
 use crate::timer::wake::Token;
@@ -23,13 +23,9 @@ const MAX_SUPPLIED_BYTES: usize = 256 * 1024;
 /// The stored request of a replay or a wake, and what its grant allows.
 pub(in crate::layer) struct Restored {
     pub(in crate::layer) record: RequestRecord,
-    pub(in crate::layer) from_start: bool,
-    pub(in crate::layer) allows_stale: bool,
-    pub(in crate::layer) skips_wait: bool,
+    pub(in crate::layer) overrides: Overrides,
     /// Set if a timer has started it.
     pub(in crate::layer) wake: Option<Token>,
-    /// The path that an operator has given instead of the stored one.
-    pub(in crate::layer) moved_to: Option<String>,
 }
 
 /// Replaces the headers and the query of `head`. Nothing else of the replay's own request reaches the handler.
@@ -42,12 +38,10 @@ where
     B: Body<Error: Into<BoxError>>,
 {
     let (grant, record, secret) = redeem(config, head).await?;
-    let request = find_request(config, &record, head, grant.has_moved)?;
-    let moved_to = grant.has_moved.then(|| full_uri(head).path().to_owned());
+    let request = find_request(config, &record, head, grant.overrides.has_moved)?;
     let supplied = read_supplied(&grant, &secret, body).await?;
     let delivery = rebuild(config, &record, request, &supplied, head)?;
-    let Grant { from_start, allows_stale, skips_wait, .. } = grant;
-    Ok((delivery, Restored { record, from_start, allows_stale, skips_wait, wake: None, moved_to }))
+    Ok((delivery, Restored { record, overrides: grant.overrides, wake: None }))
 }
 
 /// The event's request, if it belongs to this route.

@@ -7,6 +7,7 @@ use crate::body::{self, Buffered};
 use crate::delivery::Delivery;
 use crate::inbox::storage::http::Supplied;
 use crate::inbox::storage::records::Space;
+use crate::inbox::storage::request::Overrides;
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, ReplayRefusal, WakeRefusal};
 use crate::timer::dispatch::LocalWake;
@@ -51,14 +52,7 @@ pub(in crate::layer) async fn read_wake(
     };
     let request = find_request(config, &record, head, false)?;
     let delivery = rebuild(config, &record, request, &Supplied::default(), head)?;
-    let skips_wait = local.is_some_and(|local| local.skips_wait());
-    let restored = Restored {
-        record,
-        from_start: false,
-        allows_stale: false,
-        skips_wait,
-        wake: Some(token),
-        moved_to: None,
-    };
-    Ok(Some((delivery, restored, buffered)))
+    let overrides =
+        Overrides { skips_wait: local.is_some_and(|local| local.skips_wait()), ..Overrides::default() };
+    Ok(Some((delivery, Restored { record, overrides, wake: Some(token) }, buffered)))
 }

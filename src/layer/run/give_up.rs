@@ -2,11 +2,11 @@
 
 use chrono::SecondsFormat;
 
+use super::context::Run;
 use super::end::RunEnd;
 use super::handler::Unsuccessful;
 use super::republish::{InvalidMessage, RepublishError, copy_message, prove, publish};
 use crate::inbox::storage::letter::Source;
-use crate::layer::admit::keeper::Keeper;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::publish::{MAX_VALUE_BYTES, Message};
@@ -29,13 +29,11 @@ pub(super) async fn check_failures(max: u32, event: &Event, lease: &Lease) -> Re
 /// Returns what has become of the message unless it has simply failed, and the error for its lease. `max_failures` is
 /// `None` if this failure doesn't count.
 pub(super) async fn give_up_if_due(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: Option<&Lease>,
+    run: &mut Run<'_>,
     failed: Unsuccessful,
     max_failures: Option<u32>,
 ) -> (Option<RunEnd>, BoxError) {
+    let Run { config, lease, .. } = *run;
     let failures = match lease.filter(|_| max_failures.is_some()) {
         Some(lease) => lease
             .failed_runs()
@@ -52,7 +50,7 @@ pub(super) async fn give_up_if_due(
         }
         None => return (None, failed),
     };
-    match give_up(config, event, keeper, lease, source, truncate_reason(&reason)).await {
+    match give_up(run, source, truncate_reason(&reason)).await {
         Ok(()) => (Some(RunEnd::GivenUp), Rejected { source: failed }.into()),
         Err(NotOurs::Committed) => (None, failed),
         Err(NotOurs::Unknown(why)) => (
@@ -63,18 +61,13 @@ pub(super) async fn give_up_if_due(
 }
 
 /// Logs a success with an unfinished step. Where a replay can finish it, it is stored and recorded like a rejection.
-pub(super) async fn record_incomplete(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: Option<&Lease>,
-    step: UnfinishedStep,
-) -> Result<bool, BoxError> {
+pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -> Result<bool, BoxError> {
+    let Run { config, event, lease, .. } = *run;
     let is_replayable =
         config.allows_replay && config.stores_dead_letters() && !lease.is_some_and(Lease::is_handed_over);
     let reason = config.text_to_store(&step.to_string());
     if is_replayable {
-        match give_up(config, event, keeper, lease, Source::Incomplete, &reason).await {
+        match give_up(run, Source::Incomplete, &reason).await {
             Ok(()) => {}
             Err(NotOurs::Committed) => return Err(step.into()),
             Err(NotOurs::Unknown(why)) => {
@@ -99,24 +92,18 @@ pub(super) async fn record_incomplete(
 }
 
 /// A run that has lost its key stores and publishes nothing.
-pub(super) async fn give_up(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: Option<&Lease>,
-    source: Source,
-    reason: &str,
-) -> Result<(), NotOurs> {
+pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> Result<(), NotOurs> {
+    let Run { config, event, lease, .. } = *run;
     let not_stored = |error| NotOurs::Unknown(chain(&error));
     if let Some(lease) = lease.filter(|_| config.stores_dead_letters()) {
-        lease.retain_for_dead_letter(keeper.id(event), keeper.tag(event)).await;
+        lease.retain_for_dead_letter(run.keeper.id(event), run.keeper.tag(event)).await;
     }
     let limit = prove(lease).await?;
     if let Some(lease) = lease {
         lease.retain_steps().await.map_err(not_stored)?;
     }
     if config.stores_dead_letters() {
-        keeper.give_up(event, source, reason).await.map_err(not_stored)?;
+        run.keeper.give_up(event, source, reason).await.map_err(not_stored)?;
     }
     let Some((publisher, topic)) = config.dead_letters.as_ref().filter(|_| source != Source::Incomplete)
     else {

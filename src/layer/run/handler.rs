@@ -43,18 +43,31 @@ const AXUM_REJECTIONS: [&str; 9] = [
 /// The size limit of a handler's response, whose body Pub/Sub ignores.
 const RESPONSE_LIMIT: usize = 1024 * 1024;
 
+/// The wrapped service, for requests with the body `B`.
+pub(in crate::layer) trait Handler<B>:
+    Service<Request<B>, Response = Response<<Self as Handler<B>>::Body>, Error: Into<BoxError>, Future: Send>
+    + Send
+    + 'static
+{
+    type Body: Body<Error: Into<BoxError>> + Send + 'static;
+}
+
+impl<S, B, R> Handler<B> for S
+where
+    S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
+    R: Body<Error: Into<BoxError>> + Send + 'static,
+{
+    type Body = R;
+}
+
 /// Calls the handler and reads its response to the end, because a streamed body may do work. If responses are replayed, each
 /// final one is a success that duplicates get again, except a [`Failure`](crate::Failure).
-pub(super) async fn call<S, B, R>(
-    mut ready: S,
+pub(super) async fn call<B>(
+    mut ready: impl Handler<B>,
     mut request: Request<B>,
     lease: Option<Lease>,
     config: &Config,
-) -> Result<Response<Bytes>, Unsuccessful>
-where
-    S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>>,
-    R: Body<Error: Into<BoxError>>,
-{
+) -> Result<Response<Bytes>, Unsuccessful> {
     layer_guards();
     if let Some(lease) = &lease {
         if config.is_strict {

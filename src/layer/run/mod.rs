@@ -1,6 +1,7 @@
 //! Runs the handler under the event's claims, and says how that ended.
 
 pub(super) mod attempt;
+mod context;
 pub(super) mod end;
 mod evidence;
 mod give_up;

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use http::StatusCode;
 
+use super::context::Run;
 use super::end::RunEnd;
 use super::handler::Unsuccessful;
 use crate::inbox::storage::wait::WaitReason;
-use crate::layer::admit::keeper::Keeper;
 use crate::layer::admit::schedule::{Plan, check_can_wait, schedule};
-use crate::layer::config::Config;
-use crate::layer::read::key::Event;
 use crate::layer::rejection::WaitsUntil;
 use pushonce_core::__private::Sleeper;
 use pushonce_core::chain::chain;
@@ -34,7 +32,7 @@ pub(super) enum Retry {
 
 impl Retry {
     /// For a run that has not asked for anything. No sender retries an event that was acked for a timer.
-    pub(super) fn by_default(config: &Config, keeper: &Keeper) -> Self {
+    pub(super) fn by_default(Run { config, keeper, .. }: &Run<'_>) -> Self {
         let has_waited = keeper.open_record().is_some_and(|own| own.is_pending() && own.meta.wait.is_some());
         if has_waited && keeper.is_restored && config.queue().is_some() {
             Self::WithBackoff
@@ -44,26 +42,20 @@ impl Retry {
     }
 
     /// Replaces the failure if it asks for a timer that it can't have.
-    pub(super) fn of(
-        config: &Config,
-        event: &Event,
-        keeper: &Keeper,
-        lease: Option<&Lease>,
-        failed: &mut Unsuccessful,
-    ) -> Self {
+    pub(super) fn of(run: &Run<'_>, failed: &mut Unsuccessful) -> Self {
         // The handler returns only one of its steps' errors, or one of its own type.
         let of_steps =
-            lease.filter(|_| DeadLetter::find(failed.error()).is_none()).and_then(Lease::longest_delay);
+            run.lease.filter(|_| DeadLetter::find(failed.error()).is_none()).and_then(Lease::longest_delay);
         let Some(delay) = RetryAfter::find(failed.error()).max(of_steps) else {
-            return Self::by_default(config, keeper);
+            return Self::by_default(run);
         };
-        let Err(why) = check_can_wait(keeper, event) else { return Self::After(delay) };
+        let Err(why) = check_can_wait(run.keeper, run.event) else { return Self::After(delay) };
         *failed = misuse(why);
         Self::BySender
     }
 
-    pub(super) fn max_failures(self, config: &Config) -> Option<u32> {
-        config.max_failures.or((!matches!(self, Self::BySender)).then_some(DEFAULT_MAX_FAILURES))
+    pub(super) fn max_failures(self, run: &Run<'_>) -> Option<u32> {
+        run.config.max_failures.or((!matches!(self, Self::BySender)).then_some(DEFAULT_MAX_FAILURES))
     }
 }
 
@@ -72,18 +64,18 @@ fn misuse(why: String) -> Unsuccessful {
 }
 
 /// Lets the handler sleep. Returns what is left to wait if the wake is early, so that the handler must not run.
-pub(super) fn begin(event: &Event, keeper: &Keeper, lease: &Lease) -> Option<Plan> {
-    let wait = keeper.wait().filter(|wait| wait.reason.parks());
-    lease.allow_sleep(wait.filter(|_| event.skips_wait).and_then(|wait| wait.step.clone()));
-    let is_early = |due_us| keeper.is_wake() && !event.skips_wait && due_us > keeper.now_us();
+pub(super) fn begin(Run { event, keeper, .. }: &Run<'_>, lease: &Lease) -> Option<Plan> {
+    let wait =
+        keeper.open_record().and_then(|own| own.meta.wait.as_deref()).filter(|wait| wait.reason.parks());
+    lease.allow_sleep(wait.filter(|_| event.overrides.skips_wait).and_then(|wait| wait.step.clone()));
+    let is_early = |due_us| keeper.is_wake() && !event.overrides.skips_wait && due_us > keeper.now_us();
     let wait = wait.filter(|wait| is_early(wait.due_us))?;
     Some(Plan { reason: wait.reason, step: wait.step.clone(), due_us: wait.due_us })
 }
 
 /// The sleep that the run has reached, whatever its handler has returned since, unless a step has failed.
 pub(super) fn plan_sleep(
-    event: &Event,
-    keeper: &Keeper,
+    run: &Run<'_>,
     lease: &Lease,
     has_failed: bool,
 ) -> Option<Result<Plan, Unsuccessful>> {
@@ -92,18 +84,17 @@ pub(super) fn plan_sleep(
         return (!has_failed).then(|| Err(Unsuccessful::Error(why.into())));
     }
     let plan = Plan { reason: WaitReason::Sleep, step: Some(name), due_us: until_us };
-    Some(check_can_wait(keeper, event).map(|()| plan).map_err(misuse))
+    Some(check_can_wait(run.keeper, run.event).map(|()| plan).map_err(misuse))
 }
 
 /// Parks a run that has not failed. It counts as no run, even if it gets no timer.
-pub(super) async fn pause(
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: &Lease,
-    plan: Plan,
-) -> (RunEnd, BoxError) {
-    let error = keeper.stored_error().filter(|_| plan.reason != WaitReason::Sleep);
-    let stop = match park(event, keeper, lease, plan, error).await {
+pub(super) async fn pause(run: &mut Run<'_>, lease: &Lease, plan: Plan) -> (RunEnd, BoxError) {
+    let error = run
+        .keeper
+        .open_record()
+        .and_then(|own| own.meta.error.clone())
+        .filter(|_| plan.reason != WaitReason::Sleep);
+    let stop = match park(run, lease, plan, error).await {
         Ok(until) => RunEnd::Parked(Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED), until.into()),
         Err(why) => {
             RunEnd::Parked(Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE), why.into())
@@ -114,11 +105,10 @@ pub(super) async fn pause(
 
 /// Parks a failed run. `None` leaves the retry to its sender, or to the timer that has woken it.
 pub(super) async fn retry_later(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
+    run: &mut Run<'_>,
     lease: &Lease,
-    (retry, error): (Retry, &str),
+    retry: Retry,
+    error: &str,
 ) -> Option<RunEnd> {
     let (reason, outcome, delay) = match retry {
         Retry::BySender => return None,
@@ -128,8 +118,8 @@ pub(super) async fn retry_later(
             (WaitReason::Backoff, Outcome::Failed, random::jitter(backoff.min(MAX_BACKOFF)))
         }
     };
-    let plan = Plan::after(keeper, reason, delay);
-    match park(event, keeper, lease, plan, Some(config.text_to_store(error))).await {
+    let plan = Plan::after(run.keeper, reason, delay);
+    match park(run, lease, plan, Some(run.config.text_to_store(error))).await {
         Ok(until) => Some(RunEnd::Parked(
             Verdict::new(outcome, StatusCode::ACCEPTED),
             format!("{error}; {until}").into(),
@@ -144,8 +134,7 @@ pub(super) async fn retry_later(
 
 /// A run that has lost its key changes nothing. Once the timer exists, the ack doesn't depend on the parking.
 async fn park(
-    event: &Event,
-    keeper: &mut Keeper,
+    run: &mut Run<'_>,
     lease: &Lease,
     plan: Plan,
     error: Option<String>,
@@ -154,7 +143,7 @@ async fn park(
         NotOurs::Committed => "it can't wait, because it has committed its key".to_owned(),
         NotOurs::Unknown(why) => format!("it can't wait, because {why}"),
     })?;
-    let parked = schedule(keeper, event, plan, error).await.map_err(|error| chain(&error))?;
+    let parked = schedule(run.keeper, run.event, plan, error).await.map_err(|error| chain(&error))?;
     let until = WaitsUntil(parked.due_us);
     lease.park_afterwards(parked).await;
     Ok(until)

@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::context::Run;
 use super::end::RunEnd;
 use super::give_up::give_up;
 use super::republish::RepublishError;
 use crate::inbox::storage::letter::Source;
-use crate::layer::admit::keeper::Keeper;
-use crate::layer::config::Config;
-use crate::layer::read::key::Event;
 use pushonce_core::__private::Stale;
 use pushonce_core::chain::chain_about;
-use pushonce_core::lease::{Lease, NotOurs, Rejected};
+use pushonce_core::lease::{NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
 /// How long a run whose lease has expired waits for the store, to learn who has its entity.
@@ -23,13 +21,7 @@ const OVERTAKEN: &str = "stale: its run lost the entity to another event, and ma
     that state, finish any remaining steps by hand, then discard this event";
 
 /// Lists an event that admission has found stale.
-pub(super) async fn list_stale(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: Option<&Lease>,
-    (stale, has_steps): &(Stale, bool),
-) -> (RunEnd, BoxError) {
+pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, bool)) -> (RunEnd, BoxError) {
     let reason = match stale {
         Stale::OtherSteps { .. } => stale.to_string(),
         _ if *has_steps => format!(
@@ -41,19 +33,15 @@ pub(super) async fn list_stale(
              state, or its steps have expired. Check that state, then discard this event"
         ),
     };
-    match list(config, event, keeper, lease, &reason).await {
+    match list(run, &reason).await {
         (RunEnd::GivenUp, error) if !matches!(stale, Stale::OtherSteps { .. }) => (RunEnd::Stale, error),
         listed => listed,
     }
 }
 
 /// Lists a run beside which another event of its entity has begun. `None` for any other run.
-pub(super) async fn list_if_overtaken(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: &Lease,
-) -> Option<(RunEnd, BoxError)> {
+pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxError)> {
+    let lease = run.lease?;
     let key = lease.key();
     let give_up_at = Instant::now() + CHECK_TIMEOUT.min(lease.time_left() / 2);
     let mut checked = lease.is_overtaken().await;
@@ -71,22 +59,16 @@ pub(super) async fn list_if_overtaken(
             return None;
         }
     }
-    let listed = list(config, event, keeper, Some(lease), OVERTAKEN).await;
+    let listed = list(run, OVERTAKEN).await;
     // Its key is lost too. A retry would be acked as stale, and nobody would hear of this run.
-    if matches!(listed.0, RunEnd::NotGivenUp) && config.stores_dead_letters() {
-        let _ = keeper.give_up(event, Source::Stale, OVERTAKEN).await;
+    if matches!(listed.0, RunEnd::NotGivenUp) && run.config.stores_dead_letters() {
+        let _ = run.keeper.give_up(run.event, Source::Stale, OVERTAKEN).await;
     }
     Some(listed)
 }
 
-async fn list(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: Option<&Lease>,
-    reason: &str,
-) -> (RunEnd, BoxError) {
-    let why = match give_up(config, event, keeper, lease, Source::Stale, reason).await {
+async fn list(run: &mut Run<'_>, reason: &str) -> (RunEnd, BoxError) {
+    let why = match give_up(run, Source::Stale, reason).await {
         Ok(()) => return (RunEnd::GivenUp, Rejected { source: reason.into() }.into()),
         Err(NotOurs::Committed) => "its key is committed".to_owned(),
         Err(NotOurs::Unknown(why)) => why,

@@ -1,13 +1,12 @@
 //! The work under an event's lease: the handler, and what follows its failure.
 
-use http::{Request, Response};
-use http_body::Body;
-use tower_service::Service;
+use http::Request;
 
 use super::attempt::diagnose;
+use super::context::Run;
 use super::end::{RunEnd, RunNotes};
 use super::give_up::{check_failures, give_up_if_due, record_incomplete};
-use super::handler::{Unsuccessful, call};
+use super::handler::{Handler, Unsuccessful, call};
 use super::park::{self, Retry};
 use super::slices::{publish_next_slice, until_next_slice};
 use super::stale::{list_if_overtaken, list_stale};
@@ -22,35 +21,31 @@ use pushonce_core::store::BoxError;
 use pushonce_core::task::box_in_place;
 use pushonce_core::verbs::{Ran, unguarded};
 
-pub(in crate::layer) async fn run<S, B, R>(
+pub(in crate::layer) async fn run<B: Send + 'static>(
     config: &Config,
     event: &Event,
     keeper: &mut Keeper,
     acquired: Option<Acquired>,
     notes: &mut RunNotes,
-    (ready, request): (S, Request<B>),
-) -> Ran<()>
-where
-    S: Service<Request<B>, Response = Response<R>, Error: Into<BoxError>, Future: Send> + Send + 'static,
-    B: Send + 'static,
-    R: Body<Error: Into<BoxError>> + Send + 'static,
-{
+    (ready, request): (impl Handler<B>, Request<B>),
+) -> Ran<()> {
     let heartbeat = event.job.is_none().then(|| Box::pin(keeper.heartbeat()));
     let stale = acquired
         .as_ref()
         .and_then(|acquired| Some(Box::new((acquired.stale()?.clone(), acquired.record().has_effects()))));
     let work = async |lease: Option<Lease>| {
         let (lease, keeper, notes) = (lease.as_ref(), keeper, notes);
+        let run = &mut Run { config, event, keeper, lease };
         if let Some(stale) = &stale {
-            return Err(notes.stop(Box::pin(list_stale(config, event, keeper, lease, stale)).await));
+            return Err(notes.stop(Box::pin(list_stale(run, stale)).await));
         }
         let waiting = lease.filter(|_| config.queue().is_some());
         if let Some(lease) = waiting
-            && let Some(rest) = park::begin(event, keeper, lease)
+            && let Some(rest) = park::begin(run, lease)
         {
-            return Err(notes.stop(Box::pin(park::pause(event, keeper, lease, rest)).await));
+            return Err(notes.stop(Box::pin(park::pause(run, lease, rest)).await));
         }
-        let checked = match lease.zip(Retry::by_default(config, keeper).max_failures(config)) {
+        let checked = match lease.zip(Retry::by_default(run).max_failures(run)) {
             Some((lease, max)) => Box::pin(check_failures(max, event, lease)).await,
             None => Ok(()),
         };
@@ -61,16 +56,16 @@ where
             }
             _ => call(ready, request, lease.cloned(), config).await,
         };
-        if let Some(lease) = lease.filter(|_| config.newest.is_some())
-            && let Some(listed) = Box::pin(list_if_overtaken(config, event, keeper, lease)).await
+        if config.newest.is_some()
+            && let Some(listed) = Box::pin(list_if_overtaken(run)).await
         {
             return Err(notes.stop(listed));
         }
         if let Some(lease) = waiting {
             let has_failed = !matches!(result, Ok(_) | Err(Unsuccessful::SliceEnded));
-            match park::plan_sleep(event, keeper, lease, has_failed) {
+            match park::plan_sleep(run, lease, has_failed) {
                 Some(Ok(plan)) => {
-                    return Err(notes.stop(Box::pin(park::pause(event, keeper, lease, plan)).await));
+                    return Err(notes.stop(Box::pin(park::pause(run, lease, plan)).await));
                 }
                 Some(Err(failed)) => result = Err(failed),
                 None => {}
@@ -84,7 +79,7 @@ where
                 }
                 Some(step) => {
                     let error = step.clone().into();
-                    let is_stored = Box::pin(record_incomplete(config, event, keeper, lease, step)).await?;
+                    let is_stored = Box::pin(record_incomplete(run, step)).await?;
                     notes.end = Some(RunEnd::Incomplete { response, is_stored });
                     if is_stored { Err(Rejected { source: error }.into()) } else { Ok(()) }
                 }
@@ -93,7 +88,7 @@ where
             Err(Unsuccessful::NotRouted(response, why)) => {
                 Err(notes.stop((RunEnd::NotRouted(*response, why), Continued.into())))
             }
-            Err(failed) => Err(Box::pin(stop(config, event, keeper, lease, failed, notes)).await),
+            Err(failed) => Err(Box::pin(stop(run, failed, notes)).await),
         }
     };
     match (acquired, &event.job) {
@@ -122,20 +117,14 @@ where
 }
 
 /// Returns the error by which the lease settles the key.
-async fn stop(
-    config: &Config,
-    event: &Event,
-    keeper: &mut Keeper,
-    lease: Option<&Lease>,
-    mut failed: Unsuccessful,
-    notes: &mut RunNotes,
-) -> BoxError {
+async fn stop(run: &mut Run<'_>, mut failed: Unsuccessful, notes: &mut RunNotes) -> BoxError {
+    let Run { config, event, lease, .. } = *run;
     if matches!(failed, Unsuccessful::SliceEnded) {
         return notes.stop(publish_next_slice(config, event, lease).await);
     }
-    let retry = Retry::of(config, event, keeper, lease, &mut failed);
+    let retry = Retry::of(run, &mut failed);
     let diagnosis = diagnose(lease, &failed);
-    let max_failures = retry.max_failures(config).filter(|_| diagnosis.outcome != Outcome::InProgress);
+    let max_failures = retry.max_failures(run).filter(|_| diagnosis.outcome != Outcome::InProgress);
     notes.diagnosis = Some(diagnosis.error.clone());
     lease.inspect(|lease| lease.diagnose(diagnosis));
     if let Unsuccessful::Responded(handler) = &mut failed {
@@ -145,12 +134,12 @@ async fn stop(
             response: std::mem::take(&mut handler.response),
         });
     }
-    let (mut end, error) = give_up_if_due(config, event, keeper, lease, failed, max_failures).await;
+    let (mut end, error) = give_up_if_due(run, failed, max_failures).await;
     if let (None, Some(lease), Some(why)) = (&end, lease, &notes.diagnosis) {
-        end = park::retry_later(config, event, keeper, lease, (retry, why)).await;
+        end = park::retry_later(run, lease, retry, why).await;
     }
     if let (None, Some(lease)) = (&end, lease) {
-        mark_failure(keeper, event, lease).await;
+        mark_failure(run.keeper, event, lease).await;
     }
     notes.end = end.or(notes.end.take());
     error

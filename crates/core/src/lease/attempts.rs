@@ -72,7 +72,7 @@ impl AttemptOutcome {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct AttemptLog {
+pub(crate) struct AttemptLog {
     /// The failed runs since the last success or reset.
     pub(super) failures: u32,
     /// When the first attempt since the last success began.
@@ -111,7 +111,7 @@ impl AttemptLog {
     }
 
     /// Gives a key that an operator has freed all of its runs again.
-    pub(super) fn reset_failures(record: &mut Record) {
+    pub(crate) fn reset_failures(record: &mut Record) {
         if let Some(log) = Self::read(record) {
             Self { failures: 0, ..log }.write(record);
         }

@@ -49,7 +49,7 @@ impl Entry {
     }
 
     /// Reads, and tries again while the store fails. `tries` calls have failed before.
-    pub(super) async fn read_with_retry(&self, mut tries: u32) -> Result<Option<Stored>, StoreError> {
+    pub(crate) async fn read_with_retry(&self, mut tries: u32) -> Result<Option<Stored>, StoreError> {
         loop {
             match self.read().await {
                 Err(error) if error.is_transient() && tries < MAX_ATTEMPTS => pause(tries).await,

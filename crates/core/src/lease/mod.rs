@@ -14,12 +14,10 @@ mod extract;
 mod handle;
 pub mod machine;
 mod newest;
-mod operator;
 mod parked;
 mod payload_hint;
 mod rejection;
 mod renewal;
-mod reset;
 mod retry_after;
 mod status;
 mod steps;
@@ -28,6 +26,7 @@ mod undo;
 mod update;
 mod write;
 
+pub(crate) use self::attempts::AttemptLog;
 pub use self::attempts::{Attempt, AttemptOutcome};
 #[doc(hidden)]
 pub use self::blob::{Blob, VALUE_LIMIT};
@@ -46,25 +45,23 @@ pub use self::handle::{Claims, History, Lease, NotOurs};
 pub use self::machine::{Ask, Force, HolderWrite, Note, Op, Stamp, Taken, higher};
 #[doc(hidden)]
 pub use self::newest::{EventVersion, InvalidVersion, Stale, Versioned};
-pub use self::operator::{Inspected, Reset};
 #[doc(hidden)]
 pub use self::parked::{Parked, Waiter};
 #[doc(hidden)]
 pub use self::payload_hint::PayloadHint;
 pub use self::rejection::DeadLetter;
-#[doc(hidden)]
-pub use self::reset::{dismissed, reopened};
 pub use self::retry_after::RetryAfter;
 pub use self::status::{Status, is_started};
-pub(crate) use self::steps::erase_steps;
 pub use self::steps::{Destination, PermanentFailure, Step, StepError};
 #[doc(hidden)]
 pub use self::steps::{
     FailedStep, MAX_WAIT, OutgoingEvent, Repair, Sleeper, UnfinishedStep, is_step_or_item,
 };
+pub(crate) use self::steps::{erase_steps, inline_steps, repair};
 #[doc(hidden)]
 pub use self::tracking::{Diagnosis, Retain, Tracking, crash_of};
 pub(crate) use self::undo::can_undo;
 pub use self::update::{Amend, First};
+pub use crate::operator::reset::{Inspected, Reset};
 pub(crate) use crate::timeouts::{MAX_ATTEMPTS, claim_timeout};
 use crate::timeouts::{backoff, pause};

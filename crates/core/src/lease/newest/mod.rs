@@ -152,7 +152,7 @@ impl Record {
         }
     }
 
-    pub(super) fn forget_version(&mut self) {
+    pub(crate) fn forget_version(&mut self) {
         self.remove(Member::Newest);
         self.end_retention();
     }

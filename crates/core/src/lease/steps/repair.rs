@@ -23,11 +23,7 @@ pub enum Repair<'a> {
 }
 
 /// The data of the record after the repair. The chunks that it names are written.
-pub(in crate::lease) async fn repair(
-    owner: &Entry,
-    record: &Record,
-    repair: Repair<'_>,
-) -> Result<Bytes, StoreError> {
+pub(crate) async fn repair(owner: &Entry, record: &Record, repair: Repair<'_>) -> Result<Bytes, StoreError> {
     let mut journal =
         Journal::load(owner, Head::decode(&record.data)?, retention(record, Duration::ZERO)).await?;
     let (Repair::Rerun(name) | Repair::Skip(name)) = repair;

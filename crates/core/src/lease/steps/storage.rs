@@ -38,7 +38,7 @@ impl Store {
 }
 
 /// Puts the steps from chunks back into a copy of a record, if they fit, so that [`Record::steps`] returns them.
-pub(in crate::lease) async fn inline_steps(owner: &Entry, record: &mut Record) -> Result<(), StoreError> {
+pub(crate) async fn inline_steps(owner: &Entry, record: &mut Record) -> Result<(), StoreError> {
     let Ok(head) = Head::decode(&record.data) else { return Ok(()) };
     // Segments also have marks that were replaced since.
     if (1..=2 * DATA_LIMIT).contains(&head.segments.iter().map(|blob| blob.bytes).sum()) {

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use super::attempts::AttemptLog;
-use super::machine::{self, Force, Stamp};
-use super::status::is_started;
 use crate::history::KeyHistory;
+use crate::lease::machine::{self, Force, Stamp};
+use crate::lease::{AttemptLog, is_started};
 use crate::store::members::Member;
 use crate::store::record::State;
 use crate::store::{Record, Stored};

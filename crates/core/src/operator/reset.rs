@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::machine::{self, Force};
-use super::status::Status;
-use super::steps::{Repair, inline_steps, repair};
-use super::{Amend, Entry, First, reset};
+use super::reopen;
 use crate::key::Key;
+use crate::lease::machine::{self, Force};
+use crate::lease::{Amend, Entry, First, Repair, Status, inline_steps, repair};
 use crate::store::record::Record;
 use crate::store::{Store, StoreError, Stored};
 
@@ -81,10 +80,10 @@ impl Store {
     }
 
     /// Sets a key free, so that the next claim wins it and its work runs again. The next run resumes after the steps
-    /// that an unfinished run has kept ([`Lease::step`](super::Lease::step)). [`restart`](Self::restart) drops them.
+    /// that an unfinished run has kept ([`Lease::step`](crate::lease::Lease::step)). [`restart`](Self::restart) drops them.
     ///
     /// The record stays, so the fence keeps rising and the former holder can write nothing more. The next run learns
-    /// from [`History::Unknown`](super::History::Unknown) that the effect may have happened. A
+    /// from [`History::Unknown`](crate::lease::History::Unknown) that the effect may have happened. A
     /// [`Cached`](crate::store::Cached) store in another process may skip duplicates for up to 30 s more.
     ///
     /// ```
@@ -145,7 +144,7 @@ impl Store {
                 }
                 Amend::Write(next, Reset::Freed)
             };
-            Ok(match reset::reset(stored, force, stamp) {
+            Ok(match reopen::reset(stored, force, stamp) {
                 machine::Reset::Free if steps.is_some() => {
                     write(Box::new(machine::higher(stored.record.clone(), stamp).stamped(stamp)))
                 }
