@@ -5,7 +5,6 @@ use chrono::{DateTime, Utc};
 use super::state::{EventState, Rerun, assess};
 use super::storage::letter::{DeadLetterEntry, Source};
 use super::storage::records::RequestRecord;
-use super::storage::request::StoredRequest;
 use crate::document::time;
 use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::Key;
@@ -55,14 +54,8 @@ impl OpenFailure {
         // A parked key is claimed, but by no run.
         let status = status.map(|status| if is_parked { Status::Released } else { status });
         let is_open = matches!(status, Some(Status::Held { .. } | Status::Lapsed));
-        let runs = record.map_or(0, |record| {
-            record.runs
-                + u32::from(
-                    is_open
-                        || matches!(state, EventState::Lost | EventState::Incomplete)
-                        || record.is_rejected(),
-                )
-        });
+        let has_uncounted_run = is_open || matches!(state, EventState::Lost | EventState::Incomplete);
+        let runs = record.map_or(0, |key| key.runs + u32::from(has_uncounted_run || key.is_rejected()));
         // Events share their key's attempts, so another's error must not hide this one's.
         let own_error = event.and_then(|event| event.meta.error.clone());
         let claimed_by = record.and_then(|record| Some(KeyHistory::of(record).claimant()?.name.clone()));
@@ -75,37 +68,30 @@ impl OpenFailure {
         });
         let has_waited = is_parked || event.is_some_and(|event| event.meta.wait.is_some());
         let is_overdue = state == EventState::Stuck && has_waited && !is_open;
-        let is_behind = |event: &&StoredRequest| event.source == Source::Duplicate && !event.has_run();
+        let source = event.map(|event| event.source);
+        let is_behind = own_error.is_none()
+            && source == Some(Source::Duplicate)
+            && event.is_some_and(|event| !event.has_run());
+        let is_listed = matches!(state, EventState::DeadLettered | EventState::Incomplete);
+        let outcome = last.as_ref().map(|last| last.outcome);
         let error = (is_overdue.then(|| OVERDUE.to_owned()))
-            .or_else(|| event.filter(is_behind)?.reason.clone())
-            .or(last.as_ref().and_then(|last| last.error.clone()))
+            .or(last.as_ref().filter(|_| !is_behind).and_then(|last| last.error.clone()))
             .or(own_error.filter(|_| status != Some(Status::Lapsed)))
-            .or_else(|| {
-                event?
-                    .reason
-                    .clone()
-                    .filter(|_| matches!(state, EventState::DeadLettered | EventState::Incomplete))
-            })
-            .unwrap_or_else(|| {
-                let (outcome, source) =
-                    (last.as_ref().map(|last| last.outcome), event.map(|event| event.source));
-                describe_unknown(state, status, outcome, source).to_owned()
-            });
+            .or(event.filter(|_| is_listed).and_then(|event| event.reason.clone()))
+            .unwrap_or_else(|| describe_unknown(state, status, outcome, source).to_owned());
         let received = event.map(|event| event.received_at);
         let first_attempt = record.and_then(|record| record.failing_since()).map(time);
         let last_at =
             last.as_ref().map(|last| last.at).or(record.map(|record| record.written)).map(time).or(received);
+        let is_from_route = request.is_some_and(RequestRecord::is_from_route);
+        let arrival = received.filter(|_| is_from_route && state != EventState::DeadLettered);
         Some(Self {
             state,
             key,
-            step: last.and_then(|last| last.step).filter(|_| event.filter(is_behind).is_none()),
+            step: last.and_then(|last| last.step).filter(|_| !is_behind),
             error,
             runs,
-            since: received
-                .filter(|_| {
-                    request.is_some_and(RequestRecord::is_from_route) && state != EventState::DeadLettered
-                })
-                .or([first_attempt, received, last_at].into_iter().flatten().min()),
+            since: arrival.or([first_attempt, received, last_at].into_iter().flatten().min()),
             last_at,
             is_running: matches!(assessed.rerun, Rerun::Held { .. }) && !is_parked,
             needs_from_start: event.is_some() && matches!(assessed.rerun, Rerun::Gone | Rerun::Superseded),

@@ -121,24 +121,14 @@ impl Pipeline {
         drop(ready);
         let responses = stream::iter(events).map(move |event| {
             let (span, mut ready) = (span::open(&self.config, &head.headers), fresh.clone());
-            let (pipeline, arrived) = (
-                Self { span: span.clone(), ..self.clone() },
-                Arrived::of_sender(head.clone(), event, body_length),
-            );
-            outlive_caller(|caller| {
-                async move {
-                    let is_ready = poll_fn(|context| ready.poll_ready(context)).await.is_ok();
-                    pipeline
-                        .handle_event(
-                            ready,
-                            arrived,
-                            if is_ready { Via::Sender } else { Via::Unready },
-                            caller,
-                        )
-                        .await
-                }
-                .instrument(span)
-            })
+            let pipeline = Self { span: span.clone(), ..self.clone() };
+            let arrived = Arrived::of_sender(head.clone(), event, body_length);
+            let handle = async move |caller| {
+                let is_ready = poll_fn(|context| ready.poll_ready(context)).await.is_ok();
+                let via = if is_ready { Via::Sender } else { Via::Unready };
+                pipeline.handle_event(ready, arrived, via, caller).await
+            };
+            outlive_caller(|caller| handle(caller).instrument(span))
         });
         responses.buffer_unordered(BATCH_CONCURRENCY).fold(Response::default(), first_failure).await
     }

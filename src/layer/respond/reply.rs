@@ -23,6 +23,7 @@ use pushonce_core::verbs::{Ran, Uncertain};
 
 /// The largest `Retry-After`, in seconds: the longest backoff of Pub/Sub.
 const MAX_RETRY_AFTER: u64 = 600;
+const FAILED: Verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR);
 
 /// The response to a push, and the reason for it.
 pub(in crate::layer) struct Reply {
@@ -119,88 +120,42 @@ impl Reply {
         Ran { result, uncertain, .. }: Ran<()>,
         RunNotes { end, handler_status, diagnosis }: RunNotes,
     ) -> (Self, Fate) {
-        let new = |outcome, status, error: BoxError| Self {
-            handler_status,
-            ..Self::new(Verdict::new(outcome, status), error)
+        let fate_if_done = match end {
+            Some(RunEnd::Incomplete { is_stored: true, .. }) => Fate::GivenUp,
+            Some(RunEnd::Incomplete { .. }) => Fate::Incomplete,
+            _ => Fate::Succeeded,
         };
         let completed = || Some(End::Completed(lease.and_then(Lease::result)));
-        let succeeded =
-            |response| Self { end: completed(), ..Self::succeeded(config, event, response, uncertain) };
-        let failed = |reply: Self| {
-            let fate = reply.failed(config, diagnosis, lease.is_some() || event.job.is_none());
-            (reply, fate)
-        };
-        let (reply, fate) = match (result, end) {
-            (Ok(()), Some(RunEnd::Succeeded(response))) => (succeeded(response), Fate::Succeeded),
-            (Ok(()), Some(RunEnd::Incomplete { response, .. })) => (succeeded(response), Fate::Incomplete),
-            (Ok(()), _) => (succeeded(Response::default()), Fate::Succeeded),
-            (Err(RunError::Work(error)), end) => match end {
-                Some(RunEnd::Incomplete { is_stored: true, .. }) if event.delivery.is_replay() => {
-                    let error = "the replay has left a step unfinished".into();
-                    return (new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR, error), Fate::GivenUp);
+        let succeeded = |body| Self { end: completed(), ..Self::succeeded(config, event, body, uncertain) };
+        let reply = match (result, end) {
+            (Err(RunError::Work(_)), Some(RunEnd::Incomplete { .. })) if event.delivery.is_replay() => {
+                return (Self::new(FAILED, "the replay has left a step unfinished"), Fate::GivenUp);
+            }
+            (Ok(()), Some(RunEnd::Succeeded(response)))
+            | (Ok(()) | Err(RunError::Work(_)), Some(RunEnd::Incomplete { response, .. })) => {
+                succeeded(response)
+            }
+            (Ok(()), _) => succeeded(Response::default()),
+            (Err(RunError::Work(error)), _) if error.is::<AfterCommit>() => {
+                Self { end: completed(), handler_status, ..Self::new(outcome_of(&*error), error) }
+            }
+            (Err(RunError::Work(error)), end) => {
+                let reply = Self::stopped(event, error, end, uncertain);
+                let is_asleep = reply.verdict.outcome == Outcome::Waiting;
+                Self {
+                    handler_status: reply.handler_status.or(handler_status.filter(|_| !is_asleep)),
+                    ..reply
                 }
-                Some(RunEnd::Incomplete { response, is_stored: true }) => {
-                    (succeeded(response), Fate::GivenUp)
-                }
-                Some(RunEnd::NotRouted(response, why)) => {
-                    let status = response.status();
-                    failed(Self {
-                        response,
-                        handler_status: Some(status),
-                        ..new(Outcome::Refused, status, why.into())
-                    })
-                }
-                _ if error.is::<AfterCommit>() => {
-                    let fate = if matches!(end, Some(RunEnd::Incomplete { .. })) {
-                        Fate::Incomplete
-                    } else {
-                        Fate::Succeeded
-                    };
-                    (Self { end: completed(), handler_status, ..Self::new(outcome_of(&*error), error) }, fate)
-                }
-                Some(RunEnd::Stale) if uncertain.is_none() && event.delivery.is_replay() => (
-                    Self { end: Some(End::DeadLettered), ..new(Outcome::Stale, StatusCode::OK, error) },
-                    Fate::GivenUp,
-                ),
-                Some(RunEnd::GivenUp | RunEnd::Stale) => match Self::given_up(error, uncertain) {
-                    reply if reply.end.is_some() => (Self { handler_status, ..reply }, Fate::GivenUp),
-                    reply => failed(Self { handler_status, ..reply }),
-                },
-                Some(RunEnd::NotGivenUp) => {
-                    failed(new(Outcome::DeadLettered, StatusCode::INTERNAL_SERVER_ERROR, error))
-                }
-                Some(RunEnd::Continued) => (new(Outcome::Continued, StatusCode::OK, error), Fate::Continued),
-                Some(RunEnd::Parked(verdict, why)) => {
-                    let handler_status = handler_status.filter(|_| verdict.outcome == Outcome::Failed);
-                    let reply = Self { handler_status, ..Self::new(verdict, why) };
-                    if verdict.status == StatusCode::ACCEPTED {
-                        (reply, Fate::Unchanged)
-                    } else {
-                        failed(reply)
-                    }
-                }
-                Some(RunEnd::Failed { verdict, response }) => {
-                    let error = match DeadLetter::find(&*error) {
-                        Some(_) => format!(
-                            "this route stores no dead letters, and has no topic for them: {}",
-                            chain(&*error)
-                        )
-                        .into(),
-                        None => error,
-                    };
-                    failed(Self { response, handler_status, ..Self::new(verdict, error) })
-                }
-                _ => {
-                    let verdict = match outcome_of(&*error) {
-                        // A panic or the time limit.
-                        found @ Verdict { outcome: Outcome::Failed, .. } => found,
-                        found => inner_verdict(found, StatusCode::INTERNAL_SERVER_ERROR),
-                    };
-                    failed(Self { handler_status, ..Self::new(verdict, error) })
-                }
-            },
+            }
             // The store, a shutdown or the handler's own transaction has decided.
-            (Err(error), _) => failed(Self::new(outcome_of(&error), error)),
+            (Err(error), _) => Self::new(outcome_of(&error), error),
+        };
+        let fate = match &reply.end {
+            Some(End::Completed(_)) => fate_if_done,
+            Some(_) => Fate::GivenUp,
+            None if reply.verdict.outcome == Outcome::Continued => Fate::Continued,
+            None if reply.verdict.status == StatusCode::ACCEPTED => Fate::Unchanged,
+            None => reply.failed(config, diagnosis, lease.is_some() || event.job.is_none()),
         };
         // `at_most_once` marked the key before the work began, so there is no second run.
         if config.settings.verb == Verb::AtMostOnce && lease.is_some() && !reply.verdict.status.is_success() {
@@ -214,9 +169,9 @@ impl Reply {
         config: &Config,
         event: &Event,
         response: Response<Bytes>,
-        uncertain: Option<Uncertain>,
+        doubt: Option<Uncertain>,
     ) -> Self {
-        let outcome = match uncertain {
+        let outcome = match doubt {
             _ if event.job.is_none() => Outcome::Unguarded,
             None => Outcome::Ran,
             Some(_) => Outcome::Uncertain,
@@ -227,29 +182,53 @@ impl Reply {
             verdict: Verdict::new(outcome, status),
             handler_status: Some(response.status()),
             response,
-            error: uncertain.map(|why| format!("done, but not recorded, so it may run again: {why}").into()),
+            error: doubt.map(|why| format!("done, but not recorded, so it may run again: {why}").into()),
             end: None,
-            recorded: uncertain.is_none(),
+            recorded: doubt.is_none(),
             has_own_status: false,
         }
     }
 
-    fn given_up(error: BoxError, uncertain: Option<Uncertain>) -> Self {
-        let doubt = |why| {
-            format!("sent to the dead letters, {why}: {}", error.source().map(chain).unwrap_or_default())
-                .into()
-        };
-        let (status, error) = match uncertain {
-            None => (StatusCode::OK, error),
-            // The message is in the topic. A nack would publish it again.
-            Some(Uncertain::Unrecorded) => (StatusCode::OK, doubt("but not recorded yet")),
-            // Another run has the key, and its result counts.
-            Some(Uncertain::FencedOut) => {
-                (StatusCode::INTERNAL_SERVER_ERROR, doubt("but another run has the key now"))
+    /// For work that has returned an error to its lease.
+    fn stopped(event: &Event, error: BoxError, end: Option<RunEnd>, doubt: Option<Uncertain>) -> Self {
+        let reply = |outcome, status, error: BoxError| Self::new(Verdict::new(outcome, status), error);
+        let listed =
+            |outcome, error| Self { end: Some(End::DeadLettered), ..reply(outcome, StatusCode::OK, error) };
+        let cause = error.source().map(chain).unwrap_or_default();
+        let sent = |but| format!("sent to the dead letters, but {but}: {cause}").into();
+        match end {
+            Some(RunEnd::Stale) if doubt.is_none() && event.delivery.is_replay() => {
+                listed(Outcome::Stale, error)
             }
-        };
-        let (end, recorded) = (status.is_success().then_some(End::DeadLettered), uncertain.is_none());
-        Self { end, recorded, ..Self::new(Verdict::new(Outcome::DeadLettered, status), error) }
+            Some(RunEnd::GivenUp | RunEnd::Stale) => match doubt {
+                None => listed(Outcome::DeadLettered, error),
+                // The message is in the topic. A nack would publish it again.
+                Some(Uncertain::Unrecorded) => {
+                    Self { recorded: false, ..listed(Outcome::DeadLettered, sent("not recorded yet")) }
+                }
+                // Another run has the key, and its result counts.
+                Some(Uncertain::FencedOut) => {
+                    reply(Outcome::DeadLettered, FAILED.status, sent("another run has the key now"))
+                }
+            },
+            Some(RunEnd::NotGivenUp) => reply(Outcome::DeadLettered, FAILED.status, error),
+            Some(RunEnd::Continued) => reply(Outcome::Continued, StatusCode::OK, error),
+            Some(RunEnd::Parked(verdict, why)) => Self::new(verdict, why),
+            Some(RunEnd::NotRouted(response, why)) => {
+                let status = response.status();
+                Self { response, handler_status: Some(status), ..reply(Outcome::Refused, status, why.into()) }
+            }
+            Some(RunEnd::Failed { verdict, response }) if DeadLetter::find(&*error).is_some() => {
+                let why = "this route stores no dead letters, and has no topic for them";
+                Self { response, ..Self::new(verdict, format!("{why}: {}", chain(&*error))) }
+            }
+            Some(RunEnd::Failed { verdict, response }) => Self { response, ..Self::new(verdict, error) },
+            _ => match outcome_of(&*error) {
+                // A panic or the time limit.
+                found @ Verdict { outcome: Outcome::Failed, .. } => Self::new(found, error),
+                found => Self::new(inner_verdict(found, FAILED.status), error),
+            },
+        }
     }
 
     fn failed(&self, config: &Config, diagnosis: Option<String>, has_run: bool) -> Fate {

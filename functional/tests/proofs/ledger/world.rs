@@ -16,7 +16,7 @@ use super::erasure::FIRST_ERASING_SEED;
 use super::operator::{self, Options, Row};
 use super::plant::Plant;
 use super::process::{Fault, Process};
-use super::route::{Bug, Event, Fields, LEASE, Route, Rule, Sender, TOKEN};
+use super::route::{Bug, Event, Fields, LEASE, RegionIn, Route, Rule, Sender, TOKEN};
 use super::timers::{FIRST_SEED, Task, Timers};
 use crate::simulation::rng::Rng;
 
@@ -98,8 +98,9 @@ impl World {
                 ..route
             };
         }
-        // Only a replay can finish a step that a success has left out.
-        route.allows_replay = !route.is_strict || seed.is_multiple_of(3);
+        // Only a replay can finish a step that a success has left out, and the audit knows a request by a header.
+        let lacks_headers = route.sender == Sender::PubSub && route.region_in == RegionIn::Query;
+        route.allows_replay = !route.is_strict || lacks_headers || seed.is_multiple_of(3);
         let book = Arc::new(Mutex::new(Book::new(clock.clone(), route)));
         Self {
             rng: Mutex::new(rng),
