@@ -1,8 +1,9 @@
 //! Builds the stored request of an event, and decides what counts as the same event.
 //!
 //! An event's id doesn't depend on the key rule, so that a retry still finds its request after the rule has changed. Two
-//! events with one id and different keys, such as those of two tenants, collide: the later one takes a second id. Under a
-//! payload check, ids hash the payload's value, so that a copy in another formatting is the same event.
+//! events with one id and different keys, such as those of two tenants, collide: the later one takes a second id. Ids hash
+//! the payload's value, so that a copy in another formatting is the same event. But without a sender's id and a payload
+//! check, nothing says that it is a copy.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -136,15 +137,19 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
     let inputs =
         key_input_names(config).into_iter().filter_map(|name| Some((key_input(&request, &name)?, name)));
     request.meta.key_inputs = inputs.map(|(value, name)| (name, value)).collect();
-    if let (None, Some(value)) = (&request.source_message_id, checked_value(&request)) {
+    if let (None, Some(value)) = (&request.source_message_id, id_value(&request)) {
         request.meta.name = Some(event_name(&value.digest));
     }
     request.id = first_id(delivery, &request, request.meta.name.as_deref(), &parts);
     request
 }
 
-fn checked_value(request: &StoredRequest) -> Option<&ByValue> {
-    request.by_value.as_ref().filter(|_| request.meta.checked_digest.is_some())
+/// What its ids hash instead of the payload's bytes.
+fn id_value(request: &StoredRequest) -> Option<&ByValue> {
+    request
+        .by_value
+        .as_ref()
+        .filter(|_| request.source_message_id.is_some() || request.meta.checked_digest.is_some())
 }
 
 fn first_id(delivery: &Delivery, request: &StoredRequest, name: Option<&str>, head: &Parts) -> String {
@@ -171,14 +176,13 @@ fn second_id(first: &String, request: &StoredRequest, fingerprint: Option<&Strin
 
 /// The request's id, and the one that it takes if another event has that.
 pub(super) fn ids(request: &StoredRequest) -> [String; 2] {
-    let fingerprint =
-        checked_value(request).map(|value| &value.fingerprint).or(request.meta.fingerprint.as_ref());
+    let fingerprint = id_value(request).map(|value| &value.fingerprint).or(request.meta.fingerprint.as_ref());
     [request.id.clone(), second_id(&request.id, request, fingerprint)]
 }
 
 /// The other ids under which release 0.1.2 stores the event, because it hashes the payload's bytes.
 pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredRequest) -> Vec<String> {
-    if checked_value(arrived).is_none() {
+    if id_value(arrived).is_none() {
         return Vec::new();
     }
     let first = (arrived.source_message_id.is_none())
@@ -189,7 +193,7 @@ pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredReq
 
 /// Whether release 0.1.2 would have given the event another id than `own_id`.
 pub(super) fn may_have_bytewise_id(arrived: &StoredRequest, own_id: &str) -> bool {
-    checked_value(arrived).is_some() && (arrived.source_message_id.is_none() || own_id != arrived.id)
+    id_value(arrived).is_some() && (arrived.source_message_id.is_none() || own_id != arrived.id)
 }
 
 /// Names and values. None if they are headers, some of which differ in each retry.

@@ -360,6 +360,10 @@ impl Book {
         let is_within_ttl = is_shared.count() == 1 && self.now() + SLACK < at + self.route.ttl;
         let Account { was_stored, was_discarded, last_stored, .. } = self.accounts[run.event];
         let is_own = has_effect || run.key.as_ref() == Some(&key);
+        if !is_own {
+            // It starts over under a new rule, and leaves all the steps that it had inherited.
+            self.accounts[run.event].resumable.clear();
+        }
         let is_retained = at + SLACK > last_stored && self.now() + SLACK < last_stored + RETENTION;
         let is_still_stored = was_stored && !was_discarded && is_retained && is_own;
         if !process.is_replay && (is_within_ttl || is_still_stored) {

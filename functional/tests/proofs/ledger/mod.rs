@@ -135,9 +135,11 @@ fn search(first: u64, expected: &[&str]) {
 /// Histories that only the long run draws, and that have found a fault.
 #[test]
 fn rare_histories_hold() {
-    let plain = [661, 1865, 1971, 2668, 2809, 2983, 3360, 4616, 5258, 5933, 6372, 7936, 8033, 8603, 9722];
-    let with_timers = [2379, 4015, 4038, 7281, 8091, 8483, 9962].map(|seed| FIRST_SEED + seed);
-    let with_erasure = [901, 1198, 1987, 4074, 4122, 5988, 8347].map(|seed| FIRST_ERASING_SEED + seed);
+    let plain =
+        [661, 1865, 1971, 2668, 2809, 2983, 3208, 3360, 3392, 4616, 5258, 5933, 6372, 7936, 8033, 8603, 9722];
+    let with_timers = [523, 2379, 2937, 4015, 4038, 7281, 8091, 8483, 9962].map(|seed| FIRST_SEED + seed);
+    let with_erasure =
+        [901, 1198, 1987, 4074, 4122, 5988, 7509, 8347, 8726].map(|seed| FIRST_ERASING_SEED + seed);
     for seed in plain.into_iter().chain(with_timers).chain(with_erasure) {
         assert_eq!(play(seed, None).violations, [], "PUSHONCE_SEED={seed}");
     }

@@ -119,7 +119,9 @@ impl Book {
     }
 
     pub(super) fn check_retry_time(&mut self, process: &Process, event: usize) {
-        let retry_at = self.accounts[event].waits.retry_at.take();
+        // If it is discarded during its run, it gets no timer, and a wake that waited for its key runs at once.
+        let retry_at =
+            self.accounts[event].waits.retry_at.take().filter(|_| !self.accounts[event].was_discarded);
         let is_alone = self.relatives(event).len() == 1 && !self.accounts[event].may_miss_request;
         if process.is_wake && is_alone && retry_at.is_some_and(|at| self.now() < at) {
             self.violate(Invariant::NotEarly, event, "is woken before the time that it has asked for");
@@ -209,14 +211,18 @@ impl World {
     pub(super) async fn cancel(&self, key: &str, process: &Arc<Process>) {
         let (inbox, key) = (Inbox::new(process.store()), ("shop", key).into_key().unwrap());
         let (requests, _) = read_raw(&self.memory).await;
+        let restarted: Vec<_> = requests
+            .iter()
+            .filter(|found| found.has_own_key && found.key.as_deref() == Some(key.text()))
+            .collect();
+        for request in &restarted {
+            let own_key = pushonce_core::key::join(&["replay".to_owned(), request.id.clone()]);
+            self.book().accounts[request.event].keys.insert(own_key);
+        }
         let cancelled = process.run(inbox.cancel(&key)).await;
         let mut book = self.book();
-        for request in
-            requests.iter().filter(|found| found.has_own_key && found.key.as_deref() == Some(key.text()))
-        {
-            if matches!(cancelled, Some(Ok(_))) {
-                book.accounts[request.event].waits.cancelled_at = Some(process.started);
-            }
+        for request in restarted.iter().filter(|_| matches!(cancelled, Some(Ok(_)))) {
+            book.accounts[request.event].waits.cancelled_at = Some(process.started);
         }
         book.log(format!("    cancelled {key}: {cancelled:?}"));
         book.seen.extend(cancelled.and_then(Result::ok).map(|found| format!("cancel {found:?}")));
