@@ -337,11 +337,9 @@ impl World {
         let is_owed = match &*outcome {
             _ if route.keeps => !is_excused,
             "dead-lettered" => status == 200,
-            // It may have left a step unfinished.
-            "ran" | "uncertain" => true,
+            // A run may have left a step unfinished. A duplicate is done, or listed behind a dead letter.
+            "ran" | "uncertain" | "duplicate" => true,
             "unkeyed" => route.max_failures.is_some() && fault.is_none(),
-            // If the key has succeeded, the event is done. If it was rejected, the event must be listed.
-            "duplicate" => !route.at_most_once && event.attributes == json!({}),
             _ => false,
         };
         let has_lost_task = book.lost_tasks.iter().any(|task| task.event == number);
