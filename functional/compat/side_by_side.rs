@@ -30,6 +30,7 @@ functional::on_servers! {
         the_release_neither_runs_nor_acks_a_parked_key
         the_current_build_finishes_waiting_and_failing_events
         the_release_finishes_waiting_and_failing_events
+        requests_whose_ids_hash_bytes_are_found
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
     }
@@ -217,6 +218,32 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     for listing in ["failures", "waiting"] {
         assert_eq!(operate_with(site, &writer, listing).await, [Value::Null; 0], "{listing}");
     }
+}
+
+async fn requests_whose_ids_hash_bytes_are_found(site: &Site) {
+    let routes = "route = [{ consumer = 'orders', key = '/id', keep-requests = true, payload-check = 'refuse', max-failures = 3 }]";
+    let [release, current] = start_with(site, [release(), program("pushonce")], routes).await;
+    let bare = |order| post("/", &[], &json!({ "id": order }).to_string());
+    // The first two have no id, and the last reuses one.
+    let events = || [bare("dropped"), bare("failing"), push("1", "first"), push("1", "second")];
+    let ids = async || {
+        let mut listed = operate(site, "dead-letters list").await;
+        listed.sort_by_key(|entry| entry["key"].to_string());
+        listed.iter().map(|entry| entry["id"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    for event in events().into_iter().chain([bare("dropped"), bare("dropped")]) {
+        release.hold(event).await.finish(500).await;
+    }
+    let stored = ids().await;
+    assert_eq!(stored.len(), 4);
+    operate(site, &format!("dead-letters discard {}", stored[0])).await;
+    let before = ids().await;
+
+    assert_eq!(outcome(&current.send(bare("dropped")).await), (204, "duplicate"));
+    for event in events().into_iter().skip(1) {
+        assert_eq!(outcome(&current.hold(event).await.finish(500).await), (500, "failed"));
+    }
+    assert_eq!(ids().await, before);
 }
 
 async fn the_dead_letters_of_the_release_are_listed_and_replayed(site: &Site) {
