@@ -8,6 +8,9 @@ use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
+/// A key names only its last 16 requests, and that of the rejected event must stay among them.
+const MAX_NAMED_BEHIND: usize = 8;
+
 /// Frees the key if its record is still `seen`. Returns whether it has, and the record that the key has now.
 pub(crate) async fn reopen_for_replay(
     key: &Entry,
@@ -47,6 +50,21 @@ pub(super) async fn reopen_for_redrive(
         Ok(Amend::Write(Box::new(next.stamped(stamp)), found))
     });
     Ok(amended.await?.value)
+}
+
+/// Lets the key's next success, and an operator who looks at the key, find this request. The ttl keeps counting.
+pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
+    let amended = key.amend(First::Unread, |current, stamp| {
+        let has_room = |key: &Record| KeyHistory::of(key).into_requests().len() < MAX_NAMED_BEHIND;
+        let Some(stored) = current.filter(|stored| stored.record.is_rejected() && has_room(&stored.record))
+        else {
+            return Ok(Amend::Leave(()));
+        };
+        let mut next = Record { aged: stored.full_age(), ..stored.record.clone() };
+        KeyHistory::note_request(&mut next, request_id);
+        Ok(Amend::Write(Box::new(next.stamped(stamp)), ()))
+    });
+    amended.await.map(drop)
 }
 
 /// Lets a redriven message resume after the steps of a failed key whose ttl has passed. Its dead letter may name no key.

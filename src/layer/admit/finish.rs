@@ -11,7 +11,7 @@ use super::keeper::{Keeper, KnownMarker, as_millis};
 use super::load::find_earlier;
 use crate::inbox::close::{delete_done, sweep};
 use crate::inbox::state::{Rerun, rerun};
-use crate::inbox::storage::letter::DeadLetterState;
+use crate::inbox::storage::letter::{DeadLetterState, Source};
 use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records::{RequestRecord, Space};
 use crate::inbox::storage::request::StoredRequest;
@@ -206,8 +206,9 @@ async fn delete_succeeded(
 /// Warns if the event's success has closed one with another payload, which may never come again.
 fn compare_payloads(keeper: &Keeper, event: &Event, closed: &StoredRequest) {
     let is_silenced = keeper.config.explicit.check && !keeper.config.compares_payloads();
-    // A dead letter is often followed by its correction.
-    let Some(key) = event.key().filter(|_| !is_silenced && closed.is_pending()) else { return };
+    // A rejected event is often followed by its correction, but the reverse must not go unnoticed.
+    let is_awaited = closed.is_pending() || (closed.is_open() && closed.source == Source::Duplicate);
+    let Some(key) = event.key().filter(|_| !is_silenced && is_awaited) else { return };
     let own = keeper.arrived(event);
     if closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own) {
         PayloadHint::warn(key, &keeper.config.payload_warned_at);

@@ -32,6 +32,8 @@ use pushonce_core::task::Caller;
 /// Each further decision follows a write, by this delivery or by a run that competes for its key.
 const MAX_DECISIONS: usize = 8;
 
+const COPY_OF_DEAD_LETTER: &str =
+    "acked without a run, because it repeats a dead letter: replay that, or reset the key and send it again";
 const OTHER_PAYLOAD: &str = "its key was used with another payload, or by other work: discard it, unless every step should \
     run for it too, which `replay --from-start` does";
 
@@ -225,6 +227,7 @@ impl Gate<'_> {
                     return Err(skip.into());
                 }
                 Decision::CopyOfDeadLetter(skip) => {
+                    tracing::info!(target: "pushonce::layer::keeper", "{COPY_OF_DEAD_LETTER}");
                     self.keeper.drop_new_request(self.event).await?;
                     return Err(skip.into());
                 }

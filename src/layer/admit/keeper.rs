@@ -7,6 +7,7 @@ use super::decide;
 use super::identity::{self, Head};
 use crate::document::{read_key, time};
 use crate::inbox::close::discard;
+use crate::inbox::reopen::name_in_rejected_key;
 use crate::inbox::storage::last_attempt::LastAttempt;
 use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::payload::MAX_FIELD_BYTES;
@@ -21,6 +22,9 @@ use pushonce_core::__private::{EventTag, UrlTag};
 use pushonce_core::key::Key;
 use pushonce_core::store::{StoreError, Version};
 use pushonce_core::time::micros;
+
+const BY_REPLAY: &str = "replay it by its id, because a replay by key or of all runs the rejected one first";
+const BY_RESET: &str = "reset the key, then send it again or redrive it";
 
 type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);
 
@@ -193,13 +197,10 @@ impl Keeper {
 
     /// Stores the request of an event that is about to be acked, because another was rejected under its key.
     pub(super) async fn list_behind_dead_letter(&mut self, event: &Event) -> Result<(), StoreError> {
+        let remedy = if self.config.allows_replay { BY_REPLAY } else { BY_RESET };
         let reason = format!(
-            "acked without a run, because another event with its key was rejected. If this one should run, {}",
-            if self.config.allows_replay {
-                "replay it"
-            } else {
-                "reset the key, then send it again or redrive it"
-            }
+            "acked without a run, because another event with its key was rejected. If this one should run, {remedy}. It \
+             skips that event's finished steps, unless you reset the key with --drop-steps"
         );
         let was_listed = self.open_record().is_some_and(|own| own.is_given_up());
         self.write_after_run(event, &|stored| {
@@ -209,9 +210,12 @@ impl Keeper {
             }
         })
         .await?;
-        if let Some(own) = self.open_record().filter(|_| !was_listed) {
-            let (key, id) = (event.key().map(ToString::to_string), own.id.as_str());
+        let Some((own, job)) = self.open_record().zip(event.job.as_ref()) else { return Ok(()) };
+        if !was_listed {
+            let (key, id) = (job.entry.key.to_string(), own.id.as_str());
             tracing::warn!(target: "pushonce::layer::keeper", event = "behind-dead-letter", key, id, "{reason}");
+            // A listing finds it in any case.
+            let _ = name_in_rejected_key(&job.entry, id).await;
         }
         Ok(())
     }

@@ -38,6 +38,9 @@ async fn reject_and_correct(world: &World, app: &Router) -> OpenFailure {
     }
     let mut found = Inbox::new(&world.store).failures().await.unwrap().found;
     assert_eq!((found.len(), mentions(&log, "another event with its key was rejected")), (2, 1));
+    assert_eq!(mentions(&log, "because it repeats a dead letter"), 2);
+    let key = ("orders", "po-1").into_key().unwrap();
+    assert_eq!(Inbox::new(&world.store).failures_of(&key).await.unwrap().len(), 2);
     found.retain(|failure| failure.request.as_ref().unwrap().source == Source::Duplicate);
     found.remove(0)
 }
@@ -49,7 +52,7 @@ async fn a_correction_on_a_default_route_runs_after_a_reset() {
         let app = orders(world.layer(), &runs);
         let failure = reject_and_correct(&world, &app).await;
         assert!(
-            failure.error.ends_with("reset the key, then send it again or redrive it"),
+            failure.error.contains("reset the key, then send it again or redrive it"),
             "{}",
             failure.error
         );
@@ -82,11 +85,24 @@ async fn a_correction_on_a_route_with_replays_runs_by_a_replay() {
         let (world, runs) = (World::new(), Runs::default());
         let app = orders(options(world.layer()), &runs);
         let failure = reject_and_correct(&world, &app).await;
-        assert!(failure.error.ends_with("replay it"), "{}", failure.error);
+        assert!(failure.error.contains("replay it by its id"), "{}", failure.error);
 
         let replayed = Inbox::new(&world.store).replay(failure.request.unwrap().id).send(app).await.unwrap();
         assert_eq!((replayed.outcome, runs.count(), world.listed().await), (ReplayOutcome::Succeeded, 1, 0));
     }
+}
+
+#[tokio::test]
+async fn a_success_of_the_rejected_event_warns_that_its_correction_never_ran() {
+    let (world, runs) = (World::new(), Runs::default());
+    let layer = || world.layer().key("/order").allow_replay();
+    let correction = reject_and_correct(&world, &orders(world.layer().allow_replay(), &runs)).await;
+    let rejected = world.letters().await.into_iter().find(|letter| letter.source == Source::Handler);
+
+    let ((log, _guard), inbox) = (Log::capture(), Inbox::new(&world.store));
+    inbox.replay(rejected.unwrap().id).send(app(post(async || ()), layer())).await.unwrap();
+    assert_eq!(mentions(&log, "has another payload than the one that did the work"), 1);
+    assert_eq!(inbox.state(&correction.request.unwrap().id).await.unwrap(), None);
 }
 
 #[tokio::test]

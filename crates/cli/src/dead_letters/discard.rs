@@ -34,6 +34,9 @@ async fn discard_one(letters: &DeadLetters, id: &str) -> Result<(Value, String),
         Ok(Discarded::Discarded(entry)) => {
             let caveat = match entry.source {
                 Source::Unfinished => " If it was failing and not acked yet, its sender's retry still runs.",
+                Source::Handler | Source::Failures if entry.key.is_some() => {
+                    " A new event with its key runs only after `pushonce keys reset`, or after the key's ttl."
+                }
                 _ => "",
             };
             (true, Some(entry.state), format!("{shown} is discarded.{caveat}\n"))

@@ -61,7 +61,7 @@ pub(crate) struct Failure {
 pub(crate) struct LetterSummary {
     pub(crate) id: String,
     state: DeadLetterState,
-    source: Source,
+    pub(crate) source: Source,
     /// Whether `replay` can run it. If not, it needs a redrive.
     pub(crate) can_replay: bool,
     subscription: Option<String>,

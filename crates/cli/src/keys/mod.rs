@@ -170,8 +170,7 @@ impl Keys {
             steps => steps.unwrap_or_default(),
         };
         let mut report = KeyReport::of(key.consumer().as_str(), key.text(), &found).with_steps(&steps);
-        report = report
-            .with_failure(Inbox::new(&store).failures_of(key).await?.into_iter().next().map(Into::into));
+        report = report.with_failures(Inbox::new(&store).failures_of(key).await?.into_iter().map(Into::into));
         if args.values {
             report = report.with_values(&found, steps);
         }

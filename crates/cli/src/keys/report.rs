@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use pushonce::dead_letter::Source;
 use pushonce::store::record::{Ended, Progress, Receipt, State, Verb};
 use pushonce::store::{Inspected, Status, Step};
 use serde::Serialize;
@@ -46,6 +47,9 @@ pub(super) struct KeyReport {
     is_cancelled: bool,
     /// Only `get` looks for the dead letter.
     failure: Option<Failure>,
+    /// Those of its other events.
+    #[serde(skip)]
+    other_failures: Vec<Failure>,
     #[serde(skip)]
     description: String,
 }
@@ -82,8 +86,8 @@ impl KeyReport {
         Self { steps: steps.iter().map(StepReport::of).collect(), ..self }
     }
 
-    pub(super) fn with_failure(self, failure: Option<Failure>) -> Self {
-        Self { failure, ..self }
+    pub(super) fn with_failures(self, mut failures: impl Iterator<Item = Failure>) -> Self {
+        Self { failure: failures.next(), other_failures: failures.collect(), ..self }
     }
 
     /// The same report with the values of those steps, and the result.
@@ -124,6 +128,7 @@ impl KeyReport {
             due_at,
             is_cancelled: record.is_cancelled(),
             failure: None,
+            other_failures: Vec::new(),
             description: match found.status {
                 Status::Done { left } if record.is_rejected() => {
                     format!("rejected: duplicates are skipped for another {}", format_duration(left))
@@ -171,12 +176,15 @@ impl KeyReport {
             ("data", Some(format!("{} bytes", self.data_bytes)).filter(|_| self.data_bytes > 0)),
         ];
         let attempts = self.attempts.iter().map(|attempt| ("attempt", Some(attempt.description())));
-        let letter = self.failure.as_ref().and_then(|failure| failure.dead_letter.as_ref());
-        let letter = (
-            "dead letter",
-            letter.map(|letter| format!("{0}: `pushonce replay {0}` runs it again", letter.id)),
-        );
-        table::details(details.into_iter().chain(steps).chain(attempts).chain([letter]))
+        let letters = self.failure.iter().chain(&self.other_failures).filter_map(|failure| {
+            let letter = failure.dead_letter.as_ref()?;
+            let effect = match letter.source {
+                Source::Duplicate => "runs this later event instead",
+                _ => "runs it again",
+            };
+            Some(("dead letter", Some(format!("{0}: `pushonce replay {0}` {effect}", letter.id))))
+        });
+        table::details(details.into_iter().chain(steps).chain(attempts).chain(letters))
     }
 }
 

@@ -149,6 +149,7 @@ impl Scene {
             if self.is_at_most_once { layer.at_most_once() } else { layer.timers_in(Arc::new(Silent)) };
         let body = json!({ "old": "old", "new": "new", "payload": &id[..1] }).to_string();
         let request = http::Request::post("/").header("x-id", id).body(axum::body::Body::from(body)).unwrap();
+        #[expect(clippy::disallowed_methods, reason = "a hanging run must outlive this call")]
         let response = tokio::spawn(Router::new().route("/", post(handler).layer(layer)).oneshot(request));
         tokio::select! {
             _ = response => {}
