@@ -11,7 +11,7 @@ use crate::inbox::storage::request::{Binding, StoredRequest};
 use crate::layer::rejection::{Acked, Rejection, ReplayRefusal};
 use pushonce_core::__private::{EventTag, KeyHistory, Parked, Terms, has_other_payload};
 use pushonce_core::key::Key;
-use pushonce_core::lease::{RunError, Skip, Status};
+use pushonce_core::lease::{Skip, Status};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::random::Id;
 use pushonce_core::store::record::State;
@@ -182,11 +182,9 @@ pub(super) fn decide(
 
 /// Whether no later wake could run the event either, which makes it a dead letter.
 pub(super) fn gives_up(trigger: Trigger, why: &Rejection) -> bool {
-    matches!(trigger, Trigger::Wake { .. })
-        && matches!(
-            why.verdict().outcome,
-            Outcome::Conflict | Outcome::Unkeyed | Outcome::Refused | Outcome::Misuse
-        )
+    use Outcome::{Conflict, Misuse, Refused, Unkeyed};
+    let is_permanent = matches!(why.verdict().outcome, Conflict | Unkeyed | Refused | Misuse);
+    is_permanent && matches!(trigger, Trigger::Wake { .. })
 }
 
 /// Whether a discard holds for a copy that has just arrived. A reset of the key lifts it.
@@ -264,7 +262,7 @@ fn admit_restored(
 fn claim_free(arrival: &Arrival, request: Option<&StoredRequest>, key: &Stored) -> Decision {
     let conflict = arrival.conflicts_with(&key.record);
     if conflict && !key.record.data.is_empty() && !key.is_past_ttl() {
-        return refuse(RunError::Skipped(Skip::Duplicate { receipt: None, conflict }));
+        return refuse(Skip::Duplicate { receipt: None, conflict });
     }
     // Without an id, the same payload may be new work. So is an id that first arrives after the ttl.
     let resumes = request.is_some_and(|request| {
@@ -377,7 +375,7 @@ fn refuse(why: impl Into<Rejection>) -> Decision {
 }
 
 fn in_progress(left: Duration) -> Decision {
-    refuse(RunError::Skipped(Skip::InProgress { left }))
+    refuse(Skip::InProgress { left })
 }
 
 impl Arrival {

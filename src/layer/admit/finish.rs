@@ -28,6 +28,8 @@ use pushonce_core::time::within;
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest backoff of Pub/Sub, after which the next slice is overdue.
 const NEXT_SLICE_TIMEOUT: Duration = Duration::from_secs(600);
+const NEVER_RAN: &str = "a listed event is deleted without a run, because another with its key has succeeded. If it \
+    should count, send it again under another key";
 
 /// What the result of a delivery means for its request.
 #[derive(Debug)]
@@ -205,12 +207,16 @@ async fn delete_succeeded(
 
 /// Warns if the event's success has closed one with another payload, which may never come again.
 fn compare_payloads(keeper: &Keeper, event: &Event, closed: &StoredRequest) {
+    let (Some(key), own) = (event.key(), keeper.arrived(event)) else { return };
+    let is_other =
+        closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own);
     let is_silenced = keeper.config.explicit.check && !keeper.config.compares_payloads();
-    // A rejected event is often followed by its correction, but the reverse must not go unnoticed.
-    let is_awaited = closed.is_pending() || (closed.is_open() && closed.source == Source::Duplicate);
-    let Some(key) = event.key().filter(|_| !is_silenced && is_awaited) else { return };
-    let own = keeper.arrived(event);
-    if closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own) {
+    // A rejected event is often followed by its correction, so only the reverse is worth a warning.
+    if is_other && closed.is_open() && closed.source == Source::Duplicate {
+        let (id, closed_message_id) =
+            (closed.id.as_str(), closed.source_message_id.as_deref().map(|id| hidden([key], id)));
+        tracing::warn!(target: "pushonce::layer::keeper", event = "behind-dead-letter", %key, id, closed_message_id, "{NEVER_RAN}");
+    } else if is_other && closed.is_pending() && !is_silenced {
         PayloadHint::warn(key, &keeper.config.payload_warned_at);
     }
 }

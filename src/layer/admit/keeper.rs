@@ -200,7 +200,7 @@ impl Keeper {
         let remedy = if self.config.allows_replay { BY_REPLAY } else { BY_RESET };
         let reason = format!(
             "acked without a run, because another event with its key was rejected. If this one should run, {remedy}. It \
-             skips that event's finished steps, unless you reset the key with --drop-steps"
+             skips that event's finished steps"
         );
         let was_listed = self.open_record().is_some_and(|own| own.is_given_up());
         self.write_after_run(event, &|stored| {

@@ -35,7 +35,7 @@ async fn discard_one(letters: &DeadLetters, id: &str) -> Result<(Value, String),
             let caveat = match entry.source {
                 Source::Unfinished => " If it was failing and not acked yet, its sender's retry still runs.",
                 Source::Handler | Source::Failures if entry.key.is_some() => {
-                    " A new event with its key runs only after `pushonce keys reset`, or after the key's ttl."
+                    " A new event with its key is listed instead of run, until `pushonce keys reset`."
                 }
                 _ => "",
             };

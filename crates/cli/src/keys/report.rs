@@ -182,7 +182,10 @@ impl KeyReport {
                 Source::Duplicate => "runs this later event instead",
                 _ => "runs it again",
             };
-            Some(("dead letter", Some(format!("{0}: `pushonce replay {0}` {effect}", letter.id))))
+            Some((
+                "dead letter",
+                Some(format!("{0}: `pushonce replay {0}` {effect}, if its route allows replays", letter.id)),
+            ))
         });
         table::details(details.into_iter().chain(steps).chain(attempts).chain(letters))
     }
