@@ -130,7 +130,7 @@ async fn operate_with(site: &Site, cli: &Path, arguments: &str) -> Vec<Value> {
     let output = command.output().await.unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    serde_json::Deserializer::from_str(&text).into_iter().map(Result::unwrap).collect()
 }
 
 async fn the_release_neither_runs_nor_acks_a_parked_key(site: &Site) {
