@@ -23,7 +23,7 @@ use crate::lease::{
 };
 use crate::meter::Run;
 use crate::store::record::State;
-use crate::store::{BoxError, BoxFuture, Record, Stored};
+use crate::store::{BoxError, BoxFuture, Record, StoreError, Stored};
 use crate::task::{self, Caller};
 use crate::time::{Clock, at_once};
 
@@ -150,13 +150,14 @@ impl Acquired {
         let mut unfinished = Unfinished(Some(job));
         // The call is part of the future, because it may panic too.
         let given = lease.clone();
-        let mut not_loaded = None;
+        let (mut not_loaded, mut is_loaded) = (None, false);
         let work = track_held_keys(job, async {
             if let Some((claimed, retention)) = with_steps
                 && let Err(error) = Box::pin(given.load_steps(claimed, retention)).await
             {
                 return Err(not_loaded.insert(Box::new(error)).to_string().into());
             }
+            is_loaded = true;
             let result = work(given).await;
             if result.is_err() {
                 Box::pin(lease.wait_for_running_steps()).await;
@@ -165,6 +166,11 @@ impl Acquired {
             result
         });
         let result = supervise(work, job.settings.time_limit, lease.timed_out()).await;
+        // Nothing of the work can still be running, so its key is given back instead of left to expire.
+        if !is_loaded && matches!(&result, Err(RunError::Work(error)) if error.is::<TimedOut>()) {
+            not_loaded =
+                Some(Box::new(StoreError::unavailable("the steps were not read within the time limit")));
+        }
         let has_begun = not_loaded.is_none();
         let result = not_loaded.map_or(result, |error| Err(RunError::Store(*error)));
         if result.as_ref().is_err_and(is_cut_off) {
