@@ -21,7 +21,7 @@ pub mod extract {
 pub mod timer {
     pub use crate::timer::local::Manual;
     pub use crate::timer::queue::Queue;
-    pub use crate::timer::wake::{Timer, Token};
+    pub use crate::timer::wake::{Timer, Token, is_wake};
 }
 
 pub mod letters {

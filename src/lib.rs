@@ -87,6 +87,7 @@ pub mod inbox;
 mod key_rule;
 pub mod layer;
 mod listed;
+mod lookup_limit;
 #[cfg(feature = "oidc")]
 pub mod oidc;
 #[doc(hidden)]

@@ -158,7 +158,7 @@ resource "google_monitoring_alert_policy" "metric" {
 }
 
 resource "google_monitoring_alert_policy" "log" {
-  for_each = var.alerts ? local.log_alerts : {}
+  for_each = var.alerts ? merge(local.log_alerts, local.timer_log_alerts) : {}
 
   project      = var.project
   display_name = "${var.name}: ${each.key}"

@@ -158,6 +158,7 @@ locals {
     { for secret, grant in google_secret_manager_secret_iam_member.secrets : secret => grant.id },
     { for topic, grant in google_pubsub_topic_iam_member.service_publisher : topic => grant.id },
     { for grant in google_cloud_tasks_queue_iam_member.enqueuer : "timer-queue" => grant.id },
+    { for consumer, grant in google_cloud_tasks_queue_iam_member.consumer_enqueuer : "timer-queue-${consumer}" => grant.id },
     { for grant in google_service_account_iam_member.timer_account_user : "timer-account" => grant.id },
     { for service, agent in terraform_data.service_agent : "${service}-agent" => agent.id },
   )

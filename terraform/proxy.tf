@@ -15,7 +15,7 @@ locals {
   route_sections = split("\u0000", replace(local.routes_text, "/(?m)^[\\s\\x{feff}]*\\[\\[\\s*route\\s*\\]\\]/", "\u0000"))
   route_tables = [
     for section in slice(local.route_sections, 1, length(local.route_sections)) :
-    merge({ path = "/", sender = "pubsub", receive-dead-letters = "false", enqueue = "", dead-letters = "", timers = "", deferred = "" }, [
+    merge({ path = "/", consumer = "", sender = "pubsub", receive-dead-letters = "false", enqueue = "", dead-letters = "", timers = "", deferred = "" }, [
       for pair in regexall("(?m)^\\s*[\"']?([a-z-]+)[\"']?\\s*=\\s*[\"']*\\s*([^\"'\\s#]*)", section) : { (pair[0]) = pair[1] }
     ]...)
   ]

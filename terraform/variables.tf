@@ -533,15 +533,33 @@ variable "network" {
 }
 
 variable "timers" {
-  description = "Set it to {} for routes with timers or deferred. It creates their Cloud Tasks queue, which sends at most wakes_per_second, with its grants and an alert."
+  description = "Set it to {} for routes with timers or deferred. It creates their Cloud Tasks queue, which sends at most wakes_per_second, with its grants and alerts. An entry in consumers gives the route with that consumer name a queue of its own, with a rate and a limit of wakes at once across all instances. region is for a service in a region without Cloud Tasks, and queue_name replaces NAME-timers."
   type = object({
     wakes_per_second = optional(number, 100)
+    region           = optional(string)
+    queue_name       = optional(string)
+    consumers = optional(map(object({
+      wakes_per_second = optional(number, 100)
+      concurrency      = optional(number)
+    })), {})
   })
   default = null
 
   validation {
-    condition     = var.timers == null ? true : var.timers.wakes_per_second > 0 && var.timers.wakes_per_second <= 500
+    condition     = var.timers == null ? true : alltrue([for rate in concat([var.timers.wakes_per_second], values(var.timers.consumers)[*].wakes_per_second) : rate > 0 && rate <= 500])
     error_message = "timers.wakes_per_second: expected more than 0 and at most 500, the limit of Cloud Tasks."
+  }
+  validation {
+    condition     = var.timers == null ? true : alltrue([for queue in var.timers.consumers : can(regex("^[1-9][0-9]*$", coalesce(queue.concurrency, 1))) && coalesce(queue.concurrency, 1) <= 5000])
+    error_message = "timers.consumers: expected a concurrency from 1 to 5000, the limit of Cloud Tasks."
+  }
+  validation {
+    condition     = var.timers == null ? true : alltrue([for name in keys(var.timers.consumers) : can(regex("^[A-Za-z0-9._-]{1,64}$", name))])
+    error_message = "timers.consumers: expected consumer names as its keys, such as builds, and no paths."
+  }
+  validation {
+    condition     = var.timers == null ? true : var.timers.queue_name == null || can(regex("^[A-Za-z0-9-]{1,60}$", var.timers.queue_name))
+    error_message = "timers.queue_name: expected up to 60 letters, digits and hyphens."
   }
 }
 

@@ -102,9 +102,18 @@ pub(crate) enum Origin {
     },
     /// A forced run of Cloud Scheduler, which has the headers of the next tick.
     ForcedRun,
-    /// An authenticated request without an id, such as a handshake. It runs unguarded unless the rule finds a key.
+    /// An authenticated request without an id. It runs unguarded unless the rule finds a key.
     #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
     Unidentified,
+    /// A signed request that checks the endpoint. Its sender needs the handler's response.
+    #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
+    Handshake,
+    /// A command or a button of Slack, which is never retried, and acked only by 200. It has an id if it is to be deferred.
+    #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
+    Command,
+    /// A modal or an option lookup of Slack, which needs the handler's response.
+    #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
+    Dialog,
     /// A stored request that an operator runs again, and when it first arrived.
     Replay { received_at: DateTime<Utc> },
     /// The same for a timer.
@@ -217,7 +226,10 @@ impl Delivery {
     }
 
     pub(crate) fn is_unidentified(&self) -> bool {
-        matches!(self.origin(), Some(Origin::Unidentified))
+        matches!(
+            self.origin(),
+            Some(Origin::Unidentified | Origin::Handshake | Origin::Command | Origin::Dialog)
+        ) && self.message_id().is_none()
     }
 
     pub(crate) fn with_origin(mut self, origin: Origin) -> Self {

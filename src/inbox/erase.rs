@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::cancel::Cancelled;
 use super::close::erase_event;
-use super::listing::{Sources, retry};
+use super::sources::{find_requests, is_unreadable, retry};
 use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
 use super::storage::request::Binding;
@@ -95,11 +95,14 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
     // A redriven or discarded dead letter of a topic has no marker.
     let prefix = format!("{}:", Space::Letters.consumer());
     scan(store, prefix.clone(), |found| letters.push(found.key[prefix.len()..].to_owned())).await?;
-    let Sources { requests: mut events, .. } = Sources::requests(store).await?;
+    let matters = |event: &RequestRecord| {
+        !event.chunks.is_empty() || event.named_key().is_some_and(|key| keys.contains(&key))
+    };
+    let mut events = find_requests(store, matters).await?;
     for id in letters {
         match Space::Letters.read(store, &id).await {
             Ok(letter) => events.extend(letter.map(RequestRecord::without_data)),
-            Err(error) if super::listing::is_unreadable(&error) => {}
+            Err(error) if is_unreadable(&error) => {}
             Err(error) => return Err(error),
         }
     }
@@ -167,7 +170,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
     let waiting = holdings.events.iter().filter(|event| event.meta.wait.is_some());
     let waiting: Vec<_> = waiting.map(|event| event.id.as_str()).collect();
     if !waiting.is_empty() {
-        crate::timer::record::delete_for(store, holdings.key.consumer(), &waiting).await?;
+        super::storage::timer::delete_for(store, holdings.key.consumer(), &waiting).await?;
     }
     for event in &holdings.events {
         erase_event(event).await?;

@@ -28,6 +28,7 @@ mod operator;
 pub(crate) mod reopen;
 pub(crate) mod replay;
 mod search;
+mod sources;
 pub(crate) mod state;
 pub(crate) mod storage;
 pub(crate) mod topic;

@@ -1,5 +1,6 @@
 //! `Inbox`: what an operator can do.
 
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
 
 use super::cancel::{Cancelled, cancel};
@@ -7,17 +8,20 @@ use super::close::{self, Discarded, read_work_key, sweep};
 use super::erase::{Erased, erase_all};
 use super::error::DiscardError;
 use super::failure::OpenFailure;
-use super::listing::{Failures, Sources};
+use super::listing::{self, Failures};
 use super::reopen;
 use super::replay::Replay;
 use super::search::{Unfinished, search};
+use super::sources::{self, Sources};
 use super::state::{EventState, assess};
+use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterEntry;
 use super::storage::lock::with_lock;
 use super::storage::marker::Marker;
 use super::storage::records::{self, RequestRecord, Space};
+use super::storage::restarts::Restarts;
 use super::topic::redrive::Redrive;
-use super::waiting::{self, Waiting};
+use super::waiting::{Finder, Waiting};
 use crate::document::read_key;
 use pushonce_core::__private::{KeyHistory, Repair};
 use pushonce_core::key::Key;
@@ -59,31 +63,61 @@ impl Inbox {
     /// Lists every stored request that needs attention, and the failed keys that have none. It deletes the requests that
     /// it finds done, if it may write.
     pub async fn failures(&self) -> Result<Failures, StoreError> {
-        Sources::indexed(&self.store).await?.into_failures(&self.store, self.sweeps).await
+        listing::failures(&self.store, sources::indexed(&self.store), self.sweeps).await
     }
 
     /// Like [`failures`](Self::failures), but reads every record, and so also finds crashed runs without a stored
     /// request. `on_page` gets the number of records read so far.
     pub async fn scan(&self, on_page: impl FnMut(u64) + Send) -> Result<Failures, StoreError> {
-        Sources::scanned(&self.store, on_page).await?.into_failures(&self.store, self.sweeps).await
+        listing::failures(&self.store, sources::scanned(&self.store, on_page), self.sweeps).await
     }
 
     /// The failures that a key's record names, without a listing. It may miss events that never claimed the key.
     #[doc(hidden)]
     pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
-        let mut sources = Sources { markers: vec![Marker::of_key(key)], ..Sources::default() };
-        let ids =
-            read_key(&self.store, key).await?.map(|stored| KeyHistory::of(&stored.record).into_requests());
-        for id in ids.unwrap_or_default() {
-            let found = Space::Requests.read(&self.store, &id).await?;
-            sources.requests.extend(found.filter(|found| found.named_key().as_ref() == Some(key)));
-        }
-        Ok(sources.into_failures(&self.store, false).await?.found)
+        let requests = self.named_by(key, Vec::new()).await?;
+        let sources = Sources { requests, markers: vec![Marker::of_key(key)], ..Sources::default() };
+        Ok(listing::failures(&self.store, stream::iter([Ok(sources)]), false).await?.found)
     }
 
-    /// The open requests of these keys, in the order of arrival and without their data.
+    /// The requests of a key that its record names, or that have one of these ids.
+    async fn named_by(&self, key: &Key, mut ids: Vec<String>) -> Result<Vec<RequestRecord>, StoreError> {
+        let stored = read_key(&self.store, key).await?;
+        ids.extend(stored.iter().flat_map(|stored| KeyHistory::of(&stored.record).into_requests()));
+        ids.sort();
+        ids.dedup();
+        let found = try_join_all(ids.iter().map(|id| Space::Requests.read(&self.store, id))).await?;
+        Ok(found.into_iter().flatten().filter(|found| found.named_key().as_ref() == Some(key)).collect())
+    }
+
+    /// The open requests of these keys, in the order of arrival and without their data. It reads every stored request.
     pub async fn requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
-        let mut found = Sources::requests(&self.store).await?.requests;
+        let is_wanted = |request: &RequestRecord| request.named_key().is_some_and(|key| keys.contains(&key));
+        self.with_letters(keys, sources::find_requests(&self.store, is_wanted).await?).await
+    }
+
+    /// Like [`requests_of`](Self::requests_of), without a listing if each key names an open request, or has only
+    /// succeeded. It may then miss an event that has never claimed its key.
+    #[doc(hidden)]
+    pub async fn current_requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
+        let mut found = Vec::new();
+        for key in keys {
+            let named = self.named_by(key, Restarts::ids(&self.store, key).await?).await?;
+            if !named.iter().any(|request| request.is_open())
+                && !read_key(&self.store, key).await?.is_some_and(|stored| stored.has_only_succeeded())
+            {
+                return self.requests_of(keys).await;
+            }
+            found.extend(named);
+        }
+        self.with_letters(keys, found).await
+    }
+
+    async fn with_letters(
+        &self,
+        keys: &[Key],
+        mut found: Vec<RequestRecord>,
+    ) -> Result<Vec<DeadLetterEntry>, StoreError> {
         for key in keys {
             found.extend(Space::Letters.read(&self.store, &records::id_of_key(key)).await?);
         }
@@ -91,13 +125,15 @@ impl Inbox {
         let events = events
             .filter(|event| event.is_open() && event.named_key().is_some_and(|key| keys.contains(&key)));
         let mut letters: Vec<_> = events.map(|event| event.letter.without_data()).collect();
-        letters.sort_by_key(|letter| letter.received_at);
+        letters.sort_by(|one, other| (one.received_at, &one.id).cmp(&(other.received_at, &other.id)));
+        letters.dedup_by(|one, other| one.id == other.id);
         Ok(letters)
     }
 
     /// The state of the event with this id. `None` if it isn't stored, as once it is done and deleted.
     pub async fn state(&self, id: &str) -> Result<Option<EventState>, StoreError> {
-        let Some(found) = records::find(&self.store, id).await? else { return Ok(None) };
+        let Some(mut found) = records::find(&self.store, id).await? else { return Ok(None) };
+        Backlogs::default().check(&mut found).await?;
         Ok(Some(assess(read_work_key(&found).await?.as_ref(), Some(&found)).state))
     }
 
@@ -162,13 +198,24 @@ impl Inbox {
     /// Lists the events that wait for a timer, the next one first. An overdue one is a [failure](Self::failures) instead.
     /// It reads every stored request.
     pub async fn waiting(&self) -> Result<Vec<Waiting>, StoreError> {
-        waiting::list(&self.store).await
+        self.next_waiting(None, usize::MAX, std::convert::identity).await
+    }
+
+    /// The first of [`waiting`](Self::waiting), each as `convert` has shrunk it.
+    #[doc(hidden)]
+    pub async fn next_waiting<T: Send>(
+        &self,
+        consumer: Option<&str>,
+        limit: usize,
+        convert: impl Fn(Waiting) -> T + Send + Sync,
+    ) -> Result<Vec<T>, StoreError> {
+        Box::pin(Finder::new(&self.store, consumer).next(limit, convert)).await
     }
 
     /// The event that has parked this key. To run it now, [replay](Self::replay) its request with
     /// [`now`](Replay::now).
     pub async fn waiting_for(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
-        waiting::under_key(&self.store, key).await
+        Finder::new(&self.store, None).under_key(key).await
     }
 
     /// Makes a key done without running the rest of its work, and deletes its steps and stored requests. A key without
@@ -212,10 +259,10 @@ impl Inbox {
         Box::pin(erase_all(&self.store, keys, true)).await
     }
 
-    /// `id` is the sender's, or that of a stored request.
+    /// `id` is the sender's, or that of a stored request. It reads at most `pages` of requests and of markers.
     #[doc(hidden)]
-    pub async fn search(&self, id: &str) -> Result<Unfinished, StoreError> {
-        search(&self.store, id).await
+    pub async fn search(&self, id: &str, pages: usize) -> Result<Unfinished, StoreError> {
+        search(&self.store, id, pages).await
     }
 
     /// The entries of a page, without those that are done or wait for a timer.
@@ -223,15 +270,20 @@ impl Inbox {
         &self,
         records: Vec<Result<RequestRecord, StoreError>>,
     ) -> Vec<Result<DeadLetterEntry, StoreError>> {
-        let entries = stream::iter(records).map(unless_done_or_waiting).buffered(CONCURRENT_SWEEPS);
+        let backlogs = Backlogs::default();
+        let entries = stream::iter(records)
+            .map(|record| unless_done_or_waiting(record, &backlogs))
+            .buffered(CONCURRENT_SWEEPS);
         entries.collect::<Vec<_>>().await.into_iter().filter_map(Result::transpose).collect()
     }
 }
 
 async fn unless_done_or_waiting(
     record: Result<RequestRecord, StoreError>,
+    backlogs: &Backlogs,
 ) -> Result<Option<DeadLetterEntry>, StoreError> {
-    let record = record?;
+    let mut record = record?;
+    backlogs.check(&mut record).await?;
     if let Some(key) = record.work_key().filter(|_| record.meta.wait.is_some())
         && assess(read_key(&record.at.store, &key).await?.as_ref(), Some(&record)).state
             == EventState::Waiting

@@ -1,10 +1,11 @@
 //! Finds unfinished work by the id of its event, without a scan.
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::close::read_work_key;
-use super::listing::{CONCURRENT_READS, Sources, is_unreadable};
+use super::sources::{self, CONCURRENT_READS, is_unreadable};
 use super::state::{EventState, assess};
+use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterEntry;
 use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
@@ -22,8 +23,17 @@ pub struct Unfinished {
     pub all_keys: Vec<Key>,
 }
 
-pub(super) async fn search(store: &Store, id: &str) -> Result<Unfinished, StoreError> {
-    let Sources { mut requests, markers, .. } = Sources::indexed(store).await?;
+pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfinished, StoreError> {
+    let (mut requests, mut markers, mut all_keys) = (Vec::new(), Vec::new(), Vec::new());
+    let mut pages = stream::select(
+        sources::requests(store).take(pages).boxed(),
+        sources::markers(store).take(pages).boxed(),
+    );
+    while let Some(page) = pages.try_next().await? {
+        all_keys.extend(page.requests.iter().filter_map(|request| request.named_key()));
+        requests.extend(page.requests.into_iter().filter(|request| has_id(request, id)));
+        markers.extend(page.markers);
+    }
     // Only a dead letter of a topic or of an older release has a marker without a key.
     let ids = markers.iter().filter(|marker| marker.key().is_none()).map(|marker| marker.id.clone());
     let ids: std::collections::BTreeSet<_> = ids.chain([id.to_owned()]).collect();
@@ -31,13 +41,17 @@ pub(super) async fn search(store: &Store, id: &str) -> Result<Unfinished, StoreE
     let mut letters = stream::iter(ids).map(read).buffer_unordered(CONCURRENT_READS);
     while let Some(letter) = letters.next().await {
         match letter {
-            Ok(letter) => requests.extend(letter.map(RequestRecord::without_data)),
+            Ok(letter) => {
+                all_keys.extend(letter.as_ref().and_then(|letter| letter.named_key()));
+                requests.extend(letter.filter(|letter| has_id(letter, id)).map(RequestRecord::without_data));
+            }
             Err(error) if is_unreadable(&error) => {}
             Err(error) => return Err(error),
         }
     }
-    let mut events = Vec::new();
-    for request in requests.iter().filter(|request| has_id(&request.request, id)) {
+    let (mut events, backlogs) = (Vec::new(), Backlogs::default());
+    for request in &mut requests {
+        backlogs.check(request).await?;
         let key = read_work_key(request).await?;
         // A cancelled key makes its events done, although their work never ran.
         let is_cancelled = key.as_ref().is_some_and(|key| key.record.is_cancelled());
@@ -48,11 +62,11 @@ pub(super) async fn search(store: &Store, id: &str) -> Result<Unfinished, StoreE
         };
         events.push((request.request.letter.clone(), state));
     }
-    let named = requests.iter().filter_map(|request| request.named_key());
+    all_keys.extend(markers.iter().filter_map(Marker::key));
     Ok(Unfinished {
         events,
         failed_under: markers.iter().filter(|marker| marker.has_event(id)).filter_map(Marker::key).collect(),
-        all_keys: named.chain(markers.iter().filter_map(Marker::key)).collect(),
+        all_keys,
     })
 }
 

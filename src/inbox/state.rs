@@ -10,7 +10,6 @@ use pushonce_core::__private::{KeyHistory, Subject, has_payload_value, short_dig
 use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Record, State, Verb};
-use pushonce_core::time::duration_micros;
 
 /// Where an event stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -96,8 +95,9 @@ pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord)
 fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assessment, Option<&'a Wait>) {
     let rerun = rerun(key, request);
     let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
-    let now_us = request.stored.record.written.saturating_add(duration_micros(request.stored.age));
-    let (is_parked, mut pending) = (own.and_then(Stored::parked).is_some(), None);
+    // In a backlog, the lease of a parked key runs out before its wake comes.
+    let parked = own.and_then(|own| if request.is_in_backlog { own.record.parked() } else { own.parked() });
+    let (is_parked, mut pending) = (parked.is_some(), None);
     let is_own_run = |own: &Stored| {
         own.record.state == State::Claimed
             && KeyHistory::of(&own.record).is_claimed_by(request.name().as_deref())
@@ -105,7 +105,9 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assess
     // A wait that should have parked the key and has not may have no timer either.
     let wait = request.meta.wait.as_deref().filter(|wait| {
         let is_unrun = !wait.reason.parks() && request.meta.error.is_none() && !own.is_some_and(is_own_run);
-        now_us < wait.overdue_us && (is_parked || is_unrun) && request.key.is_some()
+        (request.now_us() < wait.overdue_us || request.is_in_backlog)
+            && (is_parked || is_unrun)
+            && request.key.is_some()
     });
     let state = match (rerun, own.map(Status::of)) {
         (Rerun::Done, _) => EventState::Done,

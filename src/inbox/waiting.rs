@@ -1,18 +1,29 @@
 //! Finds the events that wait for a timer.
 
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+
 use chrono::{DateTime, Utc};
-use futures_util::{StreamExt as _, stream};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::close::read_work_key;
-use super::listing::{CONCURRENT_READS, Sources, is_unreadable};
+use super::listing::CONCURRENT_PAGES;
+use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable, retry};
 use super::state::pending_wait;
+use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterEntry;
 use super::storage::records::{RequestRecord, Space};
 use super::storage::restarts::Restarts;
+use super::storage::timer::{self, TimerRecord};
 use super::storage::wait::WaitReason;
 use crate::document::{read_key, time};
-use pushonce_core::key::Key;
-use pushonce_core::store::{Store, StoreError, Stored};
+use pushonce_core::key::{Consumer, Key};
+use pushonce_core::store::{Page, Store, StoreError};
+
+/// A longer list reads every stored request.
+const MAX_BY_TIMERS: usize = 1000;
+const MAX_TIMER_PAGE_SIZE: usize = 4000;
 
 /// An event that is acked, and waits for its timer.
 #[derive(Debug, Clone)]
@@ -30,45 +41,161 @@ pub struct Waiting {
     pub request: DeadLetterEntry,
 }
 
-impl Waiting {
-    fn of(stored: Option<&Stored>, request: &RequestRecord) -> Option<Self> {
-        let wait = pending_wait(stored, request)?;
-        Some(Self {
-            key: request.named_key()?,
-            due_at: time(wait.due_us),
-            reason: wait.reason,
-            step: wait.step.clone(),
-            request: request.request.letter.clone().without_data(),
-        })
-    }
+/// Finds waiting events, of one consumer or of all.
+pub(super) struct Finder<'a> {
+    store: &'a Store,
+    consumer: Option<&'a str>,
+    backlogs: Backlogs,
 }
 
-pub(super) async fn list(store: &Store) -> Result<Vec<Waiting>, StoreError> {
-    let requests =
-        Sources::requests(store).await?.requests.into_iter().filter(|request| request.meta.wait.is_some());
-    let read = |request: RequestRecord| async move {
-        Ok(Waiting::of(read_work_key(&request).await?.as_ref(), &request))
-    };
-    let (mut cases, mut found) =
-        (stream::iter(requests).map(read).buffer_unordered(CONCURRENT_READS), Vec::new());
-    while let Some(case) = cases.next().await {
-        match case {
-            Ok(waiting) => found.extend(waiting),
-            // The listing of failures reports it.
-            Err(error) if is_unreadable(&error) => {}
-            Err(error) => return Err(error),
+impl<'a> Finder<'a> {
+    pub(super) fn new(store: &'a Store, consumer: Option<&'a str>) -> Self {
+        Self { store, consumer, backlogs: Backlogs::default() }
+    }
+
+    /// The next `limit` events. `convert` can shrink each before the next is read.
+    pub(super) async fn next<T: Send>(
+        &self,
+        limit: usize,
+        convert: impl Fn(Waiting) -> T + Send + Sync,
+    ) -> Result<Vec<T>, StoreError> {
+        let mut pages = sources::requests(self.store).boxed();
+        let Some(first) = pages.try_next().await? else { return Ok(Vec::new()) };
+        if let Some(found) = self.next_by_timers(&first, limit).await? {
+            return Ok(found.into_iter().map(convert).collect());
+        }
+        let pages = stream::iter([Ok(first)]).chain(pages).map_ok(|page| self.assess_all(page.requests));
+        let (mut pages, mut found) = (pages.try_buffer_unordered(CONCURRENT_PAGES).boxed(), Vec::new());
+        while let Some(page) = pages.try_next().await? {
+            found.extend(page.into_iter().map(|waiting| (waiting.due_at, Box::new(convert(waiting)))));
+            if found.len() > limit {
+                found.sort_by_key(|(due_at, _)| *due_at);
+                found.truncate(limit);
+            }
+        }
+        found.sort_by_key(|(due_at, _)| *due_at);
+        Ok(found.into_iter().map(|(_, converted)| *converted).collect())
+    }
+
+    /// In-process timers sort by time, which spares a large inbox its listing. `None` if they can't fill the list, or
+    /// the `sample` of requests has tasks of Cloud Tasks, which are not in the store.
+    async fn next_by_timers(
+        &self,
+        sample: &Sources,
+        limit: usize,
+    ) -> Result<Option<Vec<Waiting>>, StoreError> {
+        let sampled = || sample.requests.iter().filter(|request| self.is_wanted(request));
+        let has_task =
+            |request: &RequestRecord| request.meta.wait.as_ref().is_some_and(|wait| !wait.secrets.is_empty());
+        if sample.is_last || limit > MAX_BY_TIMERS || !self.store.lists_in_order() || sampled().any(has_task)
+        {
+            return Ok(None);
+        }
+        let consumers: BTreeSet<_> = match self.consumer {
+            Some(name) => Consumer::new(name).into_iter().collect(),
+            None => (sampled().filter_map(|request| Consumer::new(request.consumer.as_ref()?).ok()))
+                .chain(self.store.consumers().await?)
+                .collect(),
+        };
+        let found = try_join_all(consumers.iter().map(|consumer| self.next_of(consumer, limit))).await?;
+        let mut found: Vec<_> = found.into_iter().flatten().collect();
+        keep_next(&mut found, limit);
+        Ok((found.len() == limit).then_some(found))
+    }
+
+    /// A timer fires no later than its event is due, and earlier for a long sleep.
+    async fn next_of(&self, consumer: &Consumer, limit: usize) -> Result<Vec<Waiting>, StoreError> {
+        let (filter, mut page) = (timer::filter(consumer), Page { after: None, limit: limit + 1 });
+        let (mut unread, mut found) = (BinaryHeap::new(), Vec::<Waiting>::new());
+        loop {
+            let listing = retry(|| self.store.list(&filter, &page)).await?;
+            // A page that has left the consumer's range ends with other records.
+            let last = listing.found.last().and_then(timer::named_time).filter(|_| listing.next.is_some());
+            let horizon_us = last.unwrap_or(u64::MAX);
+            for found in listing.found {
+                let (named, timer) = (timer::named_time(&found), TimerRecord::listed(self.store, found));
+                unread.extend(
+                    timer.map(|timer| Reverse((timer.due_us().or(named), timer.request_id().to_owned()))),
+                );
+            }
+            loop {
+                let known_us =
+                    unread.peek().map_or(horizon_us, |Reverse((due, _))| due.unwrap_or(0).min(horizon_us));
+                if found.len() == limit
+                    && found.last().is_none_or(|last| last.due_at <= time_or_max(known_us))
+                {
+                    return Ok(found);
+                }
+                let is_next = |Reverse((due, _)): &Reverse<(Option<u64>, String)>| *due <= Some(horizon_us);
+                let next = std::iter::from_fn(|| unread.peek().is_some_and(is_next).then(|| unread.pop())?);
+                let ids: Vec<_> = next.take(CONCURRENT_READS).map(|Reverse((_, id))| id).collect();
+                if ids.is_empty() {
+                    break;
+                }
+                let requests = try_join_all(ids.iter().map(|id| self.read(id))).await?;
+                found.extend(self.assess_all(requests.into_iter().flatten().collect()).await?);
+                keep_next(&mut found, limit);
+            }
+            let Some(next) = listing.next.filter(|_| last.is_some()) else { return Ok(found) };
+            page = Page { after: Some(next), limit: (page.limit * 4).min(MAX_TIMER_PAGE_SIZE) };
         }
     }
-    found.sort_by_key(|waiting| waiting.due_at);
-    Ok(found)
+
+    /// The event that has parked this key, or one that runs beside it.
+    pub(super) async fn under_key(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
+        for key in [key.clone()].into_iter().chain(Restarts::own_keys(self.store, key).await?) {
+            let Some(parked) = read_key(self.store, &key).await?.and_then(|key| key.record.parked()) else {
+                continue;
+            };
+            if let Some(request) = Space::Requests.read(self.store, &parked.waiter.request).await?
+                && let Some(waiting) = self.assess(request).await?
+            {
+                return Ok(Some(waiting));
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_wanted(&self, request: &RequestRecord) -> bool {
+        request.meta.wait.is_some()
+            && self.consumer.is_none_or(|name| request.consumer.as_deref() == Some(name))
+    }
+
+    async fn read(&self, id: &str) -> Result<Option<RequestRecord>, StoreError> {
+        unless_unreadable(Space::Requests.read(self.store, id).await)
+    }
+
+    async fn assess_all(&self, mut requests: Vec<RequestRecord>) -> Result<Vec<Waiting>, StoreError> {
+        requests.retain(|request| self.is_wanted(request));
+        let found =
+            stream::iter(requests).map(|request| async { unless_unreadable(self.assess(request).await) });
+        let found: Vec<_> = found.buffer_unordered(CONCURRENT_READS).boxed().try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    async fn assess(&self, mut request: RequestRecord) -> Result<Option<Waiting>, StoreError> {
+        self.backlogs.check(&mut request).await?;
+        let stored = read_work_key(&request).await?;
+        let Some((wait, key)) = pending_wait(stored.as_ref(), &request).zip(request.named_key()) else {
+            return Ok(None);
+        };
+        let (due_at, reason, step) = (time(wait.due_us), wait.reason, wait.step.clone());
+        Ok(Some(Waiting { key, due_at, reason, step, request: request.request.letter.without_data() }))
+    }
 }
 
-pub(super) async fn under_key(store: &Store, key: &Key) -> Result<Option<Waiting>, StoreError> {
-    for key in [key.clone()].into_iter().chain(Restarts::own_keys(store, key).await?) {
-        let stored = read_key(store, &key).await?;
-        let Some(parked) = stored.as_ref().and_then(Stored::parked) else { continue };
-        let request = Space::Requests.read(store, &parked.waiter.request).await?;
-        return Ok(request.and_then(|request| Waiting::of(stored.as_ref(), &request)));
-    }
-    Ok(None)
+/// The listing of failures reports it.
+fn unless_unreadable<T>(read: Result<Option<T>, StoreError>) -> Result<Option<T>, StoreError> {
+    read.or_else(|error| if is_unreadable(&error) { Ok(None) } else { Err(error) })
+}
+
+fn time_or_max(micros: u64) -> DateTime<Utc> {
+    if micros == u64::MAX { DateTime::<Utc>::MAX_UTC } else { time(micros) }
+}
+
+/// An event may have several timers.
+fn keep_next(found: &mut Vec<Waiting>, limit: usize) {
+    found.sort_by(|one, other| (one.due_at, &one.request.id).cmp(&(other.due_at, &other.request.id)));
+    found.dedup_by(|one, other| one.request.id == other.request.id);
+    found.truncate(limit);
 }

@@ -15,6 +15,7 @@ use crate::publish::InvalidTopic;
 use crate::sender::Patience;
 use crate::sizing::{Finding, InvalidSizing, Sizing};
 use crate::timer::queue::Queue;
+use crate::timer::route::RouteTimers;
 use pushonce_core::__private::env::Env;
 use pushonce_core::__private::event_name;
 use pushonce_core::chain::chain;
@@ -88,6 +89,7 @@ impl Config {
         config.check_options()?;
         config.check_newest().map_err(InvalidLayer::Newest)?;
         config.check_timers().map_err(InvalidLayer::Timers)?;
+        config.check_concurrency().map_err(InvalidLayer::Concurrency)?;
         config.check_dead_letters().map_err(InvalidLayer::DeadLetters)?;
         Ok(config)
     }
@@ -128,7 +130,18 @@ impl Config {
 
     /// Where its timers are created, if the route can wait.
     pub(super) fn queue(&self) -> Option<&dyn Queue> {
+        self.route_timers().map(|timers| &*timers.queue)
+    }
+
+    pub(super) fn route_timers(&self) -> Option<&RouteTimers> {
         self.timers.as_ref()?.as_deref().ok().filter(|_| !self.is_disabled)
+    }
+
+    /// Shows that a wake with this due time is being handled.
+    pub(super) async fn report_backlog(&self, due_us: u64) {
+        if let Some(timers) = self.route_timers() {
+            timers.backlog.report(&self.store, &self.consumer, self.settings.lease, due_us).await;
+        }
     }
 
     pub(super) fn is_keyed_by_id(&self, task_id: Option<&str>) -> bool {
@@ -248,6 +261,14 @@ impl Config {
         }
     }
 
+    fn check_concurrency(&self) -> Result<(), &'static str> {
+        match self.concurrency {
+            Some(0) => Err("is zero: expected at least 1"),
+            Some(_) if self.timers.is_none() => Err("limits only wakes: add `deferred`, or `timers`"),
+            _ => Ok(()),
+        }
+    }
+
     fn check_dead_letters(&self) -> Result<(), &'static str> {
         match self.max_failures {
             _ if self.allows_replay && self.mode == Mode::Api => Err(
@@ -270,6 +291,9 @@ impl Config {
             return Err(InvalidLayer::Sender(
                 "this sender needs the whole response: remove `response_limit`",
             ));
+        }
+        if !self.is_deferred && self.sender.as_ref().is_some_and(|sender| sender.defers_commands()) {
+            return Err(InvalidLayer::Sender("commands can be deferred only on a route with `deferred`"));
         }
         if let Some(Err(why)) = self.sender.as_ref().map(|sender| sender.check()) {
             return Err(InvalidLayer::Sender(why));
@@ -392,6 +416,9 @@ pub enum InvalidLayer {
     /// The route can't wait with these settings, or in this environment.
     #[error("`timers` and `deferred` can't work: {0}")]
     Timers(String),
+    /// The limit of wakes can't apply.
+    #[error("`concurrency` {0}")]
+    Concurrency(&'static str),
 }
 
 pushonce_core::debug_as_text!(InvalidLayer);

@@ -58,7 +58,6 @@
 
 mod admit;
 mod config;
-mod lookup_limit;
 #[cfg(feature = "opentelemetry")]
 mod opentelemetry;
 mod options;
@@ -72,6 +71,7 @@ mod service;
 mod span;
 mod stored_response;
 mod task_tracking;
+mod timer_options;
 pub(crate) mod warnings;
 
 #[doc(hidden)]

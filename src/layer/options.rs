@@ -1,4 +1,4 @@
-//! `IdempotentLayer` and its options. Each is declared here, with its default and its setter.
+//! `IdempotentLayer` and its options. Each is declared here with its default. The setters for timers are in `timer_options.rs`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 
-use super::lookup_limit::LookupLimit;
 use super::report::{Hook, Report};
 use super::warnings::Warnings;
 use crate::body::Limits;
 use crate::extract::BODY_LIMIT;
 use crate::follow::Follow;
 use crate::key_rule::KeyRule;
+use crate::lookup_limit::LookupLimit;
 use crate::publish::Publisher;
 use crate::sender::Sender;
 use crate::sizing::{InvalidSizing, Sizing};
-use crate::timer::queue::{self, Queue};
+use crate::timer::route::RouteTimers;
 use pushonce_core::__private::LegacyOptions;
 use pushonce_core::key::KeyInLogs;
 use pushonce_core::outcome::Outcome;
@@ -92,10 +92,9 @@ pub(crate) struct Options {
     pub(super) allows_replay: bool,
     /// Shared, because axum may build the service anew for each request.
     pub(super) replay_lookups: Arc<LookupLimit<16>>,
-    /// A queue of Cloud Tasks dispatches up to 500 tasks a second.
-    pub(super) wake_lookups: Arc<LookupLimit<512>>,
     /// Set if the route can wait. The error says why it has no timers.
-    pub(super) timers: Option<Result<Arc<dyn Queue>, String>>,
+    pub(super) timers: Option<Result<Arc<RouteTimers>, String>>,
+    pub(super) concurrency: Option<usize>,
     pub(super) is_deferred: bool,
     /// Whether attempts are stored with their error message.
     pub(super) stores_errors: bool,
@@ -217,8 +216,8 @@ impl IdempotentLayer {
             max_failures: None,
             allows_replay: false,
             replay_lookups: Arc::default(),
-            wake_lookups: Arc::default(),
             timers: None,
+            concurrency: None,
             is_deferred: false,
             stores_errors: true,
             legacy: LegacyOptions::default(),
@@ -430,7 +429,8 @@ impl IdempotentLayer {
     /// Gives up on a message after this many failed runs, and makes it a dead letter. Default: the sender decides, and
     /// 20 after a [timer](Self::timers) has taken over. It implies [`allow_replay`](Self::allow_replay).
     ///
-    /// Errors, panics, timeouts and crashes count. Waiting for a key, overload and shutdowns don't. After a panic, a
+    /// Errors, panics, timeouts and crashes count. Waiting for a key, overload and shutdowns don't, and a sleep starts
+    /// the count again. After a panic, a
     /// timeout or a crash, it is the next delivery that gives up. Zero fails startup.
     ///
     /// An event without a key has no count, so its first failure or its 422 stores and lists it.
@@ -449,37 +449,6 @@ impl IdempotentLayer {
     pub fn keep_requests(mut self) -> Self {
         self.options.keeps_requests = true;
         self.allow_replay()
-    }
-
-    /// Lets the handler wait for a [timer](crate::timer), with [`Lease::sleep`](crate::Lease::sleep) and
-    /// [`Failure::retry_after`](crate::Failure::retry_after). It implies [`keep_requests`](Self::keep_requests).
-    ///
-    /// A message that waits is acked with 202, and from then on pushonce retries it: with backoff, until
-    /// [`max_failures`](Self::max_failures), which defaults to 20 for it.
-    ///
-    /// It fails startup with [`at_most_once`](Self::at_most_once), with a sender whose responses are replayed, and on
-    /// Cloud Run without a queue of Cloud Tasks.
-    #[doc(alias("sleep", "delay", "schedule"))]
-    pub fn timers(mut self) -> Self {
-        let Options { timers, store, consumer_name, reads_env, .. } = &mut self.options;
-        timers.get_or_insert_with(|| queue::choose(store, consumer_name, *reads_env));
-        self.keep_requests()
-    }
-
-    /// Stores each event and returns 202 at once. A timer then runs it, with retries. It implies [`timers`](Self::timers).
-    ///
-    /// An event runs before its response if it has no key, such as a handshake, or if its timer can't be created.
-    #[doc(alias("background", "async"))]
-    pub fn deferred(mut self) -> Self {
-        self.options.is_deferred = true;
-        self.timers()
-    }
-
-    /// Like [`timers`](Self::timers), in a queue that a test controls.
-    #[doc(hidden)]
-    pub fn timers_in(mut self, queue: Arc<dyn Queue>) -> Self {
-        self.options.timers = Some(Ok(queue));
-        self.timers()
     }
 
     /// Lets `pushonce replay` run this route's [dead letters](crate::dead_letter) again. Default: it gets 403.

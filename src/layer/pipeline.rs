@@ -20,9 +20,9 @@ use super::config::{Config, Mode};
 use super::read::key::Event;
 use super::read::replay::{Restored, read_replay};
 use super::read::request::{Arrived, Content, read_events, read_push};
-use super::read::wake::read_wake;
+use super::read::wake::{Woken, read_wake};
 use super::rejection::Rejection;
-use super::respond::build::{ack_idle_wake, respond};
+use super::respond::build::respond;
 use super::respond::consumer_collision::{self, Route};
 use super::respond::path_collision;
 use super::respond::reply::Reply;
@@ -32,7 +32,7 @@ use super::run::work::run;
 use super::{span, task_tracking};
 use crate::delivery::{Delivery, GRANT_HEADER, Origin};
 use crate::inbox::storage::lock::{LockError, with_lock};
-use crate::timer::wake::is_wake;
+use crate::timer::wake::{ack_idle, is_wake};
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::{BoxError, BoxFuture};
@@ -139,14 +139,26 @@ impl Pipeline {
         mut head: Parts,
         caller: Caller,
     ) -> Response<Bytes> {
-        match read_wake(&self.config, &mut head).await {
-            Ok(Some((delivery, restored, buffered))) => {
-                let origin = Origin::Wake { received_at: restored.record.received_at };
-                let arrived = Arrived { buffered, ..Arrived::new(head, delivery.with_origin(origin)) };
-                self.handle_event(ready, arrived, Via::Store(Box::new(restored)), caller).await
+        let config = self.config.clone();
+        let Woken { delivery, restored, buffered, slot: _slot } = match read_wake(&config, &mut head).await {
+            Ok(Some(woken)) => woken,
+            Ok(None) => return ack_idle(),
+            Err(why) => return respond(&config, None, None, Reply::rejected(&config, why).for_timer()),
+        };
+        let (received_at, due_us) = (restored.record.received_at, restored.record.place().due_us);
+        let delivery = delivery.with_origin(Origin::Wake { received_at });
+        let arrived = Arrived { buffered, ..Arrived::new(head, delivery) };
+        config.report_backlog(due_us).await;
+        let keep_reporting = async {
+            loop {
+                tokio::time::sleep(config.settings.lease).await;
+                config.report_backlog(due_us).await;
             }
-            Ok(None) => ack_idle_wake(),
-            Err(why) => respond(&self.config, None, None, Reply::rejected(&self.config, why).for_timer()),
+        };
+        tokio::select! {
+            biased;
+            response = self.handle_event(ready, arrived, Via::Store(Box::new(restored)), caller) => response,
+            never = keep_reporting => never,
         }
     }
 

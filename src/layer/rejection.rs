@@ -53,6 +53,8 @@ pub(super) enum Rejection {
     Replay(#[from] ReplayRefusal),
     #[error("the service is down")]
     ServiceDown,
+    #[error("it would run beyond the route's limit, because {0}")]
+    NotDeferred(String),
     #[error("the handler is not ready")]
     NotReady,
     #[error(transparent)]
@@ -161,7 +163,7 @@ impl Rejection {
             Self::Run(error) => return outcome_of(error),
             Self::Conflict | Self::Unowned(_) => (Outcome::Conflict, StatusCode::CONFLICT),
             Self::Unwanted { .. } => (Outcome::Skipped, StatusCode::NO_CONTENT),
-            Self::TaskUnavailable(_) | Self::ServiceDown | Self::NotReady => {
+            Self::TaskUnavailable(_) | Self::ServiceDown | Self::NotDeferred(_) | Self::NotReady => {
                 (Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE)
             }
             Self::Wake(WakeRefusal::NoTimers) => (Outcome::Refused, StatusCode::FORBIDDEN),

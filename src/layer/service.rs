@@ -69,6 +69,9 @@ impl<S> Layer<S> for IdempotentLayer {
                 "`.{setter}(..)` was called twice, and only the last rule counts: join them with `.{setter}(a.and(b))`"
             ));
         }
+        if let Some((timers, limit)) = config.route_timers().zip(config.concurrency) {
+            timers.slots.set_limit(limit);
+        }
         config.fit_to_sender();
         IdempotentService::new(inner, Arc::new(config))
     }

@@ -11,7 +11,8 @@ use http::{Request, Response};
 use tower_service::Service;
 
 use super::verifier::Verifier;
-use crate::timer::dispatch::LocalWake;
+use crate::timer::screen::{Screened, screen};
+use crate::timer::wake::{Wake, ack_idle, is_wake};
 use pushonce_core::store::BoxFuture;
 
 /// A service that accepts only the expected callers. Made by [`PushAuthLayer`](super::PushAuthLayer).
@@ -42,9 +43,17 @@ where
         let verifier = self.verifier.clone();
         ResponseFuture(Box::pin(async move {
             let (mut parts, body) = request.into_parts();
-            // A wake of the in-process timer has never left this process.
-            let is_local = parts.extensions.get::<LocalWake>().is_some();
-            match if is_local { Ok(()) } else { verifier.authenticate(&mut parts).await } {
+            if is_wake(&parts.headers) && matches!(Box::pin(screen(&mut parts)).await, Screened::Idle) {
+                return Ok(ack_idle().map(R::from));
+            }
+            let admitted = match parts.extensions.get::<Wake>() {
+                Some(_) => {
+                    Box::pin(verifier.identify_wake(&mut parts)).await;
+                    Ok(())
+                }
+                None => verifier.authenticate(&mut parts).await,
+            };
+            match admitted {
                 Ok(()) => ready.call(Request::from_parts(parts, body)).await,
                 Err(response) => Ok(response.map(R::from)),
             }

@@ -14,6 +14,7 @@ use super::refusal::Refusal;
 use super::report::Reports;
 use super::token::{Caller, Expected, Issuer, Token};
 use crate::sender::Sender;
+use pushonce_core::__private::env::Env;
 use pushonce_core::outcome::Outcome;
 use pushonce_core::time::Clock;
 
@@ -45,10 +46,20 @@ impl Verifier {
         Ok(())
     }
 
+    /// Adds the caller to a genuine wake, if it has a valid token. Its audience may be the service's URL.
+    pub(super) async fn identify_wake(&self, parts: &mut Parts) {
+        let Ok(token) = bearer(&parts.headers).and_then(Token::read) else { return };
+        let ([_, url, _], mut expected) = (Env::read().timer, self.expected.clone());
+        expected.audiences.push(url.trim_end_matches('/').to_owned());
+        if let Ok(caller) = self.check(&token, &parts.headers, &expected).await {
+            parts.extensions.insert(caller);
+        }
+    }
+
     /// Returns the caller of a request. Logs and counts a rejection.
     async fn admit(&self, headers: &HeaderMap) -> Result<Caller, Refusal> {
         let (why, claims) = match bearer(headers).and_then(Token::read) {
-            Ok(token) => match self.check(&token, headers).await {
+            Ok(token) => match self.check(&token, headers, &self.expected).await {
                 Ok(caller) => return Ok(caller),
                 Err(why) => (why, Some(token.claims)),
             },
@@ -67,7 +78,12 @@ impl Verifier {
         response
     }
 
-    async fn check(&self, token: &Token<'_>, headers: &HeaderMap) -> Result<Caller, Refusal> {
+    async fn check(
+        &self,
+        token: &Token<'_>,
+        headers: &HeaderMap,
+        expected: &Expected,
+    ) -> Result<Caller, Refusal> {
         token.check_header(Algorithm::RS256)?;
         if !token.is_stripped() {
             let key = self.keys.find(token.key_id().ok_or(Refusal::UnknownKey)?).await?;
@@ -80,7 +96,7 @@ impl Verifier {
         } else {
             token.claims.check_times_if_any(self.clock.wall())?;
         }
-        let caller = token.claims.checked(&self.expected)?;
+        let caller = token.claims.checked(expected)?;
         if self.mode == Mode::Platform {
             self.reports.note_accepted(token, &self.clock);
         }

@@ -213,6 +213,12 @@ pub trait Sender: fmt::Debug + Send + Sync + 'static {
     fn retries_differ(&self) -> bool {
         false
     }
+
+    /// Whether it gives its commands an id, so that a deferred route defers them.
+    #[doc(hidden)]
+    fn defers_commands(&self) -> bool {
+        false
+    }
 }
 
 impl<S: Sender + ?Sized> Sender for Arc<S> {
@@ -262,6 +268,10 @@ impl<S: Sender + ?Sized> Sender for Arc<S> {
 
     fn retries_differ(&self) -> bool {
         (**self).retries_differ()
+    }
+
+    fn defers_commands(&self) -> bool {
+        (**self).defers_commands()
     }
 }
 

@@ -1,8 +1,11 @@
 //! Slack.
 
 use aws_lc_rs::hmac::Key;
+use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use super::secrets::{Keys, check_time, has_signed, signature, unsigned};
 use super::{Content, NotAccepted, Patience, Request, Secrets, Sender, Signing};
@@ -12,16 +15,50 @@ use pushonce_core::key::hex;
 
 /// The Events API of Slack. The key is `event_id`. It handles the handshake.
 ///
-/// Slash commands and interactions have no event id. Their signature is checked, and they run unguarded.
+/// Slack waits three seconds, so use a [`deferred`](crate::IdempotentLayer::deferred) route.
 ///
-/// Slack waits three seconds, so let [`enqueue`](super::enqueue) put the events into a queue of your own.
+/// Slash commands and interactions have no event id. Their signature is checked, and they run unguarded before their
+/// response, unless you [defer them](Self::defer_commands).
 #[derive(Debug, Clone)]
-pub struct Slack(Keys<Key>);
+pub struct Slack {
+    keys: Keys<Key>,
+    defers_commands: bool,
+}
 
 impl Slack {
     /// Takes the app's signing secret.
     pub fn secret(secret: impl Into<Secrets>) -> Self {
-        Self(secret.into().into())
+        Self { keys: secret.into().into(), defers_commands: false }
+    }
+
+    /// Acks slash commands, buttons and shortcuts with an empty 200, and runs them afterwards like events. The handler's
+    /// response is dropped, so reply through the payload's `response_url`. A `trigger_id` may have expired by then.
+    ///
+    /// Modals and option lookups still run before their response. It fails startup unless the route is
+    /// [`deferred`](crate::IdempotentLayer::deferred).
+    #[must_use]
+    pub fn defer_commands(self) -> Self {
+        Self { defers_commands: true, ..self }
+    }
+
+    fn read_form(&self, body: &Bytes, time: &str) -> Delivery {
+        let payload =
+            find_urlencoded(body, "payload").and_then(|json| serde_json::from_str::<Value>(&json).ok());
+        let is_command = match &payload {
+            None => find_urlencoded(body, "command").is_some(),
+            Some(payload) => match payload["type"].as_str() {
+                Some("block_actions" | "shortcut" | "message_action") => true,
+                // The option lookup of a legacy menu has this type too.
+                Some("interactive_message") => payload["actions"].is_array(),
+                _ => false,
+            },
+        };
+        // Each invocation has its own `trigger_id`. That is a credential, and keys are logged.
+        let id = (is_command && self.defers_commands).then(|| {
+            let time = if memchr::memmem::find(body, b"trigger_id").is_some() { "" } else { time };
+            format!("command-{}", hex(&Sha256::new_with_prefix(time).chain_update(body).finalize()[..16]))
+        });
+        Delivery::new(id, body.clone()).with_origin(if is_command { Origin::Command } else { Origin::Dialog })
     }
 }
 
@@ -40,11 +77,9 @@ impl Sender for Slack {
         let given = given.ok_or_else(unsigned)?;
         let parts: [&[u8]; 4] = [b"v0:", time.as_bytes(), b":", request.body];
         check_time(request.now, time)?;
-        self.0.prove(request, |key| has_signed(key, &parts, [given], hex))?;
+        self.keys.prove(request, |key| has_signed(key, &parts, [given], hex))?;
         if is_form {
-            return Ok(Delivery::new(None::<&str>, request.body.clone())
-                .with_origin(Origin::Unidentified)
-                .into());
+            return Ok(self.read_form(request.body, time).into());
         }
         match request.json("/type").as_deref() {
             Some("url_verification") => {
@@ -76,12 +111,16 @@ impl Sender for Slack {
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
         let time = request.since_epoch().as_secs().to_string();
         let signature =
-            signature(self.0.signing_key(request.secret)?, &[b"v0:", time.as_bytes(), b":", request.body]);
+            signature(self.keys.signing_key(request.secret)?, &[b"v0:", time.as_bytes(), b":", request.body]);
         request.set_header("x-slack-request-timestamp", &time)?;
         request.set_header("x-slack-signature", &format!("v0={}", hex(signature.as_ref())))
     }
 
+    fn defers_commands(&self) -> bool {
+        self.defers_commands
+    }
+
     fn check(&self) -> Result<(), &'static str> {
-        self.0.check()
+        self.keys.check()
     }
 }

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::response::IntoResponse;
+use futures_util::FutureExt as _;
 use http::{Method, Request};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -26,7 +28,10 @@ use tower_service::Service as _;
 use self::client_timeout::ClientTimeout;
 use self::front::Front;
 use self::waiting::{Arriving, Departing, Waiting};
+use crate::timer::screen::screen_and_call;
+use crate::timer::wake::is_wake;
 use pushonce_core::__private::env::{self, Env};
+use pushonce_core::store::BoxFuture;
 use pushonce_core::task::{self, Drained};
 
 /// The most headers. An unwrapped push can have 100 attributes as headers, and hyper's default is 100 headers in all.
@@ -154,7 +159,7 @@ impl Serve {
         };
         env::flush_warnings();
         match &self.front {
-            Some(front) => crate::timer::local::start(&front::target_of(front.clone()))?,
+            Some(front) => crate::timer::start_with(&front::target_of(front.clone()))?,
             None if self.starts_timer => crate::timer::start(&self.router)?,
             None => {}
         }
@@ -228,10 +233,19 @@ fn connect(
             connection.works();
             let asked = (front.is_none() && request.method() == Method::GET).then(|| request.uri().clone());
             let request = request.map(|body| Arriving { body, connection: connection.clone() });
+            let is_wake = is_wake(request.headers());
             let routed = match front {
                 Some((front, peer)) => {
-                    let response = front.handle(request.map(Body::new), peer).await;
-                    Ok(response.map(|body| Body::new(Departing { body, connection: connection.clone() })))
+                    let (request, handle) = (request.map(Body::new), |request| front.handle(request, peer));
+                    let response: BoxFuture<'_, _> =
+                        if is_wake { Box::pin(screen_and_call(request, handle)) } else { handle(request) };
+                    Ok(response
+                        .await
+                        .map(|body| Body::new(Departing { body, connection: connection.clone() })))
+                }
+                None if is_wake => {
+                    let call = |request: Request<Body>| router.call(request).map(IntoResponse::into_response);
+                    Ok(Box::pin(screen_and_call(request.map(Body::new), call)).await)
                 }
                 None => router.call(request).await,
             };

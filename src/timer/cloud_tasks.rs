@@ -33,12 +33,12 @@ pub(super) struct TaskQueue {
 }
 
 impl TaskQueue {
-    pub(super) fn from_env(env: Env) -> Result<Self, String> {
-        let ([name, url, account], [_, audiences, ..]) = (env.timer, env.push_auth);
+    pub(super) fn new(name: String, env: Env) -> Result<Self, String> {
+        let ([_, url, account], [_, audiences, ..]) = (env.timer, env.push_auth);
         let parts: Vec<_> = name.split('/').collect();
         if !matches!(parts[..], ["projects", _, "locations", _, "queues", _]) || parts.contains(&"") {
             return Err(format!(
-                "`PUSHONCE_TIMER_QUEUE` is {name:?}: expected projects/PROJECT/locations/REGION/queues/QUEUE"
+                "the queue in `PUSHONCE_TIMER_QUEUE` or `PUSHONCE_ROUTE_QUEUES` is {name:?}: expected projects/PROJECT/locations/REGION/queues/QUEUE"
             ));
         }
         let is_base = |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
@@ -50,7 +50,7 @@ impl TaskQueue {
             );
         }
         let (url, audiences) = (url.trim_end_matches('/').to_owned(), audiences.value.unwrap_or_default());
-        let audience = audiences.split(',').map(clean).find(|audience| !audience.is_empty()).unwrap_or(&url);
+        let audience = choose_audience(&url, &audiences);
         let token = OidcToken::new().set_service_account_email(&account).set_audience(audience);
         Ok(Self {
             name,
@@ -87,6 +87,13 @@ impl TaskQueue {
     }
 }
 
+/// Cloud Run accepts a service's default URL whatever its custom audiences, so pending tasks survive a change of those.
+/// It doesn't accept a custom domain or the URL of a tag.
+fn choose_audience<'a>(url: &'a str, push_audiences: &'a str) -> &'a str {
+    let is_custom = url.starts_with("https://") && (!url.ends_with(".run.app") || url.contains("---"));
+    push_audiences.split(',').map(clean).find(|audience| is_custom && !audience.is_empty()).unwrap_or(url)
+}
+
 impl Queue for TaskQueue {
     fn create<'a>(&'a self, timer: &'a Timer, time_limit: Duration) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async move {
@@ -95,5 +102,21 @@ impl Queue for TaskQueue {
             client.create_task().set_parent(&self.name).set_task(task).send().await?;
             Ok(())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_url_that_cloud_run_would_reject_gets_the_push_audience() {
+        for (url, is_own_audience) in [
+            ("https://shop-123.europe-west1.run.app", true),
+            ("https://shop-abc-ew.a.run.app", true),
+            ("https://green---shop-abc-ew.a.run.app", false),
+            ("https://shop.example.com", false),
+        ] {
+            assert_eq!(super::choose_audience(url, "push, more"), if is_own_audience { url } else { "push" });
+            assert_eq!(super::choose_audience(url, ""), url);
+        }
     }
 }

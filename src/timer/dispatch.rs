@@ -1,4 +1,5 @@
-//! Sends the wakes of in-process timers when they are due, and deletes or retries each timer by its response.
+//! Sends the wakes of in-process timers when they are due and have a slot, and deletes or retries each timer by its
+//! response.
 
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
@@ -12,22 +13,35 @@ use http::Response;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::local::{Lane, lock};
-use super::record::TimerRecord;
-use super::wake::Target;
+use super::lock;
+use super::slots::{Slot, Slots};
+use super::wake::{self, Target};
+use crate::inbox::storage::timer::TimerRecord;
 use pushonce_core::chain::chain;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::outcome::HEADER;
 use pushonce_core::store::{Store, StoreError};
+use pushonce_core::time::{duration_micros, micros};
 use pushonce_core::{random, task};
 
 /// The most timers of a consumer in memory. A backlog waits in the store.
 pub(super) const MAX_SCHEDULED: usize = 4096;
-const MAX_IN_FLIGHT: usize = 128;
+/// A retry that is further ahead is left to a poll.
+const RETRY_HORIZON: Duration = Duration::from_secs(10);
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 /// tokio's timers stop while a machine is suspended, and the wall clock does not.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
+
+/// The timers of one consumer in one started app.
+pub(super) struct Dispatcher {
+    pub(super) store: Store,
+    pub(super) consumer: Consumer,
+    pub(super) slots: Arc<Slots>,
+    pub(super) target: Target,
+    /// Whether several apps of this process have been started, of which only one may have the route.
+    pub(super) is_shared: Box<dyn Fn() -> bool + Send + Sync>,
+}
 
 /// The extension that authenticates a wake of the in-process timer.
 #[derive(Debug, Clone)]
@@ -37,7 +51,8 @@ pub(crate) struct LocalWake(Arc<Firing>);
 struct Firing {
     consumer: Consumer,
     timer: TimerRecord,
-    skips_wait: bool,
+    /// `None` for a test, which wants it to run as if it were due.
+    slot: Option<Arc<Slot>>,
     claim: Mutex<Claim>,
     claimed: Notify,
 }
@@ -46,8 +61,18 @@ struct Firing {
 #[derive(Debug, Clone)]
 enum Claim {
     Unasked,
+    /// The service is down.
+    Declined,
     Lost,
     Held(Box<TimerRecord>, Duration),
+}
+
+pub(super) enum Fired {
+    /// The timer is another instance's or app's.
+    Elsewhere,
+    Declined,
+    /// With the timer, if it must fire again.
+    Responded(Response<Body>, Option<Box<TimerRecord>>),
 }
 
 impl LocalWake {
@@ -55,9 +80,18 @@ impl LocalWake {
         self.0.timer.at.store.is(store) && self.0.consumer == *consumer
     }
 
-    /// Whether a test wants it to run as if it were due.
     pub(crate) fn skips_wait(&self) -> bool {
-        self.0.skips_wait
+        self.0.slot.is_none()
+    }
+
+    /// The run holds it too, because it outlives a response that middleware has timed out.
+    pub(crate) fn slot(&self) -> Option<Arc<Slot>> {
+        self.0.slot.clone()
+    }
+
+    /// Leaves the timer to other instances, and asks for the wake again soon.
+    pub(crate) fn decline(&self) {
+        *lock(&self.0.claim) = Claim::Declined;
     }
 
     /// Returns false if another instance sends this wake.
@@ -85,83 +119,97 @@ impl Firing {
     }
 }
 
-/// Keeps the schedule of a lane. `found` may bring a timer any number of times.
-pub(super) async fn run(lane: &Arc<Lane>, target: &Target, mut found: mpsc::Receiver<TimerRecord>) {
-    let mut scheduled = BTreeMap::<(u64, Key), TimerRecord>::new();
-    let (mut known, mut in_flight) = (HashSet::new(), FuturesUnordered::new());
-    loop {
-        let next = scheduled.first_key_value().filter(|_| in_flight.len() < MAX_IN_FLIGHT);
-        let left = next.map(|((time, _), _)| Duration::from_micros(time.saturating_sub(lane.now_us())));
-        if left.is_some_and(|left| left.is_zero())
-            && let Some(((_, key), timer)) = scheduled.pop_first()
-        {
-            let retry = spawn_wake(lane.clone(), target.clone(), timer);
-            in_flight.push(async { (key, retry.await.ok().flatten()) });
-            continue;
-        }
-        let timer = tokio::select! {
-            biased;
-            Some((key, retry)) = in_flight.next() => {
-                known.remove(&key);
-                retry.filter(|retry| retry.not_before_us() <= lane.horizon_us(Duration::ZERO))
+impl Dispatcher {
+    /// Keeps the schedule. `found` may bring a timer any number of times.
+    pub(super) async fn run(self: Arc<Self>, mut found: mpsc::Receiver<TimerRecord>) {
+        let mut scheduled = BTreeMap::<(u64, i64, Key), TimerRecord>::new();
+        let (mut known, mut due) = (HashSet::new(), FuturesUnordered::new());
+        loop {
+            let now_us = micros(self.store.clock().wall());
+            let left = scheduled
+                .first_key_value()
+                .map(|(_, next)| Duration::from_micros(next.not_before_us().saturating_sub(now_us)));
+            if left.is_some_and(|left| left.is_zero())
+                && let Some(((.., key), timer)) = scheduled.pop_first()
+            {
+                let (slot, dispatcher) = (self.slots.acquire(timer.place()), self.clone());
+                due.push(async { (key, dispatcher.spawn_wake(timer, slot.await).await.ok()) });
+                continue;
             }
-            timer = found.recv(), if scheduled.len() < MAX_SCHEDULED => timer,
-            () = sleep(left.unwrap_or_default().min(MAX_SLEEP)), if left.is_some() => None,
-        };
-        if let Some(timer) = timer.filter(|timer| known.insert(timer.at.key.clone())) {
-            scheduled.insert((timer.not_before_us(), timer.at.key.clone()), timer);
+            let timer = tokio::select! {
+                biased;
+                Some((key, retry)) = due.next() => {
+                    known.remove(&key);
+                    let horizon_us = micros(self.store.clock().wall()) + duration_micros(RETRY_HORIZON);
+                    retry.filter(|retry| retry.not_before_us() <= horizon_us)
+                }
+                timer = found.recv(), if known.len() < MAX_SCHEDULED => timer,
+                () = sleep(left.unwrap_or_default().min(MAX_SLEEP)), if left.is_some() => None,
+            };
+            if let Some(timer) = timer.filter(|timer| known.insert(timer.at.key.clone())) {
+                scheduled
+                    .insert((timer.not_before_us(), timer.place().received_us, timer.at.key.clone()), timer);
+            }
         }
     }
-}
 
-fn spawn_wake(lane: Arc<Lane>, target: Target, timer: TimerRecord) -> oneshot::Receiver<Option<TimerRecord>> {
-    let (sender, retry) = oneshot::channel();
-    drop(task::spawn(async move { drop(sender.send(Box::pin(fire(&lane, &target, timer, false)).await.1)) }));
-    retry
-}
+    /// Returns the timer if it must fire again.
+    fn spawn_wake(self: Arc<Self>, timer: TimerRecord, slot: Slot) -> oneshot::Receiver<TimerRecord> {
+        let ((sender, retry), slot) = (oneshot::channel(), Arc::new(slot));
+        drop(task::spawn(async move {
+            // A declined wake keeps its slot, so the others wait behind it in their order.
+            while !task::draining() {
+                match Box::pin(self.fire(timer.clone(), Some(slot.clone()))).await {
+                    Fired::Declined => sleep(MIN_BACKOFF).await,
+                    Fired::Responded(_, Some(retry)) => return drop(sender.send(*retry)),
+                    _ => return,
+                }
+            }
+        }));
+        retry
+    }
 
-/// Returns the response, unless the timer is another instance's or app's, and the timer if it must fire again.
-pub(super) async fn fire(
-    lane: &Lane,
-    target: &Target,
-    timer: TimerRecord,
-    skips_wait: bool,
-) -> (Option<Response<Body>>, Option<TimerRecord>) {
-    let Ok(mut wake) = timer.wake() else { return (None, None) };
-    let (consumer, claim) = (lane.consumer.clone(), Mutex::new(Claim::Unasked));
-    let firing = Arc::new(Firing { consumer, timer, skips_wait, claim, claimed: Notify::new() });
-    wake.extensions_mut().insert(LocalWake(firing.clone()));
-    let response = tokio::select! {
-        biased;
-        response = target(wake) => response,
-        never = firing.heartbeat() => match never {},
-    };
-    let claim = lock(&firing.claim).clone();
-    let settled = match claim {
-        Claim::Lost => return (None, None),
-        Claim::Unasked if lane.is_shared() => return (None, None),
-        // Middleware may have replaced the layer's response.
-        Claim::Held(timer, _)
-            if response.status().is_success() && response.headers().contains_key(HEADER) =>
-        {
-            timer.delete().await.map(|()| None)
-        }
-        Claim::Held(timer, _) => timer.back_off(backoff(&timer)).await,
-        Claim::Unasked => {
-            tracing::error!(
-                consumer = %lane.consumer,
-                id = firing.timer.request_id(),
-                status = response.status().as_u16(),
-                "a wake has not reached its route: keep authentication and other middleware that rejects it off that \
-                 route. If its path has changed, use `pushonce replay --path`"
-            );
-            firing.timer.back_off(backoff(&firing.timer)).await
-        }
-    };
-    let retry = settled.inspect_err(|error| {
-        tracing::warn!(consumer = %lane.consumer, error = chain(error), "a timer was not updated, so it fires again");
-    });
-    (Some(response), retry.ok().flatten())
+    pub(super) async fn fire(&self, timer: TimerRecord, slot: Option<Arc<Slot>>) -> Fired {
+        let Ok(mut wake) = wake::request_for(&timer) else { return Fired::Elsewhere };
+        let (consumer, claim) = (self.consumer.clone(), Mutex::new(Claim::Unasked));
+        let firing = Arc::new(Firing { consumer, timer, slot, claim, claimed: Notify::new() });
+        wake.extensions_mut().insert(LocalWake(firing.clone()));
+        let response = tokio::select! {
+            biased;
+            response = (self.target)(wake) => response,
+            never = firing.heartbeat() => match never {},
+        };
+        let claim = lock(&firing.claim).clone();
+        let settled = match claim {
+            Claim::Declined => return Fired::Declined,
+            Claim::Lost => return Fired::Elsewhere,
+            Claim::Unasked if (self.is_shared)() => return Fired::Elsewhere,
+            // Middleware may have replaced the layer's response.
+            Claim::Held(timer, _)
+                if response.status().is_success() && response.headers().contains_key(HEADER) =>
+            {
+                timer.delete().await.map(|()| None)
+            }
+            Claim::Held(timer, _) => timer.back_off(backoff(&timer)).await,
+            Claim::Unasked if matches!(firing.timer.has_ended().await, Ok(true)) => {
+                firing.timer.delete().await.map(|()| None)
+            }
+            Claim::Unasked => {
+                tracing::error!(
+                    consumer = %self.consumer,
+                    id = firing.timer.request_id(),
+                    status = response.status().as_u16(),
+                    "a wake has not reached its route: make your middleware pass a request that has the extension \
+                     `pushonce::timer::Wake`. If the path has changed, use `pushonce replay --all --path`"
+                );
+                firing.timer.back_off(backoff(&firing.timer)).await
+            }
+        };
+        let retry = settled.inspect_err(|error| {
+            tracing::warn!(consumer = %self.consumer, error = chain(error), "a timer was not updated, so it fires again");
+        });
+        Fired::Responded(response, retry.ok().flatten().map(Box::new))
+    }
 }
 
 fn backoff(timer: &TimerRecord) -> Duration {

@@ -4,20 +4,23 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use axum::Router;
 use axum_core::body::Body;
 use http::Response;
-use tokio::runtime::{self, Handle};
+use tokio::runtime;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::dispatch::{self, MAX_SCHEDULED};
+use super::dispatch::{Dispatcher, Fired, MAX_SCHEDULED};
 use super::queue::{NOT_ON_CLOUD_RUN, Queue};
-use super::record::{self, TimerRecord};
+use super::slots::Slots;
 use super::wake::{Target, Timer, target_of};
+use super::{lock, this_runtime};
+use crate::inbox::storage::timer::{self as record, TimerRecord};
+use pushonce_core::__private::startup;
 use pushonce_core::chain::chain;
 use pushonce_core::disabled::{cloud_run, disabled};
 use pushonce_core::key::Consumer;
@@ -25,6 +28,7 @@ use pushonce_core::store::{BoxError, BoxFuture, Page, Store, StoreError};
 use pushonce_core::time::{duration_micros, micros};
 use pushonce_core::{random, task};
 
+const DEFAULT_CONCURRENCY: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A store that lists in no order has all of its timers read, so its polls may take a fiftieth of the time at most.
 const PAUSE_FACTOR: u32 = 50;
@@ -43,21 +47,14 @@ static LANES: Mutex<Vec<Weak<Lane>>> = Mutex::new(Vec::new());
 /// The timers of one consumer in one store.
 #[derive(Debug)]
 pub(crate) struct Lane {
-    pub(super) store: Store,
-    pub(super) consumer: Consumer,
+    store: Store,
+    consumer: Consumer,
+    pub(super) slots: Arc<Slots>,
     /// Where its layer was built, which keeps the tests of one process apart.
     runtime: Option<runtime::Id>,
     is_started: AtomicBool,
     /// One for each app that was started.
     schedules: Mutex<Vec<mpsc::Sender<TimerRecord>>>,
-}
-
-pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn this_runtime() -> Option<runtime::Id> {
-    Handle::try_current().ok().map(|handle| handle.id())
 }
 
 /// Marks the lanes of this runtime as started, and returns them.
@@ -68,19 +65,24 @@ fn adopt_lanes() -> Vec<Arc<Lane>> {
     lanes
 }
 
-pub(crate) fn start(target: &Target) -> io::Result<()> {
+pub(super) fn start(target: &Target) -> io::Result<()> {
     let lanes = adopt_lanes();
     if !lanes.is_empty() && cloud_run().is_some() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, NOT_ON_CLOUD_RUN));
     }
+    if !lanes.is_empty() {
+        // `pushonce waiting` looks for timers under the consumers that the store lists.
+        startup::register_consumers();
+    }
     for lane in lanes.into_iter().filter(|_| disabled() != Ok(true)) {
-        let ((schedule, found), target) = (mpsc::channel(MAX_SCHEDULED), target.clone());
+        let ((schedule, found), dispatcher) = (mpsc::channel(MAX_SCHEDULED), lane.dispatcher(target));
         lock(&lane.schedules).push(schedule.clone());
         drop(task::spawn(async move {
             tokio::select! {
                 () = task::stopping() => {}
                 () = lane.poll_for_ever(schedule) => {}
-                () = dispatch::run(&lane, &target, found) => {}
+                () = lane.index_for_ever() => {}
+                () = Arc::new(dispatcher).run(found) => {}
             }
         }));
     }
@@ -95,31 +97,40 @@ impl Lane {
             |lane: &Arc<Self>| lane.store.is(store) && lane.consumer == consumer && lane.runtime == runtime;
         lanes.iter().filter_map(Weak::upgrade).find(is_same).unwrap_or_else(|| {
             let (is_started, schedules) = Default::default();
-            let lane = Arc::new(Self { store: store.clone(), consumer, runtime, is_started, schedules });
+            let (store, slots) = (store.clone(), Slots::new(DEFAULT_CONCURRENCY));
+            let lane = Arc::new(Self { store, consumer, slots, runtime, is_started, schedules });
             lanes.push(Arc::downgrade(&lane));
             lane
         })
     }
 
-    /// Whether several apps of this process have been started, of which only one may have the lane's route.
-    pub(super) fn is_shared(&self) -> bool {
-        lock(&self.schedules).iter().filter(|schedule| !schedule.is_closed()).count() > 1
-    }
-
-    pub(super) fn now_us(&self) -> u64 {
-        micros(self.store.clock().wall())
+    fn dispatcher(self: &Arc<Self>, target: &Target) -> Dispatcher {
+        let (lane, store, consumer) = (self.clone(), self.store.clone(), self.consumer.clone());
+        let is_shared = Box::new(move || {
+            lock(&lane.schedules).iter().filter(|schedule| !schedule.is_closed()).count() > 1
+        });
+        Dispatcher { store, consumer, slots: self.slots.clone(), target: target.clone(), is_shared }
     }
 
     /// The time up to which timers are scheduled. One poll may be late or fail.
-    pub(super) fn horizon_us(&self, interval: Duration) -> u64 {
-        self.now_us().saturating_add(duration_micros(interval.max(POLL_INTERVAL) * 2))
+    fn horizon_us(&self, interval: Duration) -> u64 {
+        micros(self.store.clock().wall()).saturating_add(duration_micros(interval.max(POLL_INTERVAL) * 2))
+    }
+
+    /// The store decides how often that takes any work.
+    async fn index_for_ever(&self) {
+        loop {
+            // The poll reports an outage.
+            drop(self.store.index_timers().await);
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn poll_for_ever(&self, schedule: mpsc::Sender<TimerRecord>) {
         let (mut interval, mut failures) = (POLL_INTERVAL, 0_u32);
         loop {
             match self.poll(self.horizon_us(interval), &schedule).await {
-                Ok(_) if self.store.lists_in_order() => failures = 0,
+                Ok(_) if self.store.lists_in_order() => (interval, failures) = (POLL_INTERVAL, 0),
                 Ok(took) => {
                     (interval, failures) = ((took * PAUSE_FACTOR).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL), 0);
                 }
@@ -135,15 +146,15 @@ impl Lane {
         }
     }
 
-    /// Schedules the timers that are due before the horizon. Returns how long the store has taken.
+    /// Schedules the timers that are due before the horizon, the oldest first. Returns how long the store has taken.
     async fn poll(
         &self,
         horizon_us: u64,
         schedule: &mpsc::Sender<TimerRecord>,
     ) -> Result<Duration, StoreError> {
-        let (filter, is_ordered) = (record::filter(&self.consumer), self.store.lists_in_order());
-        let mut page = Page { after: None, limit: if is_ordered { FIRST_PAGE_SIZE } else { MAX_PAGE_SIZE } };
-        let mut took = Duration::ZERO;
+        let filter = record::filter(&self.consumer);
+        let limit = if self.store.lists_in_order() { FIRST_PAGE_SIZE } else { MAX_PAGE_SIZE };
+        let (mut page, mut took, mut due) = (Page { after: None, limit }, Duration::ZERO, Vec::new());
         loop {
             let began = Instant::now();
             let listing = timeout(LIST_TIMEOUT, self.store.list(&filter, &page)).await;
@@ -154,10 +165,16 @@ impl Lane {
                 || listing.found.last().and_then(record::named_time).is_some_and(|time| time > horizon_us);
             let timers =
                 listing.found.into_iter().filter_map(|found| TimerRecord::listed(&self.store, found));
-            for timer in timers.filter(|timer| timer.not_before_us() <= horizon_us) {
-                let _ = schedule.send(timer).await;
+            due.extend(timers.filter(|timer| timer.not_before_us() <= horizon_us));
+            let is_ordered = self.store.lists_in_order();
+            let next = listing.next.filter(|_| !(is_ordered && has_ended));
+            if is_ordered || next.is_none() || due.len() >= MAX_SCHEDULED {
+                due.sort_by_key(|timer| (timer.not_before_us(), timer.place().received_us));
+                for timer in due.drain(..) {
+                    let _ = schedule.send(timer).await;
+                }
             }
-            match listing.next.filter(|_| !(is_ordered && has_ended)) {
+            match next {
                 Some(next) => page = Page { after: Some(next), limit: (page.limit * 4).min(MAX_PAGE_SIZE) },
                 None => return Ok(took),
             }
@@ -168,7 +185,9 @@ impl Lane {
 impl Queue for Lane {
     fn create<'a>(&'a self, timer: &'a Timer, _: Duration) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async {
-            let created = TimerRecord::create(&self.store, &self.consumer, timer).await?;
+            let Timer { at_us, method, path, token, place } = timer.clone();
+            let (ids, route) = ((token.request, token.timer), (method.to_string(), path));
+            let created = TimerRecord::create(&self.store, &self.consumer, at_us, ids, route, place).await?;
             let interval = if self.store.lists_in_order() { POLL_INTERVAL } else { MAX_POLL_INTERVAL };
             if let Some(created) = created.filter(|_| timer.at_us <= self.horizon_us(interval)) {
                 // If a schedule is full, a poll finds the timer.
@@ -210,7 +229,9 @@ impl Manual {
         timers.sort_by_key(|(_, timer)| timer.not_before_us());
         let mut responses = Vec::new();
         for (lane, timer) in timers {
-            responses.extend(dispatch::fire(lane, &self.target, timer, true).await.0);
+            if let Fired::Responded(response, _) = lane.dispatcher(&self.target).fire(timer, None).await {
+                responses.push(response);
+            }
         }
         Ok(responses)
     }

@@ -11,18 +11,27 @@ mod cloud_tasks;
 pub(crate) mod dispatch;
 pub(crate) mod local;
 pub(crate) mod queue;
-pub(crate) mod record;
+pub(crate) mod route;
+pub(crate) mod screen;
+pub(crate) mod slots;
 pub(crate) mod wake;
 
 use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use axum::Router;
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use tokio::runtime::{self, Handle};
+
+pub use self::wake::Wake;
 
 /// Starts the in-process timer for the routes of this app, until [`drain`](crate::drain). It does nothing unless one of
 /// them has [`timers`](crate::IdempotentLayer::timers) that are not in Cloud Tasks.
 ///
 /// Call it once, in the tokio runtime in which the router was built. A wake passes the router's middleware without
-/// credentials, so keep your own authentication off these routes.
+/// credentials, and with the extension [`Wake`].
 ///
 /// ```
 /// use axum::{Router, routing::post};
@@ -39,5 +48,32 @@ use axum::Router;
 /// # Errors
 /// On Cloud Run, where no instance may be running when a timer is due.
 pub fn start(app: &Router) -> io::Result<()> {
-    local::start(&wake::target_of(app))
+    start_with(&wake::target_of(app))
+}
+
+pub(crate) fn start_with(target: &wake::Target) -> io::Result<()> {
+    route::warn_of_unused_queues();
+    local::start(target)
+}
+
+/// Middleware that adds [`Wake`] to the wakes of Cloud Tasks, after checking their secret. `pushonce::serve` does that
+/// by itself. With your own server, put it around your login.
+///
+/// ```
+/// # let app = axum::Router::<()>::new();
+/// let app = app.layer(axum::middleware::from_fn(pushonce::timer::mark_wakes));
+/// ```
+pub async fn mark_wakes(request: Request, next: Next) -> Response {
+    if !wake::is_wake(request.headers()) {
+        return next.run(request).await;
+    }
+    Box::pin(screen::screen_and_call(request, |request| next.run(request))).await
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn this_runtime() -> Option<runtime::Id> {
+    Handle::try_current().ok().map(|handle| handle.id())
 }

@@ -91,10 +91,7 @@ pub(crate) async fn list<R: Row>(
             }
         }
         (left, found) = (left - rows.len(), found + rows.len());
-        let text = match json {
-            true => rows.iter().map(line).collect::<Result<String, BoxError>>()?,
-            false => table.page(&rows.iter().map(Row::cells).collect::<Vec<_>>()),
-        };
+        let text = page_text(json, &mut table, &rows)?;
         let write = || unless_closed(io::stdout().write_all(text.as_bytes()));
         if progress.as_ref().map_or_else(write, |progress| progress.suspend(write))? == ControlFlow::Break(())
         {
@@ -116,9 +113,29 @@ pub(crate) async fn list<R: Row>(
 /// Prints rows that are already read, or `nothing` if there are none.
 pub(crate) fn print_rows<R: Row>(json: bool, rows: &[R], nothing: &str) -> Result<Output, BoxError> {
     let text = match rows {
-        _ if json => rows.iter().map(line).collect::<Result<_, _>>()?,
-        [] => nothing.to_owned(),
-        _ => PagedTable::new(R::HEAD).page(&rows.iter().map(Row::cells).collect::<Vec<_>>()),
+        [] if !json => nothing.to_owned(),
+        _ => page_text(json, &mut PagedTable::new(R::HEAD), rows)?,
     };
     Ok(Output { text, refused: false })
+}
+
+/// Like [`print_rows`], a page at a time, because the text of many rows takes more memory than they do.
+pub(crate) fn print_many<R: Row>(json: bool, rows: &[R], nothing: &str) -> Result<Output, BoxError> {
+    if rows.len() <= MAX_PAGE_SIZE {
+        return print_rows(json, rows, nothing);
+    }
+    let mut table = PagedTable::new(R::HEAD);
+    for rows in rows.chunks(MAX_PAGE_SIZE) {
+        if unless_closed(io::stdout().write_all(page_text(json, &mut table, rows)?.as_bytes()))?.is_break() {
+            break;
+        }
+    }
+    Ok(Output::default())
+}
+
+fn page_text<R: Row>(json: bool, table: &mut PagedTable, rows: &[R]) -> Result<String, BoxError> {
+    match json {
+        true => rows.iter().map(line).collect(),
+        false => Ok(table.page(&rows.iter().map(Row::cells).collect::<Vec<_>>())),
+    }
 }

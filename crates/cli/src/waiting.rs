@@ -6,7 +6,7 @@ use pushonce::inbox::{self, Inbox};
 use serde::Serialize;
 
 use crate::key_text::display;
-use crate::list::{Limit, Row, print_rows};
+use crate::list::{Limit, Row, print_many};
 use crate::output::format_time;
 use crate::store::StoreArgs;
 use crate::{BoxError, Output};
@@ -48,11 +48,9 @@ struct Report {
 
 impl Waiting {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
-        let found = Inbox::new(self.store.open()?).waiting().await?;
-        let is_wanted = |report: &Report| self.consumer.as_ref().is_none_or(|name| *name == report.consumer);
-        let rows: Vec<_> =
-            found.into_iter().map(Report::of).filter(is_wanted).take(self.limit.get()).collect();
-        print_rows(self.store.json, &rows, "No event waits for a timer.\n")
+        let inbox = Inbox::new(self.store.open()?);
+        let rows = inbox.next_waiting(self.consumer.as_deref(), self.limit.get(), Report::of).await?;
+        print_many(self.store.json, &rows, "No event waits for a timer.\n")
     }
 }
 

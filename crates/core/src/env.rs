@@ -37,6 +37,8 @@ pub struct Env {
     pub push_auth: [Aliased<Result<String, NotUnicode>>; 4],
     /// The queue of Cloud Tasks, the service's URL and the service account of the tasks. Empty if not set.
     pub timer: [String; 3],
+    /// The consumers that have a queue of their own, and that queue.
+    pub timer_queues: Result<Vec<(String, String)>, String>,
     /// The variable that shows that this is Cloud Run.
     pub cloud_run: Option<&'static str>,
     pub is_cloud_run_service: bool,
@@ -95,6 +97,7 @@ impl Env {
             .map(|name| Aliased::read(name, lossy, cleaned)),
             timer: ["PUSHONCE_TIMER_QUEUE", "PUSHONCE_SERVICE_URL", "PUSHONCE_TIMER_SERVICE_ACCOUNT"]
                 .map(|name| clean(&lossy(name)).to_owned()),
+            timer_queues: parse_queues(&lossy("PUSHONCE_ROUTE_QUEUES")),
             cloud_run: CLOUD_RUN.into_iter().find(|name| lookup(name).is_some()),
             is_cloud_run_service: lookup("K_SERVICE").is_some(),
             log_filter: strict("RUST_LOG"),
@@ -189,6 +192,21 @@ fn parse<T: FromStr>(name: &str, value: &str, expected: &str) -> Result<T, Strin
 
 fn parse_nonblank<T: FromStr>(name: &str, value: &str, expected: &str) -> Result<Option<T>, String> {
     (!clean(value).is_empty()).then(|| parse(name, value, expected)).transpose()
+}
+
+/// Parses the value of `PUSHONCE_ROUTE_QUEUES`.
+pub fn parse_queues(value: &str) -> Result<Vec<(String, String)>, String> {
+    let mut queues = Vec::new();
+    for entry in clean(value).split(',').map(trim).filter(|entry| !entry.is_empty()) {
+        let pair = entry.split_once('=').map(|(name, queue)| (trim(name).to_owned(), trim(queue).to_owned()));
+        let is_valid = |(name, queue): &(String, String)| {
+            !name.is_empty() && !queue.is_empty() && queues.iter().all(|(known, _)| known != name)
+        };
+        queues.push(pair.filter(is_valid).ok_or_else(|| {
+            format!("`PUSHONCE_ROUTE_QUEUES` has {entry:?}: expected CONSUMER=QUEUE, and each consumer once")
+        })?);
+    }
+    Ok(queues)
 }
 
 fn parse_switch(value: &str) -> Result<bool, String> {

@@ -10,6 +10,7 @@ use super::Redis;
 use super::connection::Client;
 use super::driver::Server;
 use super::error::InvalidRedis;
+use super::timers::TimerIndex;
 use super::url::{Url, invalid_url};
 use pushonce_core::store::InvalidAddress;
 
@@ -81,7 +82,12 @@ impl RedisBuilder {
             Server::one(node, certificates, timeout)
         }
         .map_err(|error| InvalidRedis::Driver { source: error.into() })?;
-        Ok(Redis { nodes, prefix, client: Arc::new(Client::new(server, url.tls, timeout)) })
+        Ok(Redis {
+            nodes,
+            prefix,
+            client: Arc::new(Client::new(server, url.tls, timeout)),
+            timers: TimerIndex::default(),
+        })
     }
 }
 

@@ -13,7 +13,8 @@
 //! - **Settings**: set `maxmemory-policy` to `noeviction`, because an evicted record lets a done key run again. The
 //!   store rejects any other policy unless `maxmemory` is 0. Memorystore's default is `volatile-lru`.
 //! - **Permissions**: `+evalsha +eval +time +exists +hmget +hset +hdel +pexpire +info +scan ~prefix:*`. Without `+info`
-//!   the store can't check the settings.
+//!   the store can't check the settings. Add `+zadd +zrem +zrangebylex` for in-process timers, or each of their polls
+//!   scans all keys.
 //! - **Expired records**: the server deletes them.
 //! - **Limits**: Redis responds before it replicates, so a failover or a restart without persistence may lose a claim
 //!   or a done key. The work may then run again, but a replaced holder still can't write.
@@ -30,6 +31,7 @@ mod list;
 mod plaintext;
 mod script;
 mod server;
+mod timers;
 mod url;
 
 use std::fmt;
@@ -41,6 +43,7 @@ use self::connection::Client;
 pub use self::diagnostics::ServerSettings;
 pub use self::error::InvalidRedis;
 use self::script::Entry;
+use self::timers::TimerIndex;
 use pushonce_core::key::Key;
 use pushonce_core::store::shared::{self, Done, Put};
 use pushonce_core::store::{
@@ -63,6 +66,7 @@ pub struct Redis {
     nodes: Vec<String>,
     prefix: String,
     client: Arc<Client>,
+    timers: TimerIndex,
 }
 
 impl Redis {
@@ -151,14 +155,27 @@ impl Backend for Redis {
 
     /// Scans node by node. Records of a node that is down are missing.
     fn list<'a>(&'a self, filter: &'a Filter, page: &'a Page) -> BoxFuture<'a, Result<Listing, StoreError>> {
-        Box::pin(self.list_page(filter, page))
+        Box::pin(async {
+            match self.list_timers(filter, page).await? {
+                Some(listing) => Ok(listing),
+                None => self.list_page(filter, page).await,
+            }
+        })
+    }
+
+    fn lists_in_order(&self) -> bool {
+        self.timers.is_usable()
+    }
+
+    fn index_timers(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.scan_for_timers())
     }
 }
 
 // Without the URL, which may contain a password.
 impl fmt::Debug for Redis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { nodes, prefix, client } = self;
+        let Self { nodes, prefix, client, .. } = self;
         let cluster = client.is_cluster();
         f.debug_struct("Redis")
             .field("nodes", nodes)

@@ -84,6 +84,22 @@ impl Redis {
         Ok(Listing { found, next: position.next(&nodes).map(|position| position.text()) })
     }
 
+    /// Passes the names of all matching records to `visit`, without reading them.
+    pub(super) async fn scan_names<F: Future<Output = Result<(), StoreError>>>(
+        &self,
+        filter: &Filter,
+        visit: impl Fn(Vec<String>) -> F,
+    ) -> Result<(), StoreError> {
+        let nodes = self.client.call(Call::Read, nodes).await?;
+        let mut next = Position::parse(None, &nodes)?;
+        while let Some(position) = next {
+            let (cursor, names) = self.scan(&position, filter, INDEX_SCAN_COUNT).await?;
+            visit(names).await?;
+            next = Position { cursor, ..position }.next(&nodes);
+        }
+        Ok(())
+    }
+
     async fn scan(
         &self,
         position: &Position,
@@ -106,7 +122,11 @@ impl Redis {
     }
 
     /// The record of a name, if it still exists and matches the filter.
-    async fn read_listed(&self, name: String, filter: &Filter) -> Result<Option<Found>, StoreError> {
+    pub(super) async fn read_listed(
+        &self,
+        name: String,
+        filter: &Filter,
+    ) -> Result<Option<Found>, StoreError> {
         let entry = match self.entry(&name).await {
             Ok(None) => return Ok(None),
             Ok(Some(entry)) => document::parse(&entry.document)

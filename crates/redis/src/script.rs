@@ -6,12 +6,13 @@ use std::time::Duration;
 use redis::{Cmd, ErrorKind, RedisResult, ServerErrorKind};
 
 use super::driver::Connection;
+use super::timers::index_of;
 use pushonce_core::store::shared::{Done, Put};
 use pushonce_core::store::{StoreError, Version};
 
 /// KEYS: the names of the records. ARGV, only for writes, four for each name: the token that the record must have (empty
 /// if there must be no record), the new document, its token, and its retention in milliseconds. Each response is nil if
-/// the record was written.
+/// the record was written. If a timer is among the writes, its index follows the names.
 ///
 /// Times stay strings, because a number in Lua has 53 bits. Every path writes after TIME, even a read. So the script
 /// fails on a replica, whose records may be old, and on a server that replicates scripts instead of their effects. A
@@ -23,7 +24,10 @@ const CODE: &str = r"
 local time = redis.call('TIME')
 local now = time[1] .. string.format('%06d', time[2])
 local answers = {}
-for i, name in ipairs(KEYS) do
+local count = #ARGV > 0 and #ARGV / 4 or #KEYS
+local index = KEYS[count + 1]
+for i = 1, count do
+  local name = KEYS[i]
   local seen, document, token, retention = unpack(ARGV, 4 * i - 3, 4 * i)
   local found = redis.call('HMGET', name, 'document', 'token', 'written_us')
   local current = found[2] or redis.call('EXISTS', name) == 0 and ''
@@ -37,6 +41,13 @@ for i, name in ipairs(KEYS) do
       redis.call(unpack(set))
     end
     redis.call('PEXPIRE', name, retention)
+    if index and name:match('{.-}') == index:match('{.-}') then
+      if retention == '1' then
+        redis.pcall('ZREM', index, name)
+      elseif seen == '' and redis.pcall('ZADD', index, 0, name) == 1 then
+        redis.call('PEXPIRE', index, retention)
+      end
+    end
     answers[i] = false
   else
     redis.call('HDEL', name, '')
@@ -69,7 +80,8 @@ pub(super) async fn run(
 
 fn command(how: &str, script: &str, names: &[&str], puts: &[&Put]) -> Cmd {
     let mut command = redis::cmd(how);
-    command.arg(script).arg(names.len()).arg(names);
+    let index = puts.iter().find_map(|put| index_of(&put.name));
+    command.arg(script).arg(names.len() + usize::from(index.is_some())).arg(names).arg(index);
     for Put { token, document, retention, seen, .. } in puts {
         let retention_ms = (retention / 1000).max(1);
         command.arg(seen.as_deref().unwrap_or_default()).arg(document).arg(token).arg(retention_ms);

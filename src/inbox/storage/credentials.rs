@@ -68,9 +68,12 @@ impl FieldPolicy {
     /// Whether a wake would lack this omitted field although the route has not accepted that. It can't do without a part
     /// of its path, and no handler should expect a sender's credentials in a header.
     pub(crate) fn is_lost_silently(&self, omitted: &str) -> bool {
-        omitted.starts_with("path:")
-            || (omitted.starts_with("query:")
-                && self.omitted.iter().all(|field| field.to_string() != omitted))
+        omitted.starts_with("path:") || (omitted.starts_with("query:") && !self.is_omitted(omitted))
+    }
+
+    /// Whether the route's `omit_fields` has this field.
+    pub(crate) fn is_omitted(&self, field: &str) -> bool {
+        self.omitted.iter().any(|own| own.to_string() == field)
     }
 
     /// What the route says about the field, if anything.

@@ -1,5 +1,6 @@
 //! How the inbox is stored: a stored request for each event, its chunks, its grants, and markers for failures without a request.
 
+pub(crate) mod backlog;
 mod base64_bytes;
 pub(crate) mod credentials;
 pub(crate) mod grant;
@@ -12,5 +13,6 @@ pub(crate) mod payload;
 pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod restarts;
+pub(crate) mod timer;
 pub(crate) mod upsert;
 pub(crate) mod wait;

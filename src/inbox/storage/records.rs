@@ -8,12 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::request::{Closure, StoredRequest};
+use super::timer::Place;
 use crate::document::{Document as _, read_key};
 use pushonce_core::key::spaces::hash;
 use pushonce_core::key::{Consumer, Key, join};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::record::State;
 use pushonce_core::store::{Filter, Page, Store, StoreError, Stored};
+use pushonce_core::time::duration_micros;
 
 /// The start of every id.
 const ID_PREFIX: &str = "dl-";
@@ -91,6 +93,8 @@ pub(crate) struct RequestRecord {
     pub(crate) stored: Stored,
     /// It may have what its chunks hold, so an update reads the record again.
     pub(crate) request: StoredRequest,
+    /// Whether its wake is late only because older ones are still running. Only `Backlogs::check` finds that out.
+    pub(crate) is_in_backlog: bool,
 }
 
 impl std::ops::Deref for RequestRecord {
@@ -104,7 +108,7 @@ impl std::ops::Deref for RequestRecord {
 impl RequestRecord {
     pub(crate) fn of(at: Entry, stored: Option<Stored>) -> Result<Option<Self>, StoreError> {
         let request = StoredRequest::unexpired(stored.as_ref())?;
-        Ok(stored.zip(request).map(|(stored, request)| Self { at, stored, request }))
+        Ok(stored.zip(request).map(|(stored, request)| Self { at, stored, request, is_in_backlog: false }))
     }
 
     pub(crate) async fn read(at: Entry) -> Result<Option<Self>, StoreError> {
@@ -163,6 +167,16 @@ impl RequestRecord {
     /// Whether a route has stored it, and not the receiver of a topic.
     pub(crate) fn is_from_route(&self) -> bool {
         self.is_in(Space::Requests) || self.request.route().is_some()
+    }
+
+    /// When it was read, by the clock of its last writer and the store's count of its age.
+    pub(crate) fn now_us(&self) -> u64 {
+        self.stored.record.written.saturating_add(duration_micros(self.stored.age))
+    }
+
+    pub(crate) fn place(&self) -> Place {
+        let due_us = self.meta.wait.as_ref().map_or_else(|| self.now_us(), |wait| wait.due_us);
+        Place { due_us, received_us: self.waiter().received_us, entity: self.entity.clone() }
     }
 
     /// How much longer a delivery is handling it, unless that has crashed.

@@ -23,6 +23,9 @@ pub(crate) struct StoredRequest {
     /// At the top level, because release 0.1.2 drops unknown members of `progress`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) by_value: Option<ByValue>,
+    /// A hash of its entity under `serialize`, if it has waited.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) entity: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) grants: Vec<Grant>,
     /// The chunks of a removed payload, until they are blanked.
@@ -207,7 +210,14 @@ impl DerefMut for StoredRequest {
 
 impl From<DeadLetterEntry> for StoredRequest {
     fn from(letter: DeadLetterEntry) -> Self {
-        Self { letter, meta: Metadata::default(), by_value: None, grants: Vec::new(), erasing: Vec::new() }
+        Self {
+            letter,
+            meta: Metadata::default(),
+            by_value: None,
+            entity: None,
+            grants: Vec::new(),
+            erasing: Vec::new(),
+        }
     }
 }
 
@@ -250,7 +260,7 @@ impl StoredRequest {
         (meta.error, meta.busy_until_age_ms, meta.carried, meta.wait) = (None, None, Vec::new(), None);
         (meta.flags.is_final, meta.flags.is_done) = (closure == Closure::Discarded, closure == Closure::Done);
         let letter = DeadLetterEntry { state: DeadLetterState::Discarded, ..self.letter.without_payload() };
-        Self { letter, meta, by_value: self.by_value, grants: Vec::new(), erasing }
+        Self { letter, meta, by_value: self.by_value, entity: None, grants: Vec::new(), erasing }
     }
 
     pub(crate) fn blobs(&self) -> Vec<Blob> {

@@ -38,11 +38,15 @@ impl Restarts {
         added.await.map(drop)
     }
 
+    pub(crate) async fn ids(store: &Store, key: &Key) -> Result<Vec<String>, StoreError> {
+        let Some(at) = entry(store, key) else { return Ok(Vec::new()) };
+        Ok(document::load::<Self>(&at).await?.unwrap_or_default().requests)
+    }
+
     /// The keys under which the open ones run.
     pub(crate) async fn own_keys(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
-        let Some(at) = entry(store, key) else { return Ok(Vec::new()) };
         let mut keys = Vec::new();
-        for id in document::load::<Self>(&at).await?.unwrap_or_default().requests {
+        for id in Self::ids(store, key).await? {
             let found = Space::Requests.read(store, &id).await?;
             let is_own = |found: &RequestRecord| {
                 found.is_open() && found.binding() == Binding::Own && found.named_key().as_ref() == Some(key)

@@ -6,6 +6,8 @@ use pushonce_core::key::spaces::hash;
 
 /// Each delivery of a sender that creates a timer adds a secret.
 const MAX_SECRETS: usize = 16;
+/// A wake is overdue after this many leases.
+pub(crate) const OVERDUE_LEASES: u32 = 10;
 
 /// Why an event waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

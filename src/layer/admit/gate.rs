@@ -11,7 +11,7 @@ use super::decide::{
 };
 use super::keeper::{Keeper, KnownMarker};
 use super::schedule::{self, Prepared};
-use super::{claim, entity, identity, load};
+use super::{claim, defer, entity, identity, load};
 use crate::inbox::reopen::reopen_for_replay;
 use crate::inbox::storage::http::full_uri;
 use crate::inbox::storage::letter::Source;
@@ -37,7 +37,7 @@ const COPY_OF_DEAD_LETTER: &str =
 const OTHER_PAYLOAD: &str = "its key was used with another payload, or by other work: discard it, unless every step should \
     run for it too, which `replay --from-start` does";
 
-/// An extension by which the proxy says that no handler can run now.
+/// An extension by which the proxy says that no handler can run now, or on a response that it could not connect.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceDown;
 
@@ -129,7 +129,7 @@ impl Gate<'_> {
         let permit = if self.event.is_admitted { None } else { Some(self.config.store.admit().await?) };
         self.event.is_admitted = true;
         let deferral = match rejection {
-            None if self.alias.is_none() => schedule::prepare_deferral(self.keeper, self.event),
+            None if self.alias.is_none() => defer::prepare_deferral(self.keeper, self.event),
             rejection => rejection.map_or(Ok(None), Err),
         };
         let error = deferral.as_ref().err().map(|why| self.config.error_to_store(why));
@@ -202,7 +202,7 @@ impl Gate<'_> {
                     continue;
                 }
                 Decision::Defer => {
-                    if schedule::defer(self.keeper, self.event, deferral.take()).await {
+                    if defer::defer(self.keeper, self.event, deferral.take()).await? {
                         return Err(Acked::Deferred.into());
                     }
                     found = load::sent(self.keeper, self.event, false, false).await?;

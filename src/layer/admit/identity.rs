@@ -23,6 +23,7 @@ use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
 use crate::publish::MAX_VALUE_BYTES;
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
+use crate::sender::Credentials;
 use pushonce_core::__private::{EventTag, UrlTag, event_name, short_digest};
 use pushonce_core::key::{Key, join};
 
@@ -55,6 +56,12 @@ impl Head {
         let (mut parts, ()) = http::Request::new(()).into_parts();
         (parts.method, parts.uri) = (self.method.clone(), self.uri.clone());
         Cow::Owned(parts)
+    }
+
+    /// `field` is written like `header:NAME`.
+    pub(super) fn is_senders_credential(&self, field: &str) -> bool {
+        let credentials = self.whole.as_ref().and_then(|head| head.extensions.get::<Credentials>());
+        credentials.is_some_and(|credentials| credentials.fields.iter().any(|own| own.to_string() == field))
     }
 
     pub(super) fn has_url_tag(&self) -> bool {

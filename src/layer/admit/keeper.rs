@@ -17,6 +17,7 @@ use crate::inbox::storage::upsert::{Merge, renew, upsert};
 use crate::inbox::storage::wait::Wait;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
+use crate::timer::slots::Slot;
 use crate::timer::wake::Token;
 use pushonce_core::__private::{EventTag, UrlTag};
 use pushonce_core::key::Key;
@@ -53,6 +54,8 @@ pub(in crate::layer) struct Keeper {
     /// Whether a replay or a timer has started this delivery.
     pub(in crate::layer) is_restored: bool,
     pub(super) wake: Option<Box<Token>>,
+    /// That of a deferred event which runs without a timer.
+    pub(super) slot: Option<Box<Slot>>,
     /// The route's new path, which a replay leaves to the event's timers.
     pub(super) moved_to: Option<Box<str>>,
     /// The other requests that the key's record names.
@@ -76,6 +79,7 @@ impl Keeper {
             is_new: false,
             is_restored: event.delivery.is_restored(),
             wake: None,
+            slot: None,
             moved_to: None,
             siblings: Vec::new(),
             marker: KnownMarker::Unknown,
@@ -90,6 +94,10 @@ impl Keeper {
     pub(super) fn arrived(&self, event: &Event) -> &StoredRequest {
         self.arrived
             .get_or_init(|| Box::new(identity::build(&self.config, event, &self.head, self.arrival())))
+    }
+
+    pub(super) fn is_senders_credential(&self, field: &str) -> bool {
+        self.head.is_senders_credential(field)
     }
 
     pub(super) fn bytewise_ids(&self, event: &Event) -> Vec<String> {
@@ -147,6 +155,9 @@ impl Keeper {
             stored.meta.error = error.clone().or(stored.meta.error.take());
             if let Some(wait) = deferral.filter(|_| stored.is_pending()) {
                 stored.meta.wait = Some(wait.after(stored.meta.wait.take()));
+                stored.entity = event.entity_tag();
+                // An earlier delivery may have got no timer.
+                stored.meta.error = stored.meta.error.take().filter(|_| stored.has_run());
             }
         };
         self.write(event, &arrive, |found| if found.is_discarded() { Merge::Leave } else { Merge::Replace })

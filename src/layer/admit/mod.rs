@@ -6,6 +6,7 @@
 pub(super) mod alias;
 mod claim;
 mod decide;
+mod defer;
 pub(super) mod entity;
 pub(super) mod finish;
 pub(super) mod gate;

@@ -6,27 +6,25 @@ use std::time::Duration;
 
 use super::keeper::Keeper;
 use crate::inbox::storage::letter::Source;
+use crate::inbox::storage::records::RequestRecord;
 use crate::inbox::storage::request::StoredRequest;
-use crate::inbox::storage::wait::{Wait, WaitReason};
+use crate::inbox::storage::wait::{OVERDUE_LEASES, Wait, WaitReason};
+use crate::layer::config::Config;
 use crate::layer::read::key::Event;
-use crate::layer::rejection::Rejection;
 use crate::timer::wake::{Timer, Token};
 use pushonce_core::__private::Parked;
 use pushonce_core::chain::chain;
 use pushonce_core::key::spaces::hash;
-use pushonce_core::lease::{Misuse, RunError};
 use pushonce_core::random;
 use pushonce_core::store::StoreError;
-use pushonce_core::time::{answer_within, duration_micros};
+use pushonce_core::time::{answer_within, duration_micros, micros};
 
 /// A longer wait takes several timers. Each wake renews the request and the chunks, and Cloud Tasks keeps a task for 31
 /// days at most.
 const MAX_TIMER: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// A wake is overdue after this many leases.
-const OVERDUE_LEASES: u32 = 10;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a sender waits for its timer, before the handler runs instead.
-const DEFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a wake that has found no slot stays away.
+const POSTPONEMENT: Duration = Duration::from_secs(1);
 /// A wake that is early by less than this waits in the process, because clocks differ.
 const MAX_SKEW: Duration = Duration::from_secs(1);
 
@@ -74,29 +72,21 @@ pub(in crate::layer) fn check_can_wait(keeper: &Keeper, event: &Event) -> Result
     }
 }
 
-/// The timer of an event that is acked before its run. `None` if it runs before its response.
-pub(super) fn prepare_deferral(keeper: &Keeper, event: &Event) -> Result<Option<Prepared>, Rejection> {
-    // A handshake or a command has no key, and its sender needs the handler's response.
-    let may_wait = keeper.config.is_deferred && event.job.is_some();
-    let Some(queue) = keeper.config.queue().filter(|_| may_wait) else { return Ok(None) };
-    queue.check().map_err(|why| RunError::Misuse(Misuse::Setting(why.to_owned())))?;
-    if let Err(why) = check_can_wait(keeper, event) {
-        tracing::error!(key = event.key().map(ToString::to_string), "not deferred: {why}");
-        return Ok(None);
+/// Names each header that the handler has now and would lack in a wake, unless the route expects that.
+pub(super) fn warn_of_omitted_headers(keeper: &Keeper, event: &Event) {
+    let config = &keeper.config;
+    let has_token = config.sender.as_ref().is_none_or(|sender| sender.has_google_token());
+    let omitted = keeper.arrived(event).http.iter().flat_map(|http| &http.omitted);
+    for field in
+        omitted.filter(|field| field.starts_with("header:") && !config.field_policy.is_omitted(field))
+    {
+        if !(keeper.is_senders_credential(field) || (has_token && field.ends_with("authorization"))) {
+            config.warn_once(&format!(
+                "`{field:.80}` looks like a credential and is not stored, so the handler doesn't get it in a wake: add it \
+                 to `store_fields`, or to `omit_fields` if the handler doesn't need it"
+            ));
+        }
     }
-    Ok(Some(prepare(keeper, Plan::after(keeper, WaitReason::Deferred, Duration::ZERO))))
-}
-
-/// Returns false if the event has no timer, and so must run now.
-pub(super) async fn defer(keeper: &Keeper, event: &Event, prepared: Option<Prepared>) -> bool {
-    let Some(prepared) = prepared else { return false };
-    let patience = keeper.config.sender.as_ref().map_or(Duration::MAX, |sender| sender.patience().answer);
-    let created = create_timer(keeper, prepared, DEFER_TIMEOUT.min(patience / 2)).await;
-    if let Err(error) = &created {
-        let key = event.key().map(ToString::to_string);
-        tracing::error!(key, error = chain(error), "not deferred, so it runs before its response");
-    }
-    created.is_ok()
 }
 
 /// Wakes the event soon after the one that has parked its key.
@@ -126,7 +116,11 @@ pub(in crate::layer) async fn schedule(
 ) -> Result<Parked, StoreError> {
     let (has_run, prepared) = (plan.reason.parks(), prepare(keeper, plan));
     let (arrival, moved_to) = ((!keeper.is_restored).then(|| keeper.arrival()), keeper.moved_to.clone());
+    if !keeper.is_restored {
+        warn_of_omitted_headers(keeper, event);
+    }
     let change = |stored: &mut StoredRequest| {
+        stored.entity = event.entity_tag();
         stored.meta.wait = Some(prepared.wait.after(stored.meta.wait.take()));
         if let Some((http, path)) = stored.http.as_mut().zip(moved_to.as_deref()) {
             path.clone_into(&mut http.path);
@@ -143,7 +137,7 @@ pub(in crate::layer) async fn schedule(
     create_timer(keeper, prepared, CREATE_TIMEOUT).await
 }
 
-fn prepare(keeper: &Keeper, Plan { reason, step, due_us }: Plan) -> Prepared {
+pub(super) fn prepare(keeper: &Keeper, Plan { reason, step, due_us }: Plan) -> Prepared {
     let at_us = due_us.min(keeper.now_us().saturating_add(duration_micros(MAX_TIMER)));
     let margin = duration_micros(keeper.config.settings.lease.saturating_mul(OVERDUE_LEASES));
     let secret = match &keeper.wake {
@@ -160,26 +154,46 @@ fn prepare(keeper: &Keeper, Plan { reason, step, due_us }: Plan) -> Prepared {
     }
 }
 
-async fn create_timer(keeper: &Keeper, prepared: Prepared, limit: Duration) -> Result<Parked, StoreError> {
+pub(super) async fn create_timer(
+    keeper: &Keeper,
+    prepared: Prepared,
+    limit: Duration,
+) -> Result<Parked, StoreError> {
     let Prepared { wait: Wait { due_us, overdue_us, .. }, at_us, secret } = prepared;
     let gone = || StoreError::unavailable("an operator has closed the event during its run");
-    let (queue, record) = keeper.config.queue().zip(keeper.open_record()).ok_or_else(gone)?;
-    let (http, waiter) = (record.http.as_ref().ok_or_else(gone)?, record.waiter());
-    let token = Token {
-        request: waiter.request.clone(),
-        received_us: waiter.received_us,
-        timer: random::id(),
-        secret,
-    };
-    let timer =
-        Timer { at_us, method: http.method.parse().unwrap_or_default(), path: http.target_path(), token };
-    let time_limit = keeper.config.settings.time_limit.saturating_add(keeper.config.settings.lease);
-    let why = match answer_within(limit, async || queue.create(&timer, time_limit).await).await {
-        Ok(Ok(())) => {
-            return Ok(Parked { waiter, timer: timer.token.timer, due_us, wake_us: at_us, overdue_us });
-        }
-        Ok(Err(error)) => chain(&*error),
-        Err(_) => format!("no response within {limit:?}"),
-    };
-    Err(StoreError::unavailable(format!("no timer could be created: {why}")))
+    let record = keeper.open_record().ok_or_else(gone)?;
+    let (waiter, timer) = (record.waiter(), random::id());
+    let token = Token { request: waiter.request.clone(), received_us: waiter.received_us, timer, secret };
+    send_to_queue(&keeper.config, record, token, at_us, limit).await?;
+    Ok(Parked { waiter, timer, due_us, wake_us: at_us, overdue_us })
+}
+
+/// Replaces a task with a later one that has the same token. A nack would slow down its whole queue, and look like a
+/// failure there.
+pub(in crate::layer) async fn postpone(
+    config: &Config,
+    record: &RequestRecord,
+    token: Token,
+) -> Result<(), StoreError> {
+    let at_us = micros(config.store.clock().wall() + POSTPONEMENT);
+    send_to_queue(config, record, token, at_us, CREATE_TIMEOUT).await
+}
+
+async fn send_to_queue(
+    config: &Config,
+    record: &RequestRecord,
+    token: Token,
+    at_us: u64,
+    limit: Duration,
+) -> Result<(), StoreError> {
+    let failed = |why: &str| StoreError::unavailable(format!("no timer could be created: {why}"));
+    let (queue, http) =
+        config.queue().zip(record.http.as_ref()).ok_or_else(|| failed("its request is not stored"))?;
+    let (method, path) = (http.method.parse().unwrap_or_default(), http.target_path());
+    let timer = Timer { at_us, method, path, token, place: record.place() };
+    let time_limit = config.settings.time_limit.saturating_add(config.settings.lease);
+    match answer_within(limit, async || queue.create(&timer, time_limit).await).await {
+        Ok(created) => created.map_err(|error| failed(&chain(&*error))),
+        Err(_) => Err(failed(&format!("no response within {limit:?}"))),
+    }
 }

@@ -8,7 +8,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 
 use super::{isolation, version};
-use crate::delivery::Delivery;
+use crate::delivery::{Delivery, Origin};
 use crate::document::read_key;
 use crate::follow::Follow;
 use crate::inbox::reopen::reopen_for_redriven;
@@ -17,7 +17,7 @@ use crate::key_rule::CONTINUED_KEY;
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, Unkeyed};
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
-use pushonce_core::__private::EventVersion;
+use pushonce_core::__private::{EventVersion, event_name};
 use pushonce_core::key::{Consumer, InvalidKey, Key, join, split};
 use pushonce_core::lease::{Entry, Note, RunError};
 use pushonce_core::store::StoreError;
@@ -81,6 +81,11 @@ impl Event {
         job.map(|job| &job.entry.key)
     }
 
+    /// A short hash of its entity.
+    pub(in crate::layer) fn entity_tag(&self) -> Option<String> {
+        self.entity().map(|entity| event_name(entity.text()))
+    }
+
     /// The digest of its payload in any formatting, if the route compares payloads.
     pub(in crate::layer) fn canonical_digest(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
         self.job.as_ref()?.digest?;
@@ -121,6 +126,10 @@ impl Event {
     ) -> Result<(), Rejection> {
         if !config.fields.is_empty() {
             self.delivery = self.delivery.clone().with_fields(&config.fields, head);
+        }
+        if matches!(self.delivery.origin(), Some(Origin::Handshake)) && lacks_part(config, &self.delivery)? {
+            self.is_unguarded = true;
+            return Ok(());
         }
         let Some(rule) = config.newest.as_ref().filter(|_| !config.is_disabled) else {
             return self.derive_job(config, &head.method).await;
@@ -173,6 +182,11 @@ impl Event {
     }
 }
 
+/// Whether one of the route's rules finds nothing.
+fn lacks_part(config: &Config, delivery: &Delivery) -> Result<bool, Rejection> {
+    config.rules().try_fold(false, |lacks, rule| Ok(lacks || rule.find(delivery, None)?.is_none()))
+}
+
 /// The id of the message's task, if it has one.
 pub(in crate::layer) fn task_id<'a>(follow: &dyn Follow, delivery: &'a Delivery) -> Option<&'a str> {
     delivery.attribute(follow.attribute()).filter(|id| !id.trim().is_empty() && follow.is_id(id))
@@ -193,10 +207,12 @@ fn find_key(
         && config.serialize.is_none()
         && config.key.find(delivery, task_id)?.is_none()
     {
-        config.warn_once(
-            "a signed request has no id, so it runs without deduplication: unless it is a handshake or a command, check \
-             the sender's `id` and the key rule, and that the body is not compressed",
-        );
+        if matches!(delivery.origin(), Some(Origin::Unidentified)) {
+            config.warn_once(
+                "a signed request has no id, so it runs without deduplication: unless it is a handshake, check the \
+                 sender's `id` and the key rule, and that the body is not compressed",
+            );
+        }
         return Ok(None);
     }
     let text = match continued_key(config, delivery) {
@@ -204,6 +220,13 @@ fn find_key(
         // If the rule finds no key, the id of the message's task is the key.
         None => config.key.find(delivery, task_id)?.or(task_id.map(Cow::Borrowed)),
     };
+    // The rule is meant for events, and a command can't be deferred without a key.
+    let text = text.or_else(|| {
+        delivery
+            .message_id()
+            .filter(|_| matches!(delivery.origin(), Some(Origin::Command)))
+            .map(Cow::Borrowed)
+    });
     let Some(text) = text else {
         entity_job(config, delivery, &delivery.note())?;
         return if config.allow_unguarded {

@@ -1,58 +1,145 @@
-//! Authenticates a timer's wake, and rebuilds the stored request.
+//! Authenticates a timer's wake, waits for its slot, and rebuilds the stored request.
+
+use std::sync::Arc;
 
 use http::request::Parts;
+use tokio::time::sleep;
 
 use super::replay::{Restored, find_request, rebuild};
 use crate::body::{self, Buffered};
 use crate::delivery::Delivery;
 use crate::inbox::storage::http::Supplied;
-use crate::inbox::storage::records::Space;
+use crate::inbox::storage::records::{RequestRecord, Space};
 use crate::inbox::storage::request::Overrides;
+use crate::layer::admit::gate::ServiceDown;
+use crate::layer::admit::schedule::postpone;
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, ReplayRefusal, WakeRefusal};
 use crate::timer::dispatch::LocalWake;
-use crate::timer::wake::Token;
+use crate::timer::route::RouteTimers;
+use crate::timer::screen::Verified;
+use crate::timer::slots::Slot;
+use crate::timer::wake::{Token, Wake};
+use pushonce_core::task;
 
-/// `None` if the wake has nothing to do: its event is closed or listed, or another instance sends it.
+pub(in crate::layer) struct Woken {
+    pub(in crate::layer) delivery: Delivery,
+    pub(in crate::layer) restored: Restored,
+    pub(in crate::layer) buffered: Buffered,
+    pub(in crate::layer) slot: Option<Arc<Slot>>,
+}
+
+/// `None` if the wake has nothing to do: its event is closed or listed, another instance sends it, or it comes again.
 pub(in crate::layer) async fn read_wake(
     config: &Config,
     head: &mut Parts,
-) -> Result<Option<(Delivery, Restored, Buffered)>, Rejection> {
-    if config.queue().is_none() {
-        return Err(WakeRefusal::NoTimers.into());
-    }
-    let token = Token::parse(&head.headers).ok_or(WakeRefusal::Unknown)?;
-    let local = head.extensions.remove::<LocalWake>();
-    match &local {
+) -> Result<Option<Woken>, Rejection> {
+    let token = Token::parse(&head.headers);
+    let Some(timers) = config.route_timers() else {
+        return match token {
+            Some(token) if has_ended(config, &token).await => Ok(None),
+            _ => Err(WakeRefusal::NoTimers.into()),
+        };
+    };
+    let token = token.ok_or(WakeRefusal::Unknown)?;
+    let (local, is_down) =
+        (head.extensions.remove::<LocalWake>(), head.extensions.get::<ServiceDown>().is_some());
+    let (record, slot) = match &local {
         Some(local) if !local.is_for(&config.store, &config.consumer) => {
             return Err(ReplayRefusal::OtherRoute.into());
         }
-        Some(local) if !local.claim(config.settings.lease).await? => return Ok(None),
-        None if !config.wake_lookups.try_take() => return Err(ReplayRefusal::RateLimited.into()),
-        _ => {}
-    }
-    let _permit = config.store.admit().await?;
-    let record = Space::Requests.read(&config.store, &token.request).await?;
-    let Some(record) = record.filter(|record| record.is_pending()) else {
-        return Ok(None);
-    };
-    if local.is_none() {
-        // Its own request is gone, and would be asked for until the task expires.
-        if record.waiter().received_us != token.received_us {
+        Some(local) if is_down => {
+            local.decline();
             return Ok(None);
         }
-        if record.meta.wait.as_ref().is_none_or(|wait| !wait.accepts(&token.secret)) {
-            return Err(WakeRefusal::Unknown.into());
+        Some(local) if !local.claim(config.settings.lease).await? => return Ok(None),
+        Some(local) => (read_request(config, &token).await?, local.slot()),
+        None => {
+            let Some(record) = authenticate(config, timers, head, &token).await? else { return Ok(None) };
+            find_request(config, &record, head, false)?;
+            if is_down {
+                return Err(Rejection::ServiceDown);
+            }
+            match timers.slots.try_acquire(record.entity.as_ref()) {
+                Some(slot) => (Some(record), Some(Arc::new(slot))),
+                None => {
+                    let Some(slot) = wait_for_slot(config, timers, record, &token).await? else {
+                        return Ok(None);
+                    };
+                    let record = read_request(config, &token).await?;
+                    (record.filter(|record| token.is_of(record)), Some(Arc::new(slot)))
+                }
+            }
         }
-        config.wake_lookups.refund();
-    }
+    };
+    let Some(record) = record.filter(|record| record.is_pending()) else { return Ok(None) };
     let buffered = body::reserve(record.data_len, config.limits)?;
+    let permit = config.store.admit().await?;
     let Some(record) = record.with_payload().await?.filter(|record| record.is_open()) else {
         return Ok(None);
     };
+    drop(permit);
     let request = find_request(config, &record, head, false)?;
     let delivery = rebuild(config, &record, request, &Supplied::default(), head)?;
+    head.extensions.insert(Wake);
     let overrides =
         Overrides { skips_wait: local.is_some_and(|local| local.skips_wait()), ..Overrides::default() };
-    Ok(Some((delivery, Restored { record, overrides, wake: Some(token) }, buffered)))
+    Ok(Some(Woken { delivery, restored: Restored { record, overrides, wake: Some(token) }, buffered, slot }))
+}
+
+async fn read_request(config: &Config, token: &Token) -> Result<Option<RequestRecord>, Rejection> {
+    let _permit = config.store.admit().await?;
+    Ok(Space::Requests.read(&config.store, &token.request).await?)
+}
+
+/// For a route that no longer has timers, so that a replay or a discard ends the task too.
+async fn has_ended(config: &Config, token: &Token) -> bool {
+    !config.is_disabled
+        && config.replay_lookups.try_take()
+        && read_request(config, token).await.is_ok_and(|found| found.is_none_or(|found| !token.is_of(&found)))
+}
+
+/// Checks the secret of a wake from the network. `None` if its event needs no wake.
+async fn authenticate(
+    config: &Config,
+    timers: &RouteTimers,
+    head: &mut Parts,
+    token: &Token,
+) -> Result<Option<RequestRecord>, Rejection> {
+    if let Some(Verified(record)) = head.extensions.remove()
+        && record.at.store.is(&config.store)
+    {
+        return Ok(Some(Arc::unwrap_or_clone(record)));
+    }
+    if !timers.lookups.try_take() {
+        return Err(ReplayRefusal::RateLimited.into());
+    }
+    let Some(record) = read_request(config, token).await?.filter(|record| token.is_of(record)) else {
+        return Ok(None);
+    };
+    if !token.has_secret_of(&record) {
+        return Err(WakeRefusal::Unknown.into());
+    }
+    timers.lookups.refund();
+    Ok(Some(record))
+}
+
+/// A task's deadline leaves a lease beyond the time limit, so the wait may take half of that. Then the wake goes back
+/// into its queue.
+async fn wait_for_slot(
+    config: &Config,
+    timers: &RouteTimers,
+    record: RequestRecord,
+    token: &Token,
+) -> Result<Option<Slot>, Rejection> {
+    let record = record.without_data();
+    tokio::select! {
+        biased;
+        () = task::stopping() => {}
+        slot = timers.slots.acquire(record.place()) => return Ok(Some(slot)),
+        () = sleep(config.settings.lease / 2) => {}
+    }
+    config.report_backlog(record.place().due_us).await;
+    postpone(config, &record, token.clone()).await?;
+    Ok(None)
 }

@@ -9,7 +9,7 @@ use http::{HeaderValue, Response, StatusCode};
 use super::log::log;
 use super::reply::Reply;
 use crate::ack::HANDLER_FAILED;
-use crate::delivery::Delivery;
+use crate::delivery::{Delivery, Origin};
 use crate::layer::config::{Config, Mode};
 use crate::layer::read::key::Event;
 use crate::layer::report::Report;
@@ -28,6 +28,10 @@ pub(in crate::layer) fn respond(
 ) -> Response<Bytes> {
     let Reply { verdict, mut response, handler_status, error, has_own_status, .. } = reply;
     let verdict = if has_own_status { verdict } else { config.for_sender(verdict) };
+    let is_command =
+        matches!(event.and_then(|event| event.delivery.origin()), Some(Origin::Command | Origin::Dialog));
+    let verdict =
+        if is_command && verdict.status.is_success() { verdict.with_status(StatusCode::OK) } else { verdict };
     let job = event.and_then(|event| event.job.as_ref());
     let report = Report {
         outcome: verdict.outcome,
@@ -61,14 +65,6 @@ pub(in crate::layer) fn respond(
         *response.body_mut() = body;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media));
     }
-    response
-}
-
-/// Acks a wake that has nothing to do. It is neither counted nor logged, because no event has come twice.
-pub(in crate::layer) fn ack_idle_wake() -> Response<Bytes> {
-    let mut response = Response::default();
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    response.headers_mut().insert(HEADER, HeaderValue::from_static(Outcome::Skipped.name()));
     response
 }
 

@@ -16,6 +16,7 @@ use super::evidence::{Routing, check_success, redirect_target};
 use crate::ack::{Failure, HandlerResult};
 use crate::delivery::describe_mismatch;
 use crate::extract::layer_guards;
+use crate::layer::admit::gate::ServiceDown;
 use crate::layer::config::{Config, Mode};
 use crate::layer::span;
 use crate::layer::stored_response::{self, Retryable};
@@ -98,6 +99,9 @@ pub(super) async fn call<B>(
     if let Some(why) = routing.explain(&response) {
         return Err(Unsuccessful::NotRouted(Box::new(response), why));
     }
+    if !response.status().is_success() && response.extensions().get::<ServiceDown>().is_some() {
+        return Err(Unsuccessful::NotReached);
+    }
     let status = response.status();
     // A `Failure` can have the status 204, if another key inside the handler was a duplicate. It is still a failure.
     let is_retryable = response.extensions().get::<Verdict>().is_some()
@@ -166,6 +170,8 @@ pub(super) enum Unsuccessful {
     TooManyFailures,
     /// It was dropped between two steps.
     SliceEnded,
+    /// The proxy could not connect to its service for a wake.
+    NotReached,
 }
 
 impl Unsuccessful {
@@ -174,7 +180,7 @@ impl Unsuccessful {
             Self::Responded(failed) => &**failed,
             Self::Error(error) => &**error,
             Self::TooManyFailures => &TooManyFailures,
-            Self::SliceEnded | Self::NotRouted(..) => &Continued,
+            Self::SliceEnded | Self::NotReached | Self::NotRouted(..) => &Continued,
         }
     }
 
@@ -183,7 +189,7 @@ impl Unsuccessful {
             Self::Responded(failed) => failed,
             Self::Error(error) => error,
             Self::TooManyFailures => TooManyFailures.into(),
-            Self::SliceEnded | Self::NotRouted(..) => Continued.into(),
+            Self::SliceEnded | Self::NotReached | Self::NotRouted(..) => Continued.into(),
         }
     }
 }

@@ -73,6 +73,12 @@ pub(super) fn begin(Run { event, keeper, .. }: &Run<'_>, lease: &Lease) -> Optio
     Some(Plan { reason: wait.reason, step: wait.step.clone(), due_us: wait.due_us })
 }
 
+/// What the event has waited for, so that a wake which has not reached its handler comes again in its turn.
+pub(super) fn current_plan(run: &Run<'_>) -> Option<Plan> {
+    let wait = run.keeper.open_record()?.meta.wait.as_deref()?;
+    Some(Plan { reason: wait.reason, step: wait.step.clone(), due_us: wait.due_us })
+}
+
 /// The sleep that the run has reached, whatever its handler has returned since, unless a step has failed.
 pub(super) fn plan_sleep(
     run: &Run<'_>,

@@ -62,9 +62,13 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             return Err(notes.stop(listed));
         }
         if let Some(lease) = waiting {
+            if let (Err(Unsuccessful::NotReached), Some(again)) = (&result, park::current_plan(run)) {
+                return Err(notes.stop(Box::pin(park::pause(run, lease, again)).await));
+            }
             let has_failed = !matches!(result, Ok(_) | Err(Unsuccessful::SliceEnded));
             match park::plan_sleep(run, lease, has_failed) {
                 Some(Ok(plan)) => {
+                    Box::pin(lease.forget_failures()).await;
                     return Err(notes.stop(Box::pin(park::pause(run, lease, plan)).await));
                 }
                 Some(Err(failed)) => result = Err(failed),

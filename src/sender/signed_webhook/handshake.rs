@@ -12,11 +12,14 @@ use crate::sender::Request;
 const MAX_ECHO_BYTES: usize = 2048;
 
 impl SignedWebhook {
-    /// The place that only the provider's unsigned ping has, such as `form:webhook_id` for WooCommerce or
+    /// The place that only the provider's ping has, such as `form:webhook_id` for WooCommerce or
     /// `query:validationToken` for Microsoft Graph. Default: a request without a signature gets 401.
     ///
     /// A request with this value and without a signature gets 200 and the value as plain text, up to 2 KiB. It never
     /// reaches the handler. A body with a part of the [`id`](Self::id) is no ping.
+    ///
+    /// A signed request with this value, such as Zoom's with `/payload/plainToken`, goes to the handler. It runs before
+    /// its response even on a deferred route, and without a key if the route's rules find none.
     pub fn handshake(self, place: &str) -> Self {
         match Place::parse(place) {
             Some(place) => Self { handshake: Some(place), ..self },

@@ -271,6 +271,9 @@ impl Sender for SignedWebhook {
         });
         let id = parts.collect::<Option<Vec<_>>>().map(|parts| join(&parts));
         let event = Delivery::new(id.as_deref(), request.body.clone());
+        if self.handshake.as_ref().is_some_and(|place| place.value(request).is_some()) {
+            return Ok(event.with_origin(Origin::Handshake).into());
+        }
         // A handshake has another body. A missing header may have been stripped, so that request gets 422.
         let is_outside = |part: &IdPart| matches!(part, IdPart::Value(place) if !place.is_in_body());
         Ok(if id.is_some() || self.id.iter().any(is_outside) {

@@ -33,3 +33,4 @@ mod services;
 mod slices;
 mod timers;
 pub(crate) mod topic;
+mod wakes;

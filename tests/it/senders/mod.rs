@@ -3,6 +3,7 @@
 mod batches;
 mod callers;
 mod canonical;
+mod deferred;
 mod enqueue;
 pub(crate) mod fixture;
 mod google;

@@ -52,6 +52,6 @@ pub(super) async fn check_subscriber(deployment: &Deployment<'_>) -> Checked {
 
 /// The agent is that of the subscription's project, even if the topic is in another one.
 async fn check_agent(deployment: &Deployment<'_>, grant: Grant<'_>) -> Checked {
-    let agent = read_service_agent(deployment.google, &deployment.subscription()?.name).await?;
+    let agent = read_service_agent(deployment.google, &deployment.subscription()?.name, "pubsub").await?;
     grant.check(deployment.google, &agent).await
 }

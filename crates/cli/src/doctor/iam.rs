@@ -233,15 +233,18 @@ async fn read_parent(google: &Google, resource: &str) -> Result<Option<String>, 
     Ok(ancestor.parent.filter(|parent| !parent.is_empty()))
 }
 
-/// The account with which Pub/Sub acts for this subscription.
-pub(super) async fn read_service_agent(google: &Google, subscription: &str) -> Result<String, Verdict> {
-    let project: Ancestor =
-        google
-            .get(RESOURCE_MANAGER, &format!("v3/{}", project_of(subscription)))
-            .await
-            .map_err(|error| error.not_checked("the project's number", "resourcemanager.projects.get"))?;
+/// The account with which a service of Google, such as `pubsub`, acts for this resource.
+pub(super) async fn read_service_agent(
+    google: &Google,
+    resource: &str,
+    service: &str,
+) -> Result<String, Verdict> {
+    let project: Ancestor = google
+        .get(RESOURCE_MANAGER, &format!("v3/{}", project_of(resource)))
+        .await
+        .map_err(|error| error.not_checked("the project's number", "resourcemanager.projects.get"))?;
     Ok(format!(
-        "service-{}@gcp-sa-pubsub.iam.gserviceaccount.com",
+        "service-{}@gcp-sa-{service}.iam.gserviceaccount.com",
         project.name.trim_start_matches("projects/")
     ))
 }

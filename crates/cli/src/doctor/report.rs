@@ -63,6 +63,15 @@ impl Verdict {
         Self { required: true, ..self }
     }
 
+    pub(super) fn at_most_warning(self) -> Self {
+        if self.status == Status::Failed { self.with_status(Status::Warning) } else { self }
+    }
+
+    /// Says which of several things it is about.
+    pub(super) fn about(self, name: &str) -> Self {
+        Self { detail: format!("{name}: {}", self.detail), ..self }
+    }
+
     pub(super) fn with_status(self, status: Status) -> Self {
         Self { status, ..self }
     }

@@ -78,6 +78,11 @@ impl FailureFilter {
         Ok(failures)
     }
 
+    /// Whether it asks for something that only a failure has.
+    pub(crate) fn is_about_failures(&self) -> bool {
+        self.error.is_some() || self.step.is_some() || self.since.is_some() || self.until.is_some()
+    }
+
     pub(crate) fn nothing_found(&self) -> &'static str {
         match self.scan.is_wanted() {
             true => "No open failure matches.\n",

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
-use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::try_join_all;
@@ -23,8 +22,6 @@ use crate::{BoxError, Output};
 /// How many records are read without a scan. They are all of a small store.
 const SAMPLE_SIZE: usize = 1000;
 const BILLED_SAMPLE_SIZE: usize = 200;
-/// How long a large inbox may delay the answer once a key is found.
-const INBOX_TIMEOUT: Duration = Duration::from_millis(600);
 
 const NO_RECORD: &str = "No record has this key or event id, and every record was read. An event under a business key \
     may still have run, because a key doesn't remember each of its events: search for that key. Only the log has an \
@@ -69,17 +66,12 @@ impl Find {
             };
             self.scan.run(&store, visit).await?;
             hits.is_complete = true;
-            self.search_inbox(&store, &mut hits).await?;
+            self.search_inbox(&store, usize::MAX, &mut hits).await?;
         } else if hits.exact.is_empty() {
             self.search_keys(&store, args.bills_reads(), &mut hits).await?;
-            match hits.exact.is_empty() {
-                true => self.search_inbox(&store, &mut hits).await?,
-                false => {
-                    tokio::time::timeout(INBOX_TIMEOUT, self.search_inbox(&store, &mut hits))
-                        .await
-                        .unwrap_or(Ok(()))?;
-                }
-            }
+            // A large inbox must not delay the answer once a key is found.
+            let pages = if hits.exact.is_empty() { usize::MAX } else { 1 };
+            self.search_inbox(&store, pages, &mut hits).await?;
         }
         self.print(hits, args.json)
     }
@@ -100,9 +92,9 @@ impl Find {
         Ok(())
     }
 
-    async fn search_inbox(&self, store: &Store, hits: &mut Hits) -> Result<(), BoxError> {
+    async fn search_inbox(&self, store: &Store, pages: usize, hits: &mut Hits) -> Result<(), BoxError> {
         let Unfinished { events, mut failed_under, all_keys } =
-            Inbox::new(store).search(self.text.trim()).await?;
+            Inbox::new(store).search(self.text.trim(), pages).await?;
         failed_under.extend(events.iter().filter_map(|(event, _)| event.named_key()));
         failed_under.extend(all_keys.iter().filter(|key| self.is_hash_of(key)).cloned());
         for key in &all_keys {

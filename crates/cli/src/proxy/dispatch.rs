@@ -7,7 +7,6 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http::header::{ALLOW, CONTENT_LENGTH, UPGRADE, USER_AGENT};
-use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, StatusCode};
 use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::__private::{Front, RemoteHandler, respond_to_probe};
@@ -26,7 +25,7 @@ const NO_ROUTE: &str = "no route has this path and method: add one, or use --pas
 const ALIAS: &str =
     "no route has this path, and the service could take it for a guarded one: spell it as its route does";
 const MOVED: &str =
-    "no route has the path of this replay or wake: if it has moved, use `pushonce replay --path`";
+    "no route has the path of this replay or wake: if it has moved, use `pushonce replay --all --path`";
 const OTHER_METHOD: &str = "no route has this method on this path: see `guard-methods` and `allow-methods`";
 const UNGUARDED_EVENT: &str =
     "this looks like a push or a webhook, but it has no route, so it is not deduplicated";
@@ -44,7 +43,6 @@ pub(super) struct Dispatcher {
     paths: PathTable,
     endpoints: Vec<Endpoint>,
     unrouted: Unrouted,
-    health_path: Option<PathAndQuery>,
     upstream: Arc<Upstream>,
     log: RequestLog,
 }
@@ -63,20 +61,15 @@ impl Front for Dispatcher {
 }
 
 impl Dispatcher {
-    pub(super) fn new(
-        routes: &[Route],
-        parts: &Parts,
-        unrouted: Unrouted,
-        health_path: Option<PathAndQuery>,
-    ) -> Result<Self, BoxError> {
+    pub(super) fn new(routes: &[Route], parts: &Parts, unrouted: Unrouted) -> Result<Self, BoxError> {
         let paths = PathTable::of(routes)?;
         let build = |route: &Route| {
             route.endpoint(parts).map_err(|error| format!("the route {}: {error}", route.path()))
         };
         let endpoints = routes.iter().map(build).collect::<Result<_, _>>()?;
         let (upstream, log) = (parts.upstream.clone(), RequestLog::new());
-        let dispatcher = Self { paths, endpoints, unrouted, health_path, upstream, log };
-        if dispatcher.health_path.as_ref().is_some_and(|path| dispatcher.guards_get(path.path())) {
+        let dispatcher = Self { paths, endpoints, unrouted, upstream, log };
+        if dispatcher.upstream.health_path().is_some_and(|path| dispatcher.guards_get(path.path())) {
             return Err("--health-path is a guarded path, so each probe could run its handler: choose another, or add GET to the route's `allow-methods`".into());
         }
         Ok(dispatcher)
@@ -185,7 +178,7 @@ impl Dispatcher {
 
     /// Shows the service's own `/health` if it has one. The check comes first, because a catch-all page would pass.
     async fn pass_health(&self, request: Request, peer: IpAddr) -> Response {
-        if self.health_path.as_ref().is_some_and(|path| path == "/health") {
+        if self.upstream.health_path().is_some_and(|path| path == "/health") {
             return self.dispatch(request, peer).await;
         }
         let checked = self.health().await;
@@ -197,7 +190,7 @@ impl Dispatcher {
     }
 
     async fn health(&self) -> Response {
-        match self.upstream.check_health(self.health_path.as_ref()).await {
+        match self.upstream.check_health().await {
             Ok(()) => "ok".into_response(),
             Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
         }

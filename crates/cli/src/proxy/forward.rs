@@ -12,8 +12,9 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue};
-use pushonce::__private::ServiceFailed;
+use pushonce::__private::{ServiceDown, ServiceFailed};
 use pushonce::store::BoxFuture;
+use pushonce::timer::Wake;
 use pushonce::{Ack, Failure};
 use serde_json::Value;
 use tower_service::Service;
@@ -22,7 +23,7 @@ use super::headers::{self, Peer};
 use super::response_body;
 use super::route::original_body;
 use super::steps::{Reported, Run, Runs, Topics, parse_retry_after};
-use super::upstream::{Upstream, bad_gateway};
+use super::upstream::{Unanswered, Upstream, bad_gateway};
 
 /// The maximum size in bytes of a response that a task shows as its result.
 const MAX_RESULT_BYTES: usize = 32 * 1024;
@@ -71,7 +72,10 @@ impl Forward {
     async fn handle_message(&self, mut request: Request) -> Response {
         let run = self.runs.begin(&mut request, self.is_strict, self.topics.clone());
         self.prepare(&mut request, &run);
-        let response = self.exchange(request).await;
+        let response = match self.exchange(request).await {
+            Err(response) if response.extensions().get::<ServiceDown>().is_some() => return response,
+            response => response,
+        };
         if response.as_ref().is_ok_and(|response| response.status().is_success()) {
             run.wait_for_handler(self.step_grace, &self.upstream.exited).await;
         }
@@ -114,8 +118,15 @@ impl Forward {
 
     /// Includes the response's body, because a service may still work while it writes.
     async fn exchange(&self, request: Request) -> Result<Response<Bytes>, Response> {
-        let response = self.upstream.send(request).await;
-        let (mut head, body) = response.map_err(|why| mark(bad_gateway(), Failure::new(why)))?.into_parts();
+        let is_wake = request.extensions().get::<Wake>().is_some();
+        let response = self.upstream.send(request).await.map_err(|Unanswered { why, has_connected }| {
+            let mut response = mark(bad_gateway(), Failure::new(why));
+            if is_wake && !has_connected {
+                response.extensions_mut().insert(ServiceDown);
+            }
+            response
+        });
+        let (mut head, body) = response?.into_parts();
         headers::remove_hop_by_hop(&mut head.headers);
         if head.headers.contains_key(DEAD_LETTER) {
             return Ok(Response::from_parts(head, Bytes::new()));

@@ -157,10 +157,10 @@ impl Server {
             store,
             publisher: CloudPubSub::from_env().map(|publisher| Arc::new(publisher) as Arc<dyn Publisher>),
             tasks: submitter.as_ref().map(Submitter::tasks),
-            upstream: Arc::new(Upstream::new(to)),
+            upstream: Arc::new(Upstream::new(to, health_path)),
             runs: Runs::at(local.local_addr()?),
         };
-        let dispatcher = Dispatcher::new(&settings.routes, &parts, unrouted, health_path)?;
+        let dispatcher = Dispatcher::new(&settings.routes, &parts, unrouted)?;
         let local_routes = parts
             .runs
             .router()

@@ -31,7 +31,7 @@ pub(super) async fn stream(
     if wants_upgrade {
         add_upgrade(request.headers_mut());
     }
-    let mut response = upstream.send(request).await?;
+    let mut response = upstream.send(request).await.map_err(|error| error.why)?;
     let client = client.filter(|_| is_websocket(response.headers()));
     headers::remove_hop_by_hop(response.headers_mut());
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {

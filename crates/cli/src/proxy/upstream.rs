@@ -16,6 +16,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use pushonce::store::BoxFuture;
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tower_service::Service;
 
@@ -29,26 +30,45 @@ const DOWN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a healthy service may take to respond.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the result of a health check decides about wakes.
+const HEALTH_TTL: Duration = Duration::from_secs(1);
+
+/// Why a request has no response.
+pub(super) struct Unanswered {
+    pub(super) why: String,
+    /// If not, the service has seen nothing of it.
+    pub(super) has_connected: bool,
+}
 
 /// The service behind the proxy.
 pub(super) struct Upstream {
     configured: Authority,
     discovered: OnceLock<Authority>,
     client: Client<RetryingConnector, Body>,
+    health_path: Option<PathAndQuery>,
+    /// When the last check for a wake ended, and whether it passed. Concurrent wakes share one.
+    last_check: Mutex<Option<(Instant, bool)>>,
     /// Cancelled when the service has exited and won't restart.
     pub(super) exited: CancellationToken,
 }
 
 impl Upstream {
     /// `to` has been checked by [`service`](super::settings::service).
-    pub(super) fn new(to: &Uri) -> Self {
+    pub(super) fn new(to: &Uri, health_path: Option<PathAndQuery>) -> Self {
         let exited = CancellationToken::new();
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .build(RetryingConnector { exited: exited.clone() });
         let configured = to.authority().cloned().unwrap_or(Authority::from_static("localhost"));
-        Self { configured, discovered: OnceLock::new(), client, exited }
+        Self {
+            configured,
+            discovered: OnceLock::new(),
+            client,
+            health_path,
+            last_check: Mutex::default(),
+            exited,
+        }
     }
 
     /// Sets where a child listens, which can be either loopback address.
@@ -59,12 +79,13 @@ impl Upstream {
         }
     }
 
-    pub(super) async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, String> {
+    pub(super) async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, Unanswered> {
         *request.uri_mut() = self.uri(request.uri().path_and_query().cloned());
         *request.version_mut() = Version::HTTP_11;
         let connection = capture_connection(&mut request);
-        let mut response = self.client.request(request).await.map_err(|error| {
-            format!("the service at {} did not respond: {}", self.authority(), chain(&error))
+        let mut response = self.client.request(request).await.map_err(|error| Unanswered {
+            why: format!("the service at {} did not respond: {}", self.authority(), chain(&error)),
+            has_connected: !error.is_connect(),
         })?;
         // After an exception uvicorn closes the connection unannounced, which would fail the next request.
         if response.status().is_server_error()
@@ -95,7 +116,8 @@ impl Upstream {
     }
 
     /// Without a path this only connects, because a catch-all handler would run for any request.
-    pub(super) async fn check_health(&self, path: Option<&PathAndQuery>) -> Result<(), String> {
+    pub(super) async fn check_health(&self) -> Result<(), String> {
+        let path = self.health_path.as_ref();
         let check = async {
             if path.is_none() {
                 let connected = HttpConnector::new().call(self.uri(None)).await;
@@ -111,6 +133,27 @@ impl Upstream {
             .await
             .unwrap_or_else(|_| Err(format!("does not respond within {HEALTH_TIMEOUT:?}")))
             .map_err(|why| format!("the service at {} {why}", self.authority()))
+    }
+
+    pub(super) fn health_path(&self) -> Option<&PathAndQuery> {
+        self.health_path.as_ref()
+    }
+
+    /// Whether the service is healthy, as for `/healthz`. Logs each change.
+    pub(super) async fn takes_wakes(&self) -> bool {
+        let mut last = self.last_check.lock().await;
+        if let Some((_, is_healthy)) = last.filter(|(at, _)| at.elapsed() < HEALTH_TTL) {
+            return is_healthy;
+        }
+        let (checked, was_healthy) = (self.check_health().await, last.is_none_or(|(_, was)| was));
+        match &checked {
+            Err(why) if was_healthy => tracing::warn!("{why}, so this instance takes no wakes for now"),
+            Ok(()) if !was_healthy => {
+                tracing::info!("the service is back, so this instance takes wakes again");
+            }
+            _ => {}
+        }
+        last.insert((Instant::now(), checked.is_ok())).1
     }
 
     /// Whether the service takes connections, even after a restart.

@@ -13,7 +13,7 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use http::uri::PathAndQuery;
 use pushonce::__private::letters::Marker;
-use pushonce::inbox::{EventState, Inbox, ReplayOutcome as Outcome};
+use pushonce::inbox::{EventState, Inbox, ReplayOutcome as Outcome, Waiting};
 use pushonce::{Key, Store};
 use tokio::time::{Instant, sleep_until};
 
@@ -55,7 +55,7 @@ pub(crate) struct Replay {
     /// Maximum replays in flight; 1 keeps the order of arrival
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
     concurrency: u16,
-    /// The route's path, if it has moved
+    /// The route's path, if it has moved; with --all, its waiting events move too
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     path: Option<String>,
     #[command(flatten)]
@@ -109,6 +109,15 @@ struct Target {
     path: Option<String>,
 }
 
+fn check_one_path(targets: &[Target]) -> Result<(), &'static str> {
+    match targets.iter().filter_map(|target| target.path.as_ref()).collect::<BTreeSet<_>>().len() {
+        0 | 1 => Ok(()),
+        _ => Err(
+            "these requests came on different paths, and --path would merge them: add a filter, or name their ids",
+        ),
+    }
+}
+
 fn ids_that_share_a_key(targets: &[Target]) -> HashSet<String> {
     let mut by_key = HashMap::<_, Vec<_>>::new();
     for Target { id, key, .. } in targets.iter().filter(|target| target.key.is_some()) {
@@ -127,10 +136,13 @@ impl Replay {
         let service = if self.dry_run { None } else { Some(self.service.connect()?) };
         let inbox = if self.dry_run { Inbox::new(&store).without_sweeping() } else { Inbox::new(&store) };
         self.supplied.apply(inbox.replay("")).map(drop)?;
-        let (targets, skipped) = self.select(&store, &inbox).await?;
-        let paths: BTreeSet<_> = targets.iter().filter_map(|target| target.path.as_ref()).collect();
-        if self.path.is_some() && paths.len() > 1 {
-            return Err("these requests came on different paths, and --path would merge them: add a filter, or name their ids".into());
+        let (mut targets, skipped) = self.select(&store, &inbox).await?;
+        if let Some(path) = &self.path {
+            check_one_path(&targets)?;
+            if self.all && !self.filter.is_about_failures() {
+                let waiting = self.select_waiting(&inbox, path, &targets).await?;
+                targets.extend(waiting);
+            }
         }
         let sharing_a_key = ids_that_share_a_key(&targets);
         let pause = if self.dry_run { Duration::ZERO } else { Duration::from_secs_f64(1.0 / self.rate) };
@@ -225,7 +237,11 @@ impl Replay {
             keys.push(first_recorded(store, full_readings(target)).await?);
         }
         let named: Vec<_> = keys.iter().flatten().cloned().collect();
-        let requests = if named.is_empty() { Vec::new() } else { inbox.requests_of(&named).await? };
+        let requests = match self.from_start && !named.is_empty() {
+            // A key doesn't name the events of its earlier work.
+            true => inbox.requests_of(&named).await?,
+            false => inbox.current_requests_of(&named).await?,
+        };
         let mut targets = Vec::new();
         for (text, key) in self.targets.iter().zip(keys) {
             let Some(key) = key else {
@@ -249,6 +265,28 @@ impl Replay {
             }
         }
         Ok((targets, Vec::new()))
+    }
+
+    /// The events whose timers still call the old path, which is that of the failures if there are any.
+    async fn select_waiting(
+        &self,
+        inbox: &Inbox,
+        path: &str,
+        failures: &[Target],
+    ) -> Result<Vec<Target>, BoxError> {
+        let convert = |Waiting { key, request, .. }| {
+            let path = request.route().map(|(_, path)| path.to_owned());
+            Target { id: request.id, key: Some(key), is_stored: true, path }
+        };
+        let mut waiting = inbox.next_waiting(self.consumer.as_deref(), usize::MAX, convert).await?;
+        let old = failures.iter().find_map(|failure| failure.path.as_deref()).filter(|old| *old != path);
+        let listed: HashSet<_> = failures.iter().map(|failure| &failure.id).collect();
+        waiting.retain(|target| {
+            target.path.as_deref().is_some_and(|own| own != path && old.is_none_or(|old| old == own))
+                && !listed.contains(&target.id)
+        });
+        check_one_path(&waiting)?;
+        Ok(waiting)
     }
 
     fn summarize(&self, counts: &BTreeMap<Outcome, usize>, skipped: &[Kind]) -> String {

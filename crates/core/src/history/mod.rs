@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub use self::retention::DEAD_LETTER_TTL;
 pub(crate) use self::retention::RETENTION;
 use crate::key::hex;
+use crate::store::Stored;
 use crate::store::members::Member;
 use crate::store::record::{Progress, Record, State};
 use crate::time::duration_micros;
@@ -283,5 +284,17 @@ impl KeyHistory {
         self.successes.drain(..self.successes.len().saturating_sub(MAX_SUCCESSES));
         self.requests.drain(..self.requests.len().saturating_sub(MAX_REQUESTS));
         record.set(Member::Windows, self);
+    }
+}
+
+impl Stored {
+    /// Whether the key's only work has succeeded within its ttl, for any payload. Then no request under it can be open.
+    #[doc(hidden)]
+    pub fn has_only_succeeded(&self) -> bool {
+        let is_for_all = |success: &Success| success.digest.is_none() && success.only_for.is_none();
+        self.has_succeeded()
+            && !self.is_past_ttl()
+            && !self.record.has(Member::ReplacedAt)
+            && matches!(&KeyHistory::of(&self.record).successes[..], [only] if is_for_all(only))
     }
 }

@@ -73,7 +73,7 @@ impl AttemptOutcome {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AttemptLog {
-    /// The failed runs since the last success or reset.
+    /// The failed runs since the last success, sleep or reset.
     pub(super) failures: u32,
     /// When the first attempt since the last success began.
     since_us: u64,
@@ -110,7 +110,7 @@ impl AttemptLog {
         log.write(record);
     }
 
-    /// Gives a key that an operator has freed all of its runs again.
+    /// Gives the key all of its runs again.
     pub(crate) fn reset_failures(record: &mut Record) {
         if let Some(log) = Self::read(record) {
             Self { failures: 0, ..log }.write(record);

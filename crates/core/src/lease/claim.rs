@@ -60,7 +60,14 @@ impl Claim {
 
     pub(crate) fn track(&mut self, tracking: Tracking) {
         let began = micros(self.since.wall());
-        self.attempt = Some(OpenAttempt { tracking, began, failure: None, dead_letter: None, parked: None });
+        self.attempt = Some(OpenAttempt {
+            tracking,
+            began,
+            failure: None,
+            dead_letter: None,
+            parked: None,
+            forgets_failures: false,
+        });
     }
 
     /// Gives back a claim whose work never began. If that takes long, it continues in the background.

@@ -53,6 +53,8 @@ pub(crate) struct OpenAttempt {
     pub(super) dead_letter: Option<Box<(String, EventTag)>>,
     /// What the key waits for after the run.
     pub(super) parked: Option<Box<Parked>>,
+    /// Whether the count of failed runs starts again.
+    pub(super) forgets_failures: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -157,6 +159,9 @@ impl OpenAttempt {
         if let Some((id, event)) = self.dead_letter.as_deref().filter(|_| !matches!(op, Op::Complete(_))) {
             KeyHistory::note_dead_letter(next, id, event.clone());
             *next = next.clone().stamped(stamp);
+        }
+        if self.forgets_failures {
+            AttemptLog::reset_failures(next);
         }
         let failure = self.failure.as_deref();
         let outcome = match (op, failure) {
@@ -286,7 +291,17 @@ impl Lease {
         }
     }
 
-    /// The failed runs before this one, since the last success or reset.
+    /// Starts the count of failed runs again with the run's next write, because the work has made progress.
+    #[doc(hidden)]
+    pub async fn forget_failures(&self) {
+        if let Some(mut held) = self.claims().await
+            && let Some(attempt) = held.as_mut().and_then(|claims| claims.key.attempt.as_mut())
+        {
+            attempt.forgets_failures = true;
+        }
+    }
+
+    /// The failed runs before this one, since the last success, sleep or reset.
     #[doc(hidden)]
     pub async fn failed_runs(&self) -> u32 {
         let claims = self.claims().await;

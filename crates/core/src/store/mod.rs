@@ -124,10 +124,17 @@ pub trait Backend: Any + fmt::Debug + Send + Sync {
         self.inner().is_some_and(Backend::has_single_writer)
     }
 
-    /// Whether [`list`](Self::list) begins at [`Filter::range_start`], and continues in the order of the stored names.
+    /// Whether [`list`](Self::list) returns the timers of one consumer in the order of their stored names.
     #[doc(hidden)]
     fn lists_in_order(&self) -> bool {
         self.inner().is_some_and(Backend::lists_in_order)
+    }
+
+    /// Makes a listing of one consumer's timers include those that an older release has written. It may be called
+    /// often, so a store that needs a scan for it limits how often it scans.
+    #[doc(hidden)]
+    fn index_timers(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.inner().map_or_else(|| Box::pin(std::future::ready(Ok(()))) as _, Backend::index_timers)
     }
 
     /// Whether the CLI can open it, so that the directory of its consumers is worth a write.

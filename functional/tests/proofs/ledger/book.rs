@@ -123,6 +123,7 @@ pub(super) struct Book {
     /// The fake queue.
     pub(super) tasks: Vec<Task>,
     pub(super) lost_tasks: Vec<Task>,
+    pub(super) last_wake_at: Option<Duration>,
     pub(super) history: Vec<String>,
     pub(super) violations: Vec<(Invariant, String)>,
     pub(super) seen: BTreeSet<String>,
@@ -147,6 +148,7 @@ impl Book {
             replayed,
             tasks: Vec::new(),
             lost_tasks: Vec::new(),
+            last_wake_at: None,
             history,
             violations,
             seen,

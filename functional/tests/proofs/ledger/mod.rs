@@ -49,16 +49,19 @@ const EXPECTED: [&str; 21] = [
     "replay succeeded",
 ];
 
-const EXPECTED_WITH_TIMERS: [&str; 13] = [
+const EXPECTED_WITH_TIMERS: [&str; 16] = [
     "cancel Unfinished",
     "delivery waiting",
     "listed stuck",
     "listed waiting",
     "replay succeeded",
+    "wake Down unavailable",
+    "wake Unreachable waiting",
     "wake crash",
     "wake dead-lettered",
     "wake failed",
     "wake in-progress",
+    "wake postponed",
     "wake ran",
     "wake skipped",
     "wake unavailable",

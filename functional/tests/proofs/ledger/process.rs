@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::book::Book;
 use super::plant::Plant;
+use super::timers::Trouble;
 use crate::simulation::rng::Rng;
 
 /// What goes wrong, and at which of the process's store calls and pauses.
@@ -48,6 +49,7 @@ pub(super) struct Process {
     /// True for a wake too.
     pub(super) is_replay: bool,
     pub(super) is_wake: bool,
+    pub(super) trouble: Option<Trouble>,
     /// Whether an operator has accepted that recorded steps run again.
     pub(super) from_start: bool,
     pub(super) fault: Mutex<Option<Fault>>,

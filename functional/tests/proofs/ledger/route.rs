@@ -1,24 +1,29 @@
 //! The route under test: its options, its sender's requests and its handler.
 
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
+use axum::extract::State;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
+use axum::{Extension, Router};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use http::Request;
 use http::request::Parts;
+use http::{Request, StatusCode};
+use pushonce::__private::ServiceDown;
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{GitHub, header as id_header};
 use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Lease, header, json_pointer, message_id};
 use pushonce_testing::own::hmac::signed;
 use serde_json::{Value, json};
 
-use super::book::Book;
+use super::book::{Book, Invariant};
 use super::process::Process;
-use super::timers::{RETRY_DELAY, Timers};
+use super::timers::{RETRY_DELAY, Timers, Trouble};
 use crate::simulation::rng::Rng;
 
 pub(super) const LEASE: Duration = Duration::from_secs(30);
@@ -242,12 +247,17 @@ impl Route {
             Some(_) => layer.timers_in(process.clone()),
             None => layer,
         };
+        if self.timers.is_some_and(|timers| timers.is_under_load) {
+            layer = layer.concurrency(1);
+        }
         self.max_failures.into_iter().fold(layer, IdempotentLayer::max_failures)
     }
 
     /// The service of one process, whose handler has this bug.
     pub(super) fn app(&self, process: &Arc<Process>, book: &Arc<Mutex<Book>>, bug: Bug) -> Router {
-        let (layer, process, book) = (self.layer(process), process.clone(), book.clone());
+        let (layer, trouble) =
+            (self.layer(process), from_fn_with_state((process.clone(), Arc::default()), meet_trouble));
+        let (process, book) = (process.clone(), book.clone());
         let sleep = self.timers.and_then(|timers| timers.sleep);
         let handler = async move |head: Parts, delivery: Delivery| -> pushonce::Result {
             process.pause().await;
@@ -295,8 +305,28 @@ impl Route {
             Ok(Ack)
         };
         let path = if self.region_in == RegionIn::Path { "/hooks/{region}" } else { "/hooks" };
-        Router::new().route(path, post(handler).layer(layer))
+        Router::new().route(path, post(handler).layer::<_, Infallible>(trouble).layer(layer))
     }
+}
+
+/// Stands between the layer and the handler. Whoever has the lock is running.
+async fn meet_trouble(
+    State((process, running)): State<(Arc<Process>, Arc<tokio::sync::Mutex<()>>)>,
+    request: Request<Body>,
+    next: Next,
+) -> Response {
+    let running = running.try_lock();
+    match &process.trouble {
+        Some(Trouble::Unreachable) => {
+            return (StatusCode::BAD_GATEWAY, Extension(ServiceDown)).into_response();
+        }
+        Some(Trouble::Rival(rival)) if running.is_err() => {
+            process.book.lock().unwrap().violate(Invariant::HasTimer, rival.event, "runs beyond the limit");
+        }
+        Some(Trouble::Rival(_)) => tokio::time::sleep(LEASE * 2 / 3).await,
+        _ => {}
+    }
+    next.run(request).await
 }
 
 /// Returns whether an earlier run has mailed.

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Body;
 use http::Request;
+use pushonce::__private::ServiceDown;
 use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::__private::timer::{Queue, Timer};
 use pushonce::IntoKey as _;
@@ -32,12 +34,29 @@ pub(super) struct Timers {
     pub(super) is_deferred: bool,
     /// The sleep between the two steps.
     pub(super) sleep: Option<Duration>,
+    /// Whether it runs one wake at a time, and its instances have a [`Trouble`] now and then.
+    pub(super) is_under_load: bool,
+}
+
+/// What a wake meets at its instance.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Trouble {
+    /// This wake comes at the same time, and a handler takes longer than a wake waits for its slot.
+    Rival(Task),
+    /// The proxy knows that its service is down.
+    Down,
+    /// The proxy can't connect to its service.
+    Unreachable,
 }
 
 impl Timers {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+    pub(super) fn draw(rng: &mut Rng, is_under_load: bool) -> Self {
         let hours = rng.pick(&[None, Some(1), Some(3 * 24), Some(3 * 24), Some(40 * 24)]);
-        Self { is_deferred: rng.chance(0.4), sleep: hours.map(|hours| Duration::from_secs(hours * 3600)) }
+        Self {
+            is_deferred: rng.chance(0.4),
+            sleep: hours.map(|hours| Duration::from_secs(hours * 3600)),
+            is_under_load,
+        }
     }
 }
 
@@ -142,7 +161,13 @@ impl Book {
     pub(super) fn check_waiting(&mut self, event: usize) {
         let times = self.tasks.iter().chain(&self.lost_tasks).filter(|task| task.event == event);
         let unmade = self.accounts[event].waits.faulted_at.map(|at| at + MAX_TIMER);
-        if times.map(|task| task.at).chain(unmade).max().is_none_or(|at| at + 10 * LEASE + SLACK < self.now())
+        // Behind a late wake, it may only wait for its turn.
+        if times
+            .map(|task| task.at)
+            .chain(unmade)
+            .chain(self.last_wake_at)
+            .max()
+            .is_none_or(|at| at + 10 * LEASE + SLACK < self.now())
         {
             self.violate(Invariant::HasTimer, event, "is listed as waiting, and no timer is ahead");
         }
@@ -152,33 +177,66 @@ impl Book {
 impl World {
     /// An action of the queue or of an operator, about half of the time.
     pub(super) fn draw_timer_action(&self, row: Option<&Row>, bug: Bug) -> Option<Action> {
-        let (tasks, now) = {
+        let (timers, tasks, now) = {
             let book = self.book();
-            book.route.timers?;
-            (book.tasks.clone(), book.now())
+            (book.route.timers?, book.tasks.clone(), book.now())
         };
         let due: Vec<_> = tasks.iter().filter(|task| task.at <= now).cloned().collect();
         let pick = |tasks: &[Task]| Some(tasks.get(self.draw(|rng| rng.below(tasks.len().max(1))))?.clone());
         let is_repeated = self.draw(|rng| rng.chance(0.2));
+        let trouble = match timers.is_under_load.then(|| self.draw(|rng| rng.below(6))) {
+            Some(0 | 1) => pick(&due).map(Trouble::Rival),
+            Some(2) => Some(Trouble::Down),
+            Some(3) => Some(Trouble::Unreachable),
+            _ => None,
+        };
         match self.draw(|rng| rng.below(20)) {
-            0..8 => Some(Action::Wake { task: pick(&due)?, bug, is_repeated }),
-            8..11 => Some(Action::Wake { task: pick(&tasks)?, bug, is_repeated }),
+            0..8 => Some(Action::Wake { task: pick(&due)?, bug, is_repeated, trouble }),
+            8..11 => Some(Action::Wake { task: pick(&tasks)?, bug, is_repeated, trouble }),
             11 => Some(Action::Lose { task: pick(&tasks)? }),
             12 => Some(Action::Cancel { key: row?.key.clone()? }),
             _ => None,
         }
     }
 
-    pub(super) async fn wake(&self, task: &Task, bug: Bug, is_repeated: bool, fault: Option<Fault>) {
+    pub(super) async fn wake(
+        &self,
+        task: &Task,
+        (bug, is_repeated): (Bug, bool),
+        fault: Option<Fault>,
+        trouble: Option<Trouble>,
+    ) {
+        let process = Process {
+            is_replay: true,
+            is_wake: true,
+            serves: Some(task.event),
+            trouble,
+            ..self.process(fault)
+        };
+        let (process, route) = (Arc::new(process), self.book().route);
+        let app = route.app(&process, &self.book, bug);
+        let send = |task| self.send_wake(&process, app.clone(), task, is_repeated);
+        match &process.trouble {
+            Some(Trouble::Rival(rival)) => {
+                if fault.is_some() {
+                    self.book().accounts[rival.event].waits.faulted_at = Some(process.started);
+                }
+                tokio::join!(send(task), send(rival));
+            }
+            _ => send(task).await,
+        }
+    }
+
+    async fn send_wake(&self, process: &Process, app: Router, task: &Task, is_repeated: bool) {
         let (event, (requests, _)) = (task.event, read_raw(&self.memory).await);
-        let process = Process { is_replay: true, is_wake: true, serves: Some(event), ..self.process(fault) };
-        let (process, stored) =
-            (Arc::new(process), requests.iter().find(|found| task.header.contains(&found.id)));
+        let stored = requests.iter().find(|found| task.header.contains(&found.id));
         self.book().note_replay(event, stored.and_then(|stored| stored.key.as_deref()), false);
         self.book().note_wake(event);
         let earlier_tasks = self.book().tasks.clone();
-        let (route, wake) = (self.book().route, Request::post(&task.path).header(GRANT_HEADER, &task.header));
-        let app = route.app(&process, &self.book, bug);
+        let mut wake = Request::post(&task.path).header(GRANT_HEADER, &task.header);
+        if process.trouble == Some(Trouble::Down) {
+            wake = wake.extension(ServiceDown);
+        }
         let response = process.run(app.oneshot(wake.body(Body::empty()).unwrap())).await.map(Result::unwrap);
         let (is_acked, outcome) = response.as_ref().map_or((false, "crash"), |response| {
             (response.status().is_success(), response.headers()["pushonce-outcome"].to_str().unwrap())
@@ -189,6 +247,20 @@ impl World {
             response.as_ref().map(http::Response::status)
         ));
         book.seen.insert(format!("wake {outcome}"));
+        book.last_wake_at = Some(book.now());
+        if book.tasks.iter().any(|new| new.header == task.header && !earlier_tasks.contains(new)) {
+            book.seen.insert("wake postponed".to_owned());
+        }
+        if let Some(trouble @ (Trouble::Down | Trouble::Unreachable)) = &process.trouble {
+            book.seen.insert(format!("wake {trouble:?} {outcome}"));
+            if outcome == "failed" {
+                book.violate(
+                    Invariant::HasTimer,
+                    event,
+                    "has failed, although its wake has not reached the service",
+                );
+            }
+        }
         if is_acked && !is_repeated {
             book.tasks.retain(|other| other != task);
         }
@@ -234,7 +306,7 @@ impl World {
             let Some(task) = self.book().tasks.iter().min_by_key(|task| task.at).cloned() else { return };
             let now = self.book().now();
             self.clock.jump(task.at.saturating_sub(now));
-            self.wake(&task, Bug::None, false, None).await;
+            self.wake(&task, (Bug::None, false), None, None).await;
             tokio::time::sleep(LEASE + LEASE / 4).await;
             let now = self.book().now();
             self.book().tasks.iter_mut().filter(|nacked| **nacked == task).for_each(|nacked| nacked.at = now);

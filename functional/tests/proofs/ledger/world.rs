@@ -17,7 +17,7 @@ use super::operator::{self, Options, Row};
 use super::plant::Plant;
 use super::process::{Fault, Process};
 use super::route::{Bug, Event, Fields, LEASE, RegionIn, Route, Rule, Sender, TOKEN};
-use super::timers::{FIRST_SEED, Task, Timers};
+use super::timers::{FIRST_SEED, Task, Timers, Trouble};
 use crate::simulation::rng::Rng;
 
 const ROUNDS: usize = 16;
@@ -66,7 +66,7 @@ pub(super) enum Action {
     Discard { row: Row },
     Reset { key: String, drops_steps: bool },
     List,
-    Wake { task: Task, bug: Bug, is_repeated: bool },
+    Wake { task: Task, bug: Bug, is_repeated: bool, trouble: Option<Trouble> },
     Lose { task: Task },
     Cancel { key: String },
     Erase { key: String },
@@ -90,8 +90,9 @@ impl World {
         if seed >= FIRST_SEED && (!erases || seed.is_multiple_of(2)) {
             let fields =
                 rng.pick(&[Fields::StoreToken, Fields::StoreToken, Fields::StoreToken, route.fields]);
+            let is_under_load = seed.is_multiple_of(10) || (!erases && matches!(seed % 10, 4 | 6));
             route = Route {
-                timers: Some(Timers::draw(&mut rng)),
+                timers: Some(Timers::draw(&mut rng, is_under_load)),
                 keeps: true,
                 at_most_once: false,
                 fields,
@@ -131,6 +132,7 @@ impl World {
             serves: None,
             is_replay: false,
             is_wake: false,
+            trouble: None,
             from_start: false,
             fault: Mutex::new(fault),
             rng: Mutex::new(Rng::new(self.draw(Rng::next))),
@@ -304,7 +306,9 @@ impl World {
                 self.book().note_reset(&key, drops_steps);
             }
             Action::List => drop(process.run(operator::list(&store, false)).await),
-            Action::Wake { task, bug, is_repeated } => self.wake(&task, bug, is_repeated, fault).await,
+            Action::Wake { task, bug, is_repeated, trouble } => {
+                self.wake(&task, (bug, is_repeated), fault, trouble).await
+            }
             Action::Lose { task } => self.lose(&task),
             Action::Cancel { key } => self.cancel(&key, &process).await,
             Action::Erase { key } => self.erase(&key, &process).await,

@@ -22,6 +22,7 @@ mod step_failures;
 mod steps;
 mod streaming;
 mod tasks;
+mod timer_load;
 mod timer_storm;
 mod timers;
 mod traces;

@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use super::setup::{ACCOUNT, SERVICE_URL, Setup};
+use super::setup::{ACCOUNT, AGENT, SERVICE_URL, Setup};
 
 const QUEUE: &str = "/v2/projects/pushonce/locations/europe-west1/queues/orders-timers";
+const OWN_QUEUE: &str = "/v2/projects/pushonce/locations/europe-west1/queues/orders-timers-builds";
 const RUNNER: &str = "orders-run@pushonce.iam.gserviceaccount.com";
 
 fn account_path() -> String {
@@ -19,13 +20,26 @@ pub(super) async fn with_timers() -> Setup {
     setup.google.service()["template"]["serviceAccount"] = RUNNER.into();
     *setup.google.at(QUEUE) = json!({ "state": "RUNNING", "retryConfig": { "maxAttempts": -1 } });
     setup.google.bind(QUEUE, "roles/cloudtasks.enqueuer", &runner);
-    setup.google.bind(&account_path(), "roles/iam.serviceAccountUser", &runner);
+    let agent = AGENT.replace("pubsub", "cloudtasks");
+    for member in [&runner, &agent] {
+        setup.google.bind(&account_path(), "roles/iam.serviceAccountUser", member);
+    }
+    setup.set_variable("PUSHONCE_ROUTE_QUEUES", &format!("builds={}", &OWN_QUEUE[4..]));
+    let limits = json!({ "maxDispatchesPerSecond": 0.5, "maxConcurrentDispatches": 3 });
+    *setup.google.at(OWN_QUEUE) =
+        json!({ "state": "RUNNING", "retryConfig": { "maxAttempts": -1 }, "rateLimits": limits });
+    setup.google.bind(OWN_QUEUE, "roles/cloudtasks.enqueuer", &runner);
     setup
 }
 
 #[tokio::test]
 async fn a_sound_queue_passes() {
-    with_timers().await.check().await.assert("timers.queue", "passed", "").assert_passed_except(&[]);
+    with_timers()
+        .await
+        .check()
+        .await
+        .assert("timers.routes", "passed", "builds has at most 0.5 wakes a second and 3 at once")
+        .assert_passed_except(&[]);
 }
 
 #[tokio::test]
@@ -40,8 +54,9 @@ async fn a_queue_that_would_drop_or_hold_wakes_fails() {
         (json!({ "error": { "code": 404, "status": "NOT_FOUND" } }), "doesn't exist"),
     ] {
         let mut setup = with_timers().await;
-        *setup.google.at(QUEUE) = queue;
-        setup.check().await.assert("timers.queue", "failed", words);
+        *setup.google.at(QUEUE) = queue.clone();
+        *setup.google.at(OWN_QUEUE) = queue;
+        setup.check().await.assert("timers.queue", "failed", words).assert("timers.routes", "failed", words);
     }
 }
 
@@ -49,12 +64,15 @@ async fn a_queue_that_would_drop_or_hold_wakes_fails() {
 async fn each_missing_grant_or_variable_is_named() {
     let mut setup = with_timers().await;
     *setup.google.policy(QUEUE) = json!({});
+    *setup.google.policy(OWN_QUEUE) = json!({});
     *setup.google.policy(&account_path()) = json!({});
     setup.set_variable("PUSHONCE_SERVICE_URL", "https://other.example");
     (setup.check().await)
         .assert("timers.enqueuer", "failed", "--role=roles/cloudtasks.enqueuer")
         .assert("timers.token", "failed", "--role=roles/iam.serviceAccountUser")
+        .assert("timers.agent", "warning", "@gcp-sa-cloudtasks.iam.gserviceaccount.com")
+        .assert("timers.routes", "failed", "builds: found no grant")
         .assert("timers.url", "warning", "none of the service's");
-    setup.set_variable("PUSHONCE_TIMER_SERVICE_ACCOUNT", RUNNER);
-    setup.check().await.assert("timers.token", "failed", "not in PUSHONCE_PUSH_SERVICE_ACCOUNT");
+    setup.set_variable("PUSHONCE_ROUTE_QUEUES", "builds");
+    setup.check().await.assert("timers.routes", "failed", "expected CONSUMER=QUEUE");
 }

@@ -13,6 +13,7 @@ mod lists;
 mod races;
 mod restarted;
 mod startup_errors;
+mod timers;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;

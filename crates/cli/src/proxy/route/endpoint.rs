@@ -10,6 +10,7 @@ use axum::middleware::{from_fn, map_request, map_request_with_state};
 use axum::routing::{MethodRouter, any_service};
 use http::Method;
 use pushonce::__private::ServiceDown;
+use pushonce::__private::timer::is_wake;
 use pushonce::publish::Topic;
 use pushonce::sender::Sender;
 use tower_layer::Layer as _;
@@ -67,7 +68,7 @@ impl Route {
         let sends_batches = matches!(self.sender_name(), "sendgrid" | "event-grid");
         if self.original_body {
             let mut rules =
-                self.key.iter().chain(&self.key_fallback).chain(&self.serialize).chain(&self.newest);
+                self.rules().into_iter().flat_map(|(_, rule, fallback)| rule.iter().chain(fallback));
             if sends_batches && rules.any(|rule| rule.starts_with('/')) {
                 return Err("`original-body` keeps a batch whole, so no JSON pointer can read one event: remove either".into());
             }
@@ -94,6 +95,9 @@ impl Route {
         }
         if self.at_most_once {
             handler = handler.layer(map_request_with_state(parts.upstream.clone(), note_service_down));
+        }
+        if self.has_timers() {
+            handler = handler.layer(map_request_with_state(parts.upstream.clone(), decline_wake_if_down));
         }
         Ok(handler)
     }
@@ -146,6 +150,14 @@ impl Route {
 /// Otherwise an at-most-once message that comes while the service is down would be marked, and lost.
 async fn note_service_down(State(upstream): State<Arc<Upstream>>, mut request: Request) -> Request {
     if !upstream.is_up().await {
+        request.extensions_mut().insert(ServiceDown);
+    }
+    request
+}
+
+/// A load balancer keeps senders away from an unhealthy instance, but not its own timer.
+async fn decline_wake_if_down(State(upstream): State<Arc<Upstream>>, mut request: Request) -> Request {
+    if is_wake(request.headers()) && !upstream.takes_wakes().await {
         request.extensions_mut().insert(ServiceDown);
     }
     request

@@ -30,6 +30,8 @@ use crate::duration;
 const SIGNED_WEBHOOK: &str = "Options of --sender signed-webhook";
 /// GitHub sends up to 25 MB, and never retries.
 const GITHUB_BODY_LIMIT: usize = 25 * 1024 * 1024;
+/// A small server has few threads, and the wakes that queue up in it delay its pages and use their time limit.
+const DEFAULT_CONCURRENCY: usize = 4;
 
 /// The options of a route.
 #[derive(Debug, Clone, Default, PartialEq, Args, Deserialize)]
@@ -66,10 +68,17 @@ pub(super) struct Route {
     #[arg(long, value_name = "KEY")]
     #[serde(deserialize_with = "one_or_more")]
     serialize: Vec<String>,
+    /// The entity of an event that lacks a part of --serialize; with message-id it waits for no other
+    #[arg(long, value_name = "KEY")]
+    #[serde(deserialize_with = "one_or_more")]
+    serialize_fallback: Vec<String>,
     /// Skips an event that is older than its entity's newest. The version is a KEY, publish-time or event-time; needs
     /// --serialize, and implies --allow-replay
     #[arg(long, value_name = "KEY")]
     newest: Option<String>,
+    /// The version of an event that lacks that of --newest
+    #[arg(long, value_name = "KEY")]
+    newest_fallback: Option<String>,
     /// Never reruns a message, even after a failure
     #[arg(long)]
     at_most_once: bool,
@@ -123,6 +132,12 @@ pub(super) struct Route {
     /// Returns 202 at once, and runs each event afterwards, with retries; implies --timers
     #[arg(long)]
     deferred: bool,
+    /// Maximum wakes that run at once on this instance; needs --timers or --deferred [default: 4]
+    #[arg(long, value_name = "WAKES")]
+    concurrency: Option<usize>,
+    /// Also defers Slack's commands and buttons, which then reply through response_url; needs --deferred
+    #[arg(long)]
+    defer_commands: bool,
     /// Lets `pushonce replay` run the route's dead letters again
     #[arg(long)]
     allow_replay: bool,
@@ -191,7 +206,7 @@ pub(super) struct Route {
     #[arg(long, value_name = "PLACE", help_heading = SIGNED_WEBHOOK)]
     #[serde(deserialize_with = "one_or_more")]
     id: Vec<String>,
-    /// Location of the value that only the provider's unsigned ping has, which is echoed as plain text
+    /// Location of the value that only the provider's ping has. An unsigned one is echoed, and a signed one never deferred
     #[arg(long, value_name = "PLACE", help_heading = SIGNED_WEBHOOK)]
     handshake: Option<String>,
 }
@@ -265,9 +280,12 @@ impl Route {
         layer = set_if_some(layer, body_limit, IdempotentLayer::body_limit);
         // The process takes up to twice its budget, and must fit Cloud Run's default of 512 MiB.
         layer = layer.body_budget(body_limit.unwrap_or(0).saturating_mul(8).clamp(128 << 20, 256 << 20));
-        layer = set_if_some(layer, self.key_rule()?, IdempotentLayer::key);
-        layer = set_if_some(layer, self.rule(&self.serialize)?, IdempotentLayer::serialize);
-        layer = set_if_some(layer, self.rule(self.newest.as_slice())?, IdempotentLayer::newest);
+        let [key, entity, version] = self.rules().map(|rule| self.rule_with_fallback(rule));
+        layer = set_if_some(layer, key?, IdempotentLayer::key);
+        layer = set_if_some(layer, entity?, IdempotentLayer::serialize);
+        layer = set_if_some(layer, version?, IdempotentLayer::newest);
+        let concurrency = self.concurrency.or(self.has_timers().then_some(DEFAULT_CONCURRENCY));
+        layer = set_if_some(layer, concurrency, IdempotentLayer::concurrency);
         layer = set_if_some(layer, self.max_failures, IdempotentLayer::max_failures);
         layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields);
         let switches: [(bool, fn(_) -> _); 8] = [
@@ -298,11 +316,27 @@ impl Route {
         Ok(layer)
     }
 
-    fn key_rule(&self) -> Result<Option<KeyRule>, BoxError> {
-        match (self.rule(&self.key)?, self.rule(&self.key_fallback)?) {
-            (Some(key), Some(fallback)) => Ok(Some(key.with_fallback(fallback))),
-            (None, Some(_)) => Err("`key-fallback` needs `key`".into()),
-            (key, None) => Ok(key),
+    fn has_timers(&self) -> bool {
+        self.timers || self.deferred
+    }
+
+    /// The name of each option that is a rule, its parts, and those of its fallback.
+    fn rules(&self) -> [(&str, &[String], &[String]); 3] {
+        [
+            ("key", &self.key, &self.key_fallback),
+            ("serialize", &self.serialize, &self.serialize_fallback),
+            ("newest", self.newest.as_slice(), self.newest_fallback.as_slice()),
+        ]
+    }
+
+    fn rule_with_fallback(
+        &self,
+        (name, rule, fallback): (&str, &[String], &[String]),
+    ) -> Result<Option<KeyRule>, BoxError> {
+        match (self.rule(rule)?, self.rule(fallback)?) {
+            (Some(rule), Some(fallback)) => Ok(Some(rule.with_fallback(fallback))),
+            (None, Some(_)) => Err(format!("`{name}-fallback` needs `{name}`").into()),
+            (rule, None) => Ok(rule),
         }
     }
 

@@ -76,6 +76,10 @@ impl Sender for Unsplit {
         self.0.retries_differ()
     }
 
+    fn defers_commands(&self) -> bool {
+        self.0.defers_commands()
+    }
+
     fn wants_answers(&self) -> bool {
         self.0.wants_answers()
     }

@@ -64,6 +64,9 @@ impl Route {
         if self.declares_webhook() && name != "signed-webhook" {
             return Err("--signature, --signed, --id and related options need --sender signed-webhook".into());
         }
+        if self.defer_commands && name != "slack" {
+            return Err("--defer-commands needs --sender slack".into());
+        }
         if !self.secret_from.is_empty() && !SIGNING.contains(&name) {
             return Err(format!("{name} has no secret, so --secret-from would protect nothing").into());
         }
@@ -85,6 +88,9 @@ impl Route {
             ("stripe", None) => Arc::new(Stripe::secret(self.secrets()?)),
             ("github", None) => Arc::new(GitHub::secret(self.secrets()?)),
             ("shopify", None) => Arc::new(Shopify::secret(self.secrets()?)),
+            ("slack", None) if self.defer_commands => {
+                Arc::new(Slack::secret(self.secrets()?).defer_commands())
+            }
             ("slack", None) => Arc::new(Slack::secret(self.secrets()?)),
             ("sendgrid", None) => Arc::new(SendGrid::public_key(self.secrets()?)),
             ("standard-webhooks", None) => Arc::new(StandardWebhooks::secret(self.secrets()?)),

@@ -4,13 +4,9 @@
 
 use std::time::Duration;
 
-use axum_core::body::Body;
-use http::Request;
-use http::header::CONTENT_LENGTH;
 use serde::{Deserialize, Serialize};
 
-use super::wake::{Timer, Token};
-use crate::delivery::GRANT_HEADER;
+use super::records::{RequestRecord, Space};
 use crate::document::{Document, read_key};
 use pushonce_core::__private::DEAD_LETTER_TTL;
 use pushonce_core::key::{Consumer, Key};
@@ -31,6 +27,20 @@ struct StoredTimer {
     not_before_us: u64,
     #[serde(default)]
     nacks: u32,
+    /// Absent if release 0.1.2 has written the record last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    place: Option<Place>,
+}
+
+/// Where a wake stands in the line for a slot. Times are microseconds since the Unix epoch.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Place {
+    /// When its event's wait ends, which is after its timer for a long sleep.
+    pub(crate) due_us: u64,
+    pub(crate) received_us: i64,
+    /// A hash of its entity under `serialize`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) entity: Option<String>,
 }
 
 impl Document for StoredTimer {
@@ -38,8 +48,8 @@ impl Document for StoredTimer {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct TimerRecord {
-    pub(super) at: Entry,
+pub(crate) struct TimerRecord {
+    pub(crate) at: Entry,
     stored: Stored,
     document: StoredTimer,
 }
@@ -49,7 +59,7 @@ fn space() -> Consumer {
 }
 
 /// The timers of a consumer.
-pub(super) fn filter(consumer: &Consumer) -> Filter {
+pub(crate) fn filter(consumer: &Consumer) -> Filter {
     Filter { prefix: format!("{}:{consumer}:", space()), state: None }
 }
 
@@ -59,6 +69,7 @@ pub(crate) async fn delete_for(
     consumer: &Consumer,
     requests: &[&str],
 ) -> Result<(), StoreError> {
+    store.index_timers().await?;
     let (filter, mut page) = (filter(consumer), Page { after: None, limit: PAGE_SIZE });
     loop {
         let listing = store.list(&filter, &page).await?;
@@ -72,23 +83,32 @@ pub(crate) async fn delete_for(
     }
 }
 
+/// Whether another timer than this one has parked the event's key.
+pub(crate) async fn is_replaced(request: &RequestRecord, timer: Id) -> Result<bool, StoreError> {
+    let Some(key) = request.work_key() else { return Ok(false) };
+    let parked = read_key(&request.at.store, &key).await?.and_then(|key| key.record.parked());
+    Ok(parked.is_some_and(|parked| parked.waiter == request.waiter() && parked.timer != timer))
+}
+
 /// The time in the name of a listed timer.
-pub(super) fn named_time(found: &Found) -> Option<u64> {
+pub(crate) fn named_time(found: &Found) -> Option<u64> {
     found.key.rsplit(':').nth(1)?.parse().ok()
 }
 
 impl TimerRecord {
-    pub(super) async fn create(
+    pub(crate) async fn create(
         store: &Store,
         consumer: &Consumer,
-        timer: &Timer,
+        at_us: u64,
+        (request, timer): (String, Id),
+        (method, path): (String, String),
+        place: Place,
     ) -> Result<Option<Self>, StoreError> {
-        let Timer { at_us, method, path, token: Token { request, timer, .. } } = timer.clone();
         let key = Key::new(space(), format!("{consumer}:{at_us:020}:{timer}"));
         let at =
             Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? };
         let document =
-            StoredTimer { request, timer, method: method.to_string(), path, not_before_us: at_us, nacks: 0 };
+            StoredTimer { request, timer, method, path, not_before_us: at_us, nacks: 0, place: Some(place) };
         // Its request is renewed just before, and expires as late.
         let created = at.amend(First::Nothing, |current, stamp| match current {
             Some(_) => Ok(Amend::Leave(())),
@@ -102,7 +122,7 @@ impl TimerRecord {
     }
 
     /// `None` if it is blank or has expired.
-    pub(super) fn listed(store: &Store, found: Found) -> Option<Self> {
+    pub(crate) fn listed(store: &Store, found: Found) -> Option<Self> {
         let key = Key::new(space(), found.key.split_once(':')?.1).ok()?;
         Self::of(Entry { store: store.clone(), key }, found.stored.ok()?)
     }
@@ -111,36 +131,55 @@ impl TimerRecord {
         Some(Self { document: StoredTimer::unexpired(Some(&stored)).ok()??, at, stored })
     }
 
-    pub(super) fn not_before_us(&self) -> u64 {
+    pub(crate) fn not_before_us(&self) -> u64 {
         self.document.not_before_us
     }
 
-    pub(super) fn nacks(&self) -> u32 {
+    pub(crate) fn nacks(&self) -> u32 {
         self.document.nacks
     }
 
-    pub(super) fn request_id(&self) -> &str {
+    pub(crate) fn request_id(&self) -> &str {
         &self.document.request
     }
 
-    pub(super) fn wake(&self) -> http::Result<Request<Body>> {
-        let StoredTimer { request, timer, method, path, .. } = &self.document;
-        let token = Token { request: request.clone(), received_us: 0, timer: *timer, secret: String::new() };
-        let wake = Request::builder().method(&**method).uri(path).header(CONTENT_LENGTH, 0);
-        wake.header(GRANT_HEADER, token.to_header()).body(Body::empty())
+    pub(crate) fn id(&self) -> Id {
+        self.document.timer
+    }
+
+    /// The method and the path of its wake.
+    pub(crate) fn route(&self) -> (&str, &str) {
+        (&self.document.method, &self.document.path)
+    }
+
+    pub(crate) fn place(&self) -> Place {
+        Place { due_us: self.not_before_us(), ..self.document.place.clone().unwrap_or_default() }
+    }
+
+    /// When its event's wait ends, if the record says so.
+    pub(crate) fn due_us(&self) -> Option<u64> {
+        self.document.place.as_ref().map(|place| place.due_us)
+    }
+
+    /// Whether its event is closed, listed or has another timer.
+    pub(crate) async fn has_ended(&self) -> Result<bool, StoreError> {
+        match Space::Requests.read(&self.at.store, self.request_id()).await? {
+            Some(request) if request.is_pending() => is_replaced(&request, self.id()).await,
+            _ => Ok(true),
+        }
     }
 
     /// Keeps other instances from sending its wake for a while. `None` if another has done so, or it is gone.
-    pub(super) async fn claim(&self, lease: Duration) -> Result<Option<Self>, StoreError> {
+    pub(crate) async fn claim(&self, lease: Duration) -> Result<Option<Self>, StoreError> {
         let seen = self.not_before_us();
         self.update(lease, |document| document.not_before_us == seen).await
     }
 
-    pub(super) async fn renew(&self, lease: Duration) -> Result<Option<Self>, StoreError> {
+    pub(crate) async fn renew(&self, lease: Duration) -> Result<Option<Self>, StoreError> {
         self.update(lease, |_| true).await
     }
 
-    pub(super) async fn back_off(&self, delay: Duration) -> Result<Option<Self>, StoreError> {
+    pub(crate) async fn back_off(&self, delay: Duration) -> Result<Option<Self>, StoreError> {
         let count = |document: &mut StoredTimer| {
             document.nacks = document.nacks.saturating_add(1);
             true
@@ -167,7 +206,7 @@ impl TimerRecord {
         Ok(updated.latest.filter(|_| updated.value).and_then(|stored| Self::of(self.at.clone(), stored)))
     }
 
-    pub(super) async fn delete(&self) -> Result<(), StoreError> {
+    pub(crate) async fn delete(&self) -> Result<(), StoreError> {
         if !self.at.delete(&self.stored).await?
             && let Some(latest) = read_key(&self.at.store, &self.at.key).await?
         {

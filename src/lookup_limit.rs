@@ -9,10 +9,10 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// The start of the current window, and its lookups that haven't found a grant.
 #[derive(Debug, Default)]
-pub(super) struct LookupLimit<const MAX: u32>(Mutex<Option<(Instant, u32)>>);
+pub(crate) struct LookupLimit<const MAX: u32>(Mutex<Option<(Instant, u32)>>);
 
 impl<const MAX: u32> LookupLimit<MAX> {
-    pub(super) fn try_take(&self) -> bool {
+    pub(crate) fn try_take(&self) -> bool {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         window.take_if(|(since, _)| since.elapsed() >= WINDOW);
         let (_, lookups) = window.get_or_insert_with(|| (Instant::now(), 0));
@@ -22,7 +22,7 @@ impl<const MAX: u32> LookupLimit<MAX> {
     }
 
     /// For a lookup that has found its grant.
-    pub(super) fn refund(&self) {
+    pub(crate) fn refund(&self) {
         if let Some((_, lookups)) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             *lookups = lookups.saturating_sub(1);
         }

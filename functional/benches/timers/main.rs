@@ -1,7 +1,11 @@
-//! What the in-process timer costs and how late it is, among 100,000 sleeping keys and among none.
+//! What the in-process timer and the CLI cost and how late wakes are, among 100,000 sleeping keys and among none.
 //!
 //! Another process has parked every key, so the measured instance finds each timer by polling, as after a restart.
 
+mod commands;
+mod redis_idle;
+
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
@@ -16,8 +20,11 @@ use pushonce::{Ack, IdempotentLayer, Key, Lease, Outcome, PubSub, Store};
 use pushonce_testing::{ManualTimer, Push};
 use tokio::sync::mpsc;
 
+use self::commands::COMMANDS;
+
 const SLEEPERS: u32 = 100_000;
 const DUE: u32 = 6_000;
+const BURST: usize = 2_000;
 /// 200 a second.
 const SPACING: Duration = Duration::from_millis(5);
 const IDLE: Duration = Duration::from_secs(30);
@@ -82,6 +89,10 @@ async fn serve() {
     late.sort();
     let [median, p99] = [50, 99].map(|percent| late[late.len() * percent / 100].as_millis());
     println!("woken {median} {p99} {}", counting.1.load(Relaxed));
+    let last = stream::poll_fn(|context| lateness.poll_recv(context))
+        .take(BURST)
+        .fold(Duration::ZERO, async |a, b| a.max(b));
+    println!("burst {}", last.await.as_millis());
     std::future::pending::<()>().await;
 }
 
@@ -92,12 +103,18 @@ async fn numbers(instance: &Process, word: &str) -> Vec<u32> {
     line.split(' ').map(|number| number.parse().unwrap()).collect()
 }
 
-/// Prints a row, and returns whether it meets the targets.
-async fn measure(site: &Site, sleepers: u32) -> bool {
+/// Prints a row. Returns whether it meets the targets, and the time and memory of each command.
+async fn measure(cli: &Path, site: &Site, sleepers: u32) -> (bool, Vec<(Duration, u64)>) {
     let app = app(&site.store(), mpsc::unbounded_channel().0);
     ManualTimer::new(&app);
     park(&app, (0..sleepers).map(|index| SystemTime::now() + Duration::from_secs(86_400 + u64::from(index))))
         .await;
+    let tomorrow = Push::json(&(SystemTime::now() + Duration::from_secs(86_400)));
+    assert_eq!(tomorrow.id("one").send(&app).await.outcome, Some(Outcome::Waiting));
+    let mut commands = Vec::new();
+    for (arguments, _) in COMMANDS {
+        commands.push(commands::measure(cli, site, arguments).await);
+    }
     let mut command = plain(&std::env::current_exe().unwrap());
     command.arg("--instance").envs(site.variables());
     let instance = Process::start("the instance", command);
@@ -105,12 +122,18 @@ async fn measure(site: &Site, sleepers: u32) -> bool {
     let first = SystemTime::now() + HEAD_START;
     park(&app, (0..DUE).map(|index| first + SPACING * index)).await;
     let [median, p99, reads] = numbers(&instance, "woken ").await[..] else { panic!("{}", instance.log()) };
+    park(&app, std::iter::repeat_n(SystemTime::now() + HEAD_START, BURST)).await;
+    let burst = numbers(&instance, "burst ").await[0];
     let per_wake = f64::from(reads) / f64::from(DUE);
     println!(
-        "| {} | {sleepers} | {median} ms | {p99} ms | {per_wake:.1} | {idle_reads} | {mebibytes} MiB |",
+        "| {} | {sleepers} | {median} ms | {p99} ms | {burst} ms | {per_wake:.1} | {idle_reads} | {mebibytes} MiB |",
         site.name
     );
-    p99 < 1000 && mebibytes < 100
+    let is_quick = COMMANDS
+        .iter()
+        .zip(&commands)
+        .all(|((_, limit), (time, memory))| *memory < 100 && limit.is_none_or(|limit| *time < limit));
+    (p99 < 1000 && burst < 3000 && mebibytes < 100 && is_quick, commands)
 }
 
 #[tokio::main]
@@ -118,14 +141,27 @@ async fn main() {
     if std::env::args().any(|argument| argument == "--instance") {
         return serve().await;
     }
+    let cli = functional::programs::cli();
     println!(
-        "| store | sleeping keys | late, median | late, p99 | records read per wake | read in 30 s of idling | idle memory |\n\
-         |---|---|---|---|---|---|---|"
+        "| store | sleeping keys | late, median | late, p99 | last of a burst | records read per wake | read while idle | idle memory |\n\
+         |---|---|---|---|---|---|---|---|"
     );
-    let mut is_met = true;
+    let (mut is_met, mut columns) = (true, Vec::new());
     for sleepers in [0, SLEEPERS] {
-        is_met &= measure(&Site::postgres().await, sleepers).await;
-        is_met &= measure(&Site::sqlite().await, sleepers).await;
+        for site in [Site::postgres().await, Site::sqlite().await, Site::redis().await] {
+            let (meets, commands) = measure(&cli, &site, sleepers).await;
+            is_met &= meets;
+            columns.push(commands);
+        }
     }
-    assert!(is_met, "a wake is over 1 s late at p99, or an idle instance has 100 MiB");
+    println!("\n| command | PostgreSQL | SQLite | Redis |\n|---|---|---|---|");
+    for (row, (arguments, _)) in COMMANDS.iter().enumerate() {
+        let cell = |store: usize| {
+            let ((alone, _), (time, memory)) = (columns[store][row], columns[store + 3][row]);
+            format!("{} ms ({}), {memory} MiB", time.as_millis(), alone.as_millis())
+        };
+        println!("| `{arguments}` | {} |", [0, 1, 2].map(cell).join(" | "));
+    }
+    redis_idle::print_table().await;
+    assert!(is_met, "a wake is too late, a listing too slow, or a process has 100 MiB");
 }

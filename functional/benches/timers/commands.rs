@@ -1,0 +1,50 @@
+//! The time and the peak memory of the CLI's commands.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use functional::process::plain;
+use functional::site::Site;
+
+const ROUNDS: usize = 3;
+
+/// The arguments, and the limit of the time among many sleepers.
+pub(super) const COMMANDS: [(&str, Option<Duration>); 8] = [
+    ("keys get reminders:one", None),
+    ("keys find reminders:one", None),
+    ("replay reminders:one --now --dry-run", None),
+    ("keys cancel reminders:other", None),
+    ("waiting --limit 20", Some(Duration::from_secs(1))),
+    ("waiting", None),
+    ("failures", Some(Duration::from_secs(5))),
+    ("keys erase reminders:other", None),
+];
+
+/// The median time, and the highest peak in MiB.
+pub(super) async fn measure(cli: &Path, site: &Site, arguments: &str) -> (Duration, u64) {
+    let (mut times, mut peak) = (Vec::new(), 0);
+    for _ in 0..ROUNDS {
+        let mut command = plain(cli);
+        command.args(arguments.split(' ')).envs(site.variables()).stdout(Stdio::null());
+        let began = Instant::now();
+        let mut child = command.spawn().unwrap();
+        let status = format!("/proc/{}/status", child.id().unwrap());
+        let exit = loop {
+            peak = peak.max(peak_mebibytes(&status).unwrap_or_default());
+            if let Ok(exit) = tokio::time::timeout(Duration::from_millis(5), child.wait()).await {
+                break exit.unwrap();
+            }
+        };
+        assert!(exit.success(), "{arguments}: {exit}");
+        times.push(began.elapsed());
+    }
+    times.sort();
+    (times[ROUNDS / 2], peak)
+}
+
+fn peak_mebibytes(status: &str) -> Option<u64> {
+    let status = std::fs::read_to_string(status).ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    Some(line.trim().trim_end_matches(" kB").parse::<u64>().ok()? >> 10)
+}

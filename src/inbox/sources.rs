@@ -1,0 +1,164 @@
+//! Reads what a listing begins with, a page at a time: the stored requests, and the markers of other failures.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+
+use super::state::assess;
+use super::storage::marker::Marker;
+use super::storage::records::{RequestRecord, Space};
+use pushonce_core::key::{Consumer, Key};
+use pushonce_core::store::{Filter, Found, Page, Store, StoreError};
+
+/// A page also ends at 4 MiB.
+const PAGE_SIZE: usize = 1000;
+/// Enough for a store to batch them.
+pub(super) const CONCURRENT_READS: usize = 64;
+const MAX_TRIES: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Where to look for failures.
+#[derive(Default)]
+pub(super) struct Sources {
+    /// Without their payloads, which may not fit the memory.
+    pub(super) requests: Vec<RequestRecord>,
+    pub(super) markers: Vec<Marker>,
+    pub(super) unreadable: Vec<StoreError>,
+    /// Whether no page of its kind follows.
+    pub(super) is_last: bool,
+}
+
+/// Repeats a listing while the store's error is temporary.
+pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
+    call: impl Fn() -> F,
+) -> Result<T, StoreError> {
+    let mut tries = 1;
+    loop {
+        match call().await {
+            Err(error) if error.is_transient() && tries < MAX_TRIES => {
+                tokio::time::sleep(RETRY_DELAY * tries).await;
+            }
+            result => return result,
+        }
+        tries += 1;
+    }
+}
+
+pub(super) fn is_unreadable(error: &StoreError) -> bool {
+    matches!(error, StoreError::Corrupt { .. } | StoreError::NewerFormat { .. })
+}
+
+fn page_after(after: Option<String>) -> Page {
+    Page { after, limit: PAGE_SIZE }
+}
+
+pub(super) fn requests(store: &Store) -> impl Stream<Item = Result<Sources, StoreError>> + Send {
+    stream::try_unfold(Some(page_after(None)), move |page| async move {
+        let Some(page) = page else { return Ok(None) };
+        let (records, next) = retry(|| Space::Requests.list(store, &page)).await?;
+        let mut sources = Sources { is_last: next.is_none(), ..Sources::default() };
+        for record in records {
+            sources.add(record).await?;
+        }
+        Ok(Some((sources, next.map(|next| page_after(Some(next))))))
+    })
+}
+
+pub(super) fn markers(store: &Store) -> impl Stream<Item = Result<Sources, StoreError>> + Send {
+    stream::try_unfold(Some(page_after(None)), move |page| async move {
+        let Some(page) = page else { return Ok(None) };
+        let listed = retry(|| Marker::list(store, &page)).await?;
+        let mut sources = Sources { is_last: listed.next.is_none(), ..Sources::default() };
+        for marker in listed.found {
+            match marker {
+                Ok(marker) => sources.markers.push(marker),
+                Err(error) => sources.unreadable.push(error),
+            }
+        }
+        Ok(Some((sources, listed.next.map(|next| page_after(Some(next))))))
+    })
+}
+
+pub(super) fn indexed(store: &Store) -> impl Stream<Item = Result<Sources, StoreError>> + Send {
+    stream::select(requests(store).boxed(), markers(store).boxed())
+}
+
+/// The stored requests for which `is_wanted` holds.
+pub(super) async fn find_requests(
+    store: &Store,
+    is_wanted: impl Fn(&RequestRecord) -> bool + Send + Sync,
+) -> Result<Vec<RequestRecord>, StoreError> {
+    let (mut pages, mut found) = (requests(store).boxed(), Vec::new());
+    while let Some(page) = pages.try_next().await? {
+        found.extend(page.requests.into_iter().filter(&is_wanted));
+    }
+    Ok(found)
+}
+
+/// Reads every record, and reports how many after each page. The markers come last, one for each id.
+pub(super) fn scanned(
+    store: &Store,
+    on_page: impl FnMut(u64) + Send,
+) -> impl Stream<Item = Result<Sources, StoreError>> + Send {
+    let start = (Some(page_after(None)), BTreeMap::new(), 0, on_page);
+    stream::try_unfold(start, move |(page, mut markers, mut count, mut on_page)| async move {
+        let (Some(page), all) = (page, Filter::default()) else { return Ok(None) };
+        let listing = retry(|| store.list(&all, &page)).await?;
+        let mut sources = Sources { is_last: listing.next.is_none(), ..Sources::default() };
+        count += listing.found.len() as u64;
+        for found in listing.found {
+            sources.add_scanned(store, found, &mut markers).await?;
+        }
+        on_page(count);
+        if sources.is_last {
+            sources.markers = std::mem::take(&mut markers).into_values().collect();
+        }
+        Ok(Some((sources, (listing.next.map(|next| page_after(Some(next))), markers, count, on_page))))
+    })
+}
+
+impl Sources {
+    async fn add_scanned(
+        &mut self,
+        store: &Store,
+        found: Found,
+        markers: &mut BTreeMap<String, Marker>,
+    ) -> Result<(), StoreError> {
+        let (consumer, text) = found.key.split_once(':').unwrap_or_default();
+        let key = Consumer::new(consumer).and_then(|consumer| Key::new(consumer, text)).ok();
+        match (found.stored, key) {
+            (Err(error), _) => {
+                self.unreadable.push(StoreError::Corrupt { what: format!("{}: {error}", found.key) });
+            }
+            (Ok(stored), Some(key)) if assess(Some(&stored), None).state.needs_attention() => {
+                let marker = Marker::of_key(&key);
+                markers.insert(marker.id.clone(), marker);
+            }
+            (Ok(stored), _) if consumer == Space::Requests.consumer().as_str() => {
+                let record = Space::Requests.entry(store, text).map(|at| RequestRecord::of(at, Some(stored)));
+                if let Some(record) = record.and_then(Result::transpose) {
+                    self.add(record).await?;
+                }
+            }
+            _ if consumer == Space::Letters.consumer().as_str() => {
+                markers.entry(text.to_owned()).or_insert_with(|| Marker::of_letter(text));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, record: Result<RequestRecord, StoreError>) -> Result<(), StoreError> {
+        let record = match record {
+            Ok(record) => record.with_head().await,
+            Err(error) => Err(error),
+        };
+        match record {
+            Ok(record) => self.requests.extend(record.map(RequestRecord::without_data)),
+            Err(error) if is_unreadable(&error) => self.unreadable.push(error),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! How far the wakes of a consumer lag behind, so that an event that waits its turn isn't listed as stuck.
+//!
+//! Wakes run roughly in the order in which they are due. So while late ones run, the consumer's time is that of the
+//! oldest, and an event is overdue only once that has passed it. Wakes that are on time write nothing.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::records::RequestRecord;
+use super::wait::OVERDUE_LEASES;
+use crate::document::{self, Document};
+use pushonce_core::key::{Consumer, Key};
+use pushonce_core::lease::{Amend, Entry, First};
+use pushonce_core::store::{Store, StoreError};
+use pushonce_core::time::{duration_micros, micros};
+
+/// A wake is late after this many leases, which is also the length of a window.
+const LATE_LEASES: u32 = 3;
+
+/// The due time of the oldest late wake in the current window and in the one before, because entities and instances
+/// lag by different times.
+#[derive(Debug, Serialize, Deserialize)]
+struct Backlog {
+    window_us: u64,
+    due_us: u64,
+    earlier_due_us: u64,
+}
+
+impl Document for Backlog {
+    const NAME: &str = "a backlog";
+}
+
+/// When this process last wrote the backlog of a route, and the due time that it wrote.
+#[derive(Debug, Default)]
+pub(crate) struct Reporter(Mutex<(u64, u64)>);
+
+impl Reporter {
+    /// Notes that a wake with this due time is being handled. After an error, a listing may only show too much.
+    pub(crate) async fn report(&self, store: &Store, consumer: &Consumer, lease: Duration, due_us: u64) {
+        let (now, lease_us) = (micros(store.clock().wall()), duration_micros(lease));
+        let window = lease_us.saturating_mul(LATE_LEASES.into());
+        {
+            let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_known =
+                now.saturating_sub(last.0) < lease_us / 2 && last.1.saturating_sub(due_us) < lease_us;
+            if now.saturating_sub(due_us) < window || is_known {
+                return;
+            }
+            *last = (now, due_us);
+        }
+        let Some(at) = entry(store, consumer.as_str()) else { return };
+        let written = at.amend(First::Unread, |current, stamp| {
+            let next = match Backlog::unexpired(current).unwrap_or_default() {
+                Some(found) if now.saturating_sub(found.window_us) < window => {
+                    Backlog { due_us: found.due_us.min(due_us), ..found }
+                }
+                found => Backlog {
+                    window_us: now,
+                    due_us,
+                    earlier_due_us: found.map_or(due_us, |found| found.due_us),
+                },
+            };
+            let record = next.new_record(current, lease.saturating_mul(OVERDUE_LEASES), stamp)?;
+            Ok(Amend::Write(Box::new(record.stamped(stamp)), ()))
+        });
+        drop(written.await);
+    }
+}
+
+/// The backlogs that a listing has read.
+#[derive(Default)]
+pub(crate) struct Backlogs(tokio::sync::Mutex<HashMap<String, Option<u64>>>);
+
+impl Backlogs {
+    /// Finds out whether a request whose wake is late waits in a backlog.
+    pub(crate) async fn check(&self, request: &mut RequestRecord) -> Result<(), StoreError> {
+        let overdue_us = request.meta.wait.as_ref().map(|wait| wait.overdue_us);
+        let Some((overdue_us, consumer)) = overdue_us.zip(request.consumer.clone()) else { return Ok(()) };
+        if request.now_us() < overdue_us || !request.is_pending() {
+            return Ok(());
+        }
+        let mut known = self.0.lock().await;
+        if let (false, Some(at)) = (known.contains_key(&consumer), entry(&request.at.store, &consumer)) {
+            let backlog = document::load::<Backlog>(&at).await?;
+            known.insert(consumer.clone(), backlog.map(|found| found.due_us.min(found.earlier_due_us)));
+        }
+        request.is_in_backlog = known.get(&consumer).copied().flatten().is_some_and(|time| time < overdue_us);
+        Ok(())
+    }
+}
+
+fn entry(store: &Store, consumer: &str) -> Option<Entry> {
+    Some(Entry { store: store.clone(), key: Key::new(Consumer::reserved("backlog"), consumer).ok()? })
+}
