@@ -31,8 +31,13 @@ def read_interface(folder: Path) -> dict[str, dict[str, str]]:
 
 
 def only_adds_optional_attributes(old: str, new: str) -> bool:
-    lines = old.splitlines()
-    return [line for line in new.splitlines() if line in lines or " = optional(" not in line] == lines
+    lines, kept, depth = old.splitlines(), [], 0
+    for line in new.splitlines():
+        if depth or (line not in lines and " = optional(" in line):
+            depth += line.count("(") - line.count(")")
+        else:
+            kept.append(line)
+    return kept == lines
 
 
 def find_breaks(commit: str, release: Path, module: str) -> Iterator[str]:

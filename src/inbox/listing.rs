@@ -1,13 +1,14 @@
 //! Finds the open failures: the stored requests, and the keys and dead letters that markers point to.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use super::close::{delete_done, read_work_key};
 use super::failure::OpenFailure;
-use super::sources::{CONCURRENT_READS, Sources, is_unreadable};
+use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable};
 use super::state::{EventState, assess};
 use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterState;
@@ -16,9 +17,6 @@ use super::storage::records::{RequestRecord, Space};
 use crate::document::{read_key, time};
 use pushonce_core::key::Key;
 use pushonce_core::store::{Store, StoreError, Stored};
-
-/// The next page is fetched while the keys of another are read.
-pub(super) const CONCURRENT_PAGES: usize = 2;
 
 /// The result of [`Inbox::failures`](crate::inbox::Inbox::failures).
 #[derive(Debug, Default)]
@@ -47,20 +45,13 @@ pub(super) async fn failures(
     pages: impl Stream<Item = Result<Sources, StoreError>> + Send,
     sweeps: bool,
 ) -> Result<Failures, StoreError> {
-    let backlogs = &Backlogs::default();
-    let read_page = |Sources { requests, markers, unreadable, .. }| async move {
-        let sources = requests.into_iter().map(Ok).chain(markers.into_iter().map(Err));
-        let cases = stream::iter(sources).map(|source| read_case(store, source, backlogs, sweeps));
-        let cases: Vec<_> = cases.buffer_unordered(CONCURRENT_READS).boxed().collect().await;
-        Ok(cases.into_iter().chain(unreadable.into_iter().map(Err)))
-    };
-    let mut pages = pages.map_ok(read_page).try_buffer_unordered(CONCURRENT_PAGES).boxed();
+    let backlogs = Arc::new(Backlogs::default());
+    let mut pages = sources::examine(pages, |page| read_page(store.clone(), page, backlogs.clone(), sweeps));
     let (mut listed, mut by_key) = (Failures::default(), BTreeMap::<Key, Vec<Case>>::new());
     while let Some(cases) = pages.try_next().await? {
         for case in cases {
             match case {
                 Ok((None, case)) => listed.found.extend(case.failure.map(|failure| *failure)),
-                Ok((_, Case { failure: None, marked: None, settled_at: None, is_in_backlog: false })) => {}
                 Ok((Some(key), case)) => {
                     by_key.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(case);
                 }
@@ -74,6 +65,23 @@ pub(super) async fn failures(
     Ok(listed)
 }
 
+/// Leaves out what says nothing.
+async fn read_page(
+    store: Store,
+    Sources { requests, markers, unreadable, .. }: Sources,
+    backlogs: Arc<Backlogs>,
+    sweeps: bool,
+) -> Result<Vec<Result<(Option<Key>, Case), StoreError>>, StoreError> {
+    let sources = requests.into_iter().map(Ok).chain(markers.into_iter().map(Err));
+    let cases = stream::iter(sources).map(|source| read_case(&store, source, &backlogs, sweeps));
+    let mut cases: Vec<_> = cases.buffer_unordered(CONCURRENT_READS).boxed().collect().await;
+    cases.retain(|case| {
+        !matches!(case, Ok((_, Case { failure: None, marked: None, settled_at: None, is_in_backlog: false })))
+    });
+    cases.extend(unreadable.into_iter().map(Err));
+    Ok(cases)
+}
+
 /// The request is read before its key, so a deletion on its version can't miss a later arrival.
 async fn read_case(
     store: &Store,
@@ -83,9 +91,10 @@ async fn read_case(
 ) -> Result<(Option<Key>, Case), StoreError> {
     let (mut request, key) = match source {
         Ok(request) => (Some(request), None),
-        Err(marker) => {
-            (Space::Letters.read(store, &marker.id).await?.map(RequestRecord::without_data), marker.key())
-        }
+        Err(marker) => (
+            Box::pin(Space::Letters.read(store, &marker.id)).await?.map(RequestRecord::without_data),
+            marker.key(),
+        ),
     };
     let key = key.or_else(|| request.as_ref()?.named_key());
     if let Some(request) = &mut request {
@@ -100,10 +109,10 @@ async fn read_case(
     };
     if let Some(request) = request.as_ref().filter(|_| sweeps) {
         if is_tombstone {
-            let _ = request.finish_erasing().await;
+            let _ = Box::pin(request.finish_erasing()).await;
         } else if request.is_from_route() && assess(stored.as_ref(), Some(request)).state == EventState::Done
         {
-            let _ = delete_done(request).await;
+            let _ = Box::pin(delete_done(request)).await;
         }
     }
     let request = request.as_ref();

@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
+use tokio::sync::oneshot;
 
 use super::state::assess;
 use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Filter, Found, Page, Store, StoreError};
+use pushonce_core::task;
 
 /// A page also ends at 4 MiB.
-const PAGE_SIZE: usize = 1000;
+const PAGE_SIZE: usize = 500;
+const CONCURRENT_PAGES: usize = 3;
 /// Enough for a store to batch them.
 pub(super) const CONCURRENT_READS: usize = 64;
 const MAX_TRIES: u32 = 4;
@@ -84,6 +88,28 @@ pub(super) fn indexed(store: &Store) -> impl Stream<Item = Result<Sources, Store
     stream::select(requests(store).boxed(), markers(store).boxed())
 }
 
+/// Examines each page, and yields the results in any order. While further pages are fetched, another thread can do that.
+pub(super) fn examine<'a, T: Send + 'static, F>(
+    pages: impl Stream<Item = Result<Sources, StoreError>> + Send + 'a,
+    examine: impl Fn(Sources) -> F + Send + 'a,
+) -> BoxStream<'a, Result<T, StoreError>>
+where
+    F: Future<Output = Result<T, StoreError>> + Send + 'static,
+{
+    let start = move |page: Sources| {
+        let (is_last, examined) = (page.is_last, examine(page));
+        if is_last {
+            return examined.boxed();
+        }
+        let (sender, result) = oneshot::channel();
+        drop(task::spawn(async { drop(sender.send(examined.await)) }));
+        result
+            .map(|sent| sent.unwrap_or_else(|_| Err(StoreError::unavailable("the listing was interrupted"))))
+            .boxed()
+    };
+    pages.map_ok(start).try_buffer_unordered(CONCURRENT_PAGES).boxed()
+}
+
 /// The stored requests for which `is_wanted` holds.
 pub(super) async fn find_requests(
     store: &Store,
@@ -151,7 +177,8 @@ impl Sources {
 
     async fn add(&mut self, record: Result<RequestRecord, StoreError>) -> Result<(), StoreError> {
         let record = match record {
-            Ok(record) => record.with_head().await,
+            Ok(record) if record.chunks.is_empty() => Ok(Some(record)),
+            Ok(record) => Box::pin(record.with_head()).await,
             Err(error) => Err(error),
         };
         match record {

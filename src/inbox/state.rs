@@ -184,8 +184,8 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
 /// The short digests by which a key may know the request's payload: that of its bytes, and the key's own if their
 /// payloads differ only in formatting.
 fn payload_digests(key: &Record, request: &StoredRequest) -> Vec<String> {
-    let is_equal = request.by_value.as_ref().is_some_and(|value| has_payload_value(key, &value.digest));
-    let equal = key.digest.as_ref().filter(|_| is_equal).map(short_digest);
+    let is_equal = || request.by_value.as_ref().is_some_and(|value| has_payload_value(key, &value.digest));
+    let equal = key.digest.as_ref().filter(|_| is_equal()).map(short_digest);
     request.meta.checked_digest.iter().cloned().chain(equal).collect()
 }
 

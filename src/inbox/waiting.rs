@@ -2,13 +2,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
+use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::close::read_work_key;
-use super::listing::CONCURRENT_PAGES;
 use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable, retry};
 use super::state::pending_wait;
 use super::storage::backlog::Backlogs;
@@ -42,15 +42,16 @@ pub struct Waiting {
 }
 
 /// Finds waiting events, of one consumer or of all.
-pub(super) struct Finder<'a> {
-    store: &'a Store,
-    consumer: Option<&'a str>,
-    backlogs: Backlogs,
+#[derive(Clone)]
+pub(super) struct Finder {
+    store: Store,
+    consumer: Option<String>,
+    backlogs: Arc<Backlogs>,
 }
 
-impl<'a> Finder<'a> {
-    pub(super) fn new(store: &'a Store, consumer: Option<&'a str>) -> Self {
-        Self { store, consumer, backlogs: Backlogs::default() }
+impl Finder {
+    pub(super) fn new(store: &Store, consumer: Option<&str>) -> Self {
+        Self { store: store.clone(), consumer: consumer.map(str::to_owned), backlogs: Arc::default() }
     }
 
     /// The next `limit` events. `convert` can shrink each before the next is read.
@@ -59,22 +60,23 @@ impl<'a> Finder<'a> {
         limit: usize,
         convert: impl Fn(Waiting) -> T + Send + Sync,
     ) -> Result<Vec<T>, StoreError> {
-        let mut pages = sources::requests(self.store).boxed();
+        let mut pages = sources::requests(&self.store).boxed();
         let Some(first) = pages.try_next().await? else { return Ok(Vec::new()) };
         if let Some(found) = self.next_by_timers(&first, limit).await? {
             return Ok(found.into_iter().map(convert).collect());
         }
-        let pages = stream::iter([Ok(first)]).chain(pages).map_ok(|page| self.assess_all(page.requests));
-        let (mut pages, mut found) = (pages.try_buffer_unordered(CONCURRENT_PAGES).boxed(), Vec::new());
+        let pages = stream::iter([Ok(first)]).chain(pages);
+        let (mut pages, mut found) =
+            (sources::examine(pages, |page| self.clone().assess_all(page.requests)), Vec::new());
         while let Some(page) = pages.try_next().await? {
-            found.extend(page.into_iter().map(|waiting| (waiting.due_at, Box::new(convert(waiting)))));
+            found.extend(page.into_iter().map(|waiting| (waiting.due_at, convert(waiting))));
             if found.len() > limit {
-                found.sort_by_key(|(due_at, _)| *due_at);
+                found.sort_unstable_by_key(|(due_at, _)| *due_at);
                 found.truncate(limit);
             }
         }
-        found.sort_by_key(|(due_at, _)| *due_at);
-        Ok(found.into_iter().map(|(_, converted)| *converted).collect())
+        found.sort_unstable_by_key(|(due_at, _)| *due_at);
+        Ok(found.into_iter().map(|(_, converted)| converted).collect())
     }
 
     /// In-process timers sort by time, which spares a large inbox its listing. `None` if they can't fill the list, or
@@ -91,7 +93,7 @@ impl<'a> Finder<'a> {
         {
             return Ok(None);
         }
-        let consumers: BTreeSet<_> = match self.consumer {
+        let consumers: BTreeSet<_> = match &self.consumer {
             Some(name) => Consumer::new(name).into_iter().collect(),
             None => (sampled().filter_map(|request| Consumer::new(request.consumer.as_ref()?).ok()))
                 .chain(self.store.consumers().await?)
@@ -113,7 +115,7 @@ impl<'a> Finder<'a> {
             let last = listing.found.last().and_then(timer::named_time).filter(|_| listing.next.is_some());
             let horizon_us = last.unwrap_or(u64::MAX);
             for found in listing.found {
-                let (named, timer) = (timer::named_time(&found), TimerRecord::listed(self.store, found));
+                let (named, timer) = (timer::named_time(&found), TimerRecord::listed(&self.store, found));
                 unread.extend(
                     timer.map(|timer| Reverse((timer.due_us().or(named), timer.request_id().to_owned()))),
                 );
@@ -133,7 +135,7 @@ impl<'a> Finder<'a> {
                     break;
                 }
                 let requests = try_join_all(ids.iter().map(|id| self.read(id))).await?;
-                found.extend(self.assess_all(requests.into_iter().flatten().collect()).await?);
+                found.extend(self.clone().assess_all(requests.into_iter().flatten().collect()).await?);
                 keep_next(&mut found, limit);
             }
             let Some(next) = listing.next.filter(|_| last.is_some()) else { return Ok(found) };
@@ -143,11 +145,11 @@ impl<'a> Finder<'a> {
 
     /// The event that has parked this key, or one that runs beside it.
     pub(super) async fn under_key(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
-        for key in [key.clone()].into_iter().chain(Restarts::own_keys(self.store, key).await?) {
-            let Some(parked) = read_key(self.store, &key).await?.and_then(|key| key.record.parked()) else {
+        for key in [key.clone()].into_iter().chain(Restarts::own_keys(&self.store, key).await?) {
+            let Some(parked) = read_key(&self.store, &key).await?.and_then(|key| key.record.parked()) else {
                 continue;
             };
-            if let Some(request) = Space::Requests.read(self.store, &parked.waiter.request).await?
+            if let Some(request) = Space::Requests.read(&self.store, &parked.waiter.request).await?
                 && let Some(waiting) = self.assess(request).await?
             {
                 return Ok(Some(waiting));
@@ -157,15 +159,14 @@ impl<'a> Finder<'a> {
     }
 
     fn is_wanted(&self, request: &RequestRecord) -> bool {
-        request.meta.wait.is_some()
-            && self.consumer.is_none_or(|name| request.consumer.as_deref() == Some(name))
+        request.meta.wait.is_some() && (self.consumer.is_none() || request.consumer == self.consumer)
     }
 
     async fn read(&self, id: &str) -> Result<Option<RequestRecord>, StoreError> {
-        unless_unreadable(Space::Requests.read(self.store, id).await)
+        unless_unreadable(Space::Requests.read(&self.store, id).await)
     }
 
-    async fn assess_all(&self, mut requests: Vec<RequestRecord>) -> Result<Vec<Waiting>, StoreError> {
+    async fn assess_all(self, mut requests: Vec<RequestRecord>) -> Result<Vec<Waiting>, StoreError> {
         requests.retain(|request| self.is_wanted(request));
         let found =
             stream::iter(requests).map(|request| async { unless_unreadable(self.assess(request).await) });

@@ -2,8 +2,9 @@
 
 use chrono::{DateTime, Utc};
 use clap::Args;
-use pushonce::inbox::{self, Inbox};
-use serde::Serialize;
+use pushonce::Key;
+use pushonce::inbox::{self, Inbox, WaitReason};
+use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 use crate::key_text::display;
 use crate::list::{Limit, Row, print_many};
@@ -33,17 +34,15 @@ With --json it prints one object per line:
   reason          deferred, sleep, retry-after, backoff (after a failure), duplicate (another event with its key waits)
   step            the name of its sleep";
 
-/// Scripts depend on the names of these fields.
-#[derive(Debug, Serialize)]
+/// There may be very many, so it has no text that can be derived.
+#[derive(Debug)]
 struct Report {
-    id: String,
-    consumer: String,
-    key: String,
-    display: String,
+    id: Box<str>,
+    key: Key,
     due_at: DateTime<Utc>,
     received_at: DateTime<Utc>,
-    reason: &'static str,
-    step: Option<String>,
+    reason: WaitReason,
+    step: Option<Box<str>>,
 }
 
 impl Waiting {
@@ -55,18 +54,35 @@ impl Waiting {
 }
 
 impl Report {
-    fn of(waiting: inbox::Waiting) -> Self {
-        let (consumer, key) = (waiting.key.consumer().as_str(), waiting.key.text());
+    fn of(inbox::Waiting { key, due_at, reason, step, request, .. }: inbox::Waiting) -> Self {
         Self {
-            display: display(consumer, key),
-            consumer: consumer.to_owned(),
-            key: key.to_owned(),
-            due_at: waiting.due_at,
-            received_at: waiting.request.received_at,
-            id: waiting.request.id,
-            reason: waiting.reason.name(),
-            step: waiting.step,
+            id: request.id.into(),
+            key,
+            due_at,
+            received_at: request.received_at,
+            reason,
+            step: step.map(Into::into),
         }
+    }
+
+    fn display(&self) -> String {
+        display(self.key.consumer().as_str(), self.key.text())
+    }
+}
+
+/// Scripts depend on the names of these fields.
+impl Serialize for Report {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("id", &self.id)?;
+        map.serialize_entry("consumer", self.key.consumer().as_str())?;
+        map.serialize_entry("key", self.key.text())?;
+        map.serialize_entry("display", &self.display())?;
+        map.serialize_entry("due_at", &self.due_at)?;
+        map.serialize_entry("received_at", &self.received_at)?;
+        map.serialize_entry("reason", self.reason.name())?;
+        map.serialize_entry("step", &self.step)?;
+        map.end()
     }
 }
 
@@ -74,7 +90,7 @@ impl Row for Report {
     const HEAD: &'static [&'static str] = &["DUE", "REASON", "STEP", "KEY"];
 
     fn cells(&self) -> Vec<String> {
-        let step = self.step.clone().unwrap_or_else(|| "-".to_owned());
-        vec![format_time(Some(self.due_at)), self.reason.to_owned(), step, self.display.clone()]
+        let step = self.step.as_deref().unwrap_or("-").to_owned();
+        vec![format_time(Some(self.due_at)), self.reason.name().to_owned(), step, self.display()]
     }
 }

@@ -10,7 +10,7 @@ use functional::site::Site;
 const ROUNDS: usize = 3;
 
 /// The arguments, and the limit of the time among many sleepers.
-pub(super) const COMMANDS: [(&str, Option<Duration>); 8] = [
+pub(super) const COMMANDS: [(&str, Option<Duration>); 7] = [
     ("keys get reminders:one", None),
     ("keys find reminders:one", None),
     ("replay reminders:one --now --dry-run", None),
@@ -18,7 +18,6 @@ pub(super) const COMMANDS: [(&str, Option<Duration>); 8] = [
     ("waiting --limit 20", Some(Duration::from_secs(1))),
     ("waiting", None),
     ("failures", Some(Duration::from_secs(5))),
-    ("keys erase reminders:other", None),
 ];
 
 /// The median time, and the highest peak in MiB.

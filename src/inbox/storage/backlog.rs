@@ -84,7 +84,7 @@ impl Backlogs {
         }
         let mut known = self.0.lock().await;
         if let (false, Some(at)) = (known.contains_key(&consumer), entry(&request.at.store, &consumer)) {
-            let backlog = document::load::<Backlog>(&at).await?;
+            let backlog = Box::pin(document::load::<Backlog>(&at)).await?;
             known.insert(consumer.clone(), backlog.map(|found| found.due_us.min(found.earlier_due_us)));
         }
         request.is_in_backlog = known.get(&consumer).copied().flatten().is_some_and(|time| time < overdue_us);

@@ -35,9 +35,10 @@ pub fn parse(document: &str) -> Result<(String, Record), StoreError> {
         #[serde(flatten)]
         record: Record,
     }
-    record::readable(document.as_bytes())?;
-    let Read { key, record } =
-        serde_json::from_str(document).map_err(|error| StoreError::Corrupt { what: error.to_string() })?;
+    let Read { key, record } = serde_json::from_str(document).map_err(|error| {
+        record::readable(document.as_bytes()).err().unwrap_or(StoreError::Corrupt { what: error.to_string() })
+    })?;
+    record::understood(record.format)?;
     Ok((key, record))
 }
 
