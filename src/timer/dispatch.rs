@@ -199,8 +199,8 @@ impl Dispatcher {
                     consumer = %self.consumer,
                     id = firing.timer.request_id(),
                     status = response.status().as_u16(),
-                    "a wake has not reached its route: make your middleware pass a request that has the extension \
-                     `pushonce::timer::Wake`. If the path has changed, use `pushonce replay --all --path`"
+                    "a wake has not reached its route: if its path has changed, use `pushonce replay --all --consumer NAME \
+                     --path NEW`. In a Rust app, make your middleware pass the extension `pushonce::timer::Wake`"
                 );
                 firing.timer.back_off(backoff(&firing.timer)).await
             }

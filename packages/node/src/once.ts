@@ -171,13 +171,13 @@ async function runHandler<Data>(
     return call;
   });
   try {
-    const raw = await readData(transport);
+    const { raw, form } = await readData(transport);
     let parsed: { data: Data } | undefined;
     const context = {
       step,
       raw,
       get data() {
-        return (parsed ??= { data: parseData(raw) }).data;
+        return (parsed ??= { data: (form as Data | undefined) ?? parseData(raw) }).data;
       },
     };
     const passedOn: unknown[] = [];
@@ -209,10 +209,11 @@ async function finishSteps(open: Set<Promise<unknown>>): Promise<unknown[]> {
 }
 
 /** The proxy has already taken the data out of its envelope. It now waits for the handler, which may respond early. */
-async function readData(transport: Transport): Promise<Buffer> {
+async function readData(transport: Transport): Promise<{ raw: Buffer; form?: object }> {
   const { status, body } = await transport("GET", "", "hold", "");
   if (status !== 200) throw new StepFailed(`the proxy has no data for this run: ${body.trim() || status}`);
-  return Buffer.from(JSON.parse(body).data, "base64");
+  const { data, form } = JSON.parse(body);
+  return { raw: Buffer.from(data, "base64"), form };
 }
 
 function parseData(raw: Buffer) {

@@ -122,9 +122,9 @@ class _View:
         status, body = transport("GET", "", "", b"")
         if status != 200:
             raise StepFailed(f"the proxy has no data for this run: {body.decode(errors='replace').strip() or status}")
-        data = b64decode(json.loads(body)["data"])
+        message = json.loads(body)
         try:
-            return self._decode(data) if self._decode else None
+            return self._decode(message) if self._decode else None
         except Exception as error:
             # A validation error would quote the data.
             raise ValueError(f"the message's data doesn't match the type of `data` ({type(error).__name__})") from None
@@ -158,9 +158,10 @@ def _build_data_decoder(annotation: Any) -> Decoder:
     if isinstance(annotation, str):
         raise TypeError(f"the type of `data`, {annotation}, must be defined or imported above the handler")
     if annotation in (bytes, str):
-        return bytes if annotation is bytes else bytes.decode
+        convert: Decoder = bytes if annotation is bytes else bytes.decode
+        return lambda message: convert(b64decode(message["data"]))
     decode = build_decoder(Any if annotation is Parameter.empty else annotation, {})
-    return lambda data: decode(json.loads(data))
+    return lambda message: decode(message["form"] if "form" in message else json.loads(b64decode(message["data"])))
 
 
 def _find_source(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[object, Headers]:

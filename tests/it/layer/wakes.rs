@@ -279,6 +279,21 @@ async fn a_login_can_pass_the_wakes_of_the_in_process_timer() {
     assert_eq!((runs.count(), timers(&world).await), (1, vec![]));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_wake_has_the_header_that_a_login_has_set() {
+    let name_user = async |mut request: Request, next: Next| {
+        if request.extensions().get::<Wake>().is_none() {
+            request.headers_mut().insert("x-user-id", "ada".parse().unwrap());
+        }
+        next.run(request).await
+    };
+    let handler = async |headers: http::HeaderMap| assert_eq!(headers["x-user-id"], "ada");
+    let app = app(post(handler), world().layer().deferred()).layer(from_fn(name_user));
+    let timer = ManualTimer::new(&app);
+    push(&app, "m").await;
+    assert_eq!(timer.skip().await[0].outcome, Some(pushonce::Outcome::Ran));
+}
+
 #[cfg(feature = "serve")]
 #[tokio::test(start_paused = true)]
 async fn a_wake_has_connect_info() {

@@ -24,8 +24,7 @@ use crate::BoxError;
 const NO_ROUTE: &str = "no route has this path and method: add one, or use --pass-through";
 const ALIAS: &str =
     "no route has this path, and the service could take it for a guarded one: spell it as its route does";
-const MOVED: &str =
-    "no route has the path of this replay or wake: if it has moved, use `pushonce replay --all --path`";
+const MOVED: &str = "no route has the path of this replay or wake: if it has moved, use `pushonce replay --all --consumer NAME --path NEW`";
 const OTHER_METHOD: &str = "no route has this method on this path: see `guard-methods` and `allow-methods`";
 const UNGUARDED_EVENT: &str =
     "this looks like a push or a webhook, but it has no route, so it is not deduplicated";

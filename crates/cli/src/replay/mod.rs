@@ -113,7 +113,7 @@ fn check_one_path(targets: &[Target]) -> Result<(), &'static str> {
     match targets.iter().filter_map(|target| target.path.as_ref()).collect::<BTreeSet<_>>().len() {
         0 | 1 => Ok(()),
         _ => Err(
-            "these requests came on different paths, and --path would merge them: add a filter, or name their ids",
+            "these requests came on different paths, and --path would merge them: add --consumer or another filter, or name their ids",
         ),
     }
 }

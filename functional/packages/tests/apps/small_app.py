@@ -3,8 +3,10 @@
 import os
 import time
 from pathlib import Path
+from typing import Any
 
 from flask import Flask, request
+from pushonce import Steps, once
 
 app = Flask(__name__)
 LEDGER = Path(os.environ["LEDGER"])
@@ -22,3 +24,9 @@ def job() -> str:
     while not (LEDGER / "go").exists():
         time.sleep(0.01)
     return ""
+
+
+@app.post("/slack")
+@once
+def command(data: dict[str, Any], step: Steps) -> None:
+    step("reply", lambda _: (LEDGER / "replies").write_text(f"{data['text']}\n{len(data['tag'])}\n"))

@@ -307,7 +307,7 @@ impl World {
             }
             Action::List => drop(process.run(operator::list(&store, false)).await),
             Action::Wake { task, bug, is_repeated, trouble } => {
-                self.wake(&task, (bug, is_repeated), fault, trouble).await
+                self.wake(&task, (bug, is_repeated), fault, trouble).await;
             }
             Action::Lose { task } => self.lose(&task),
             Action::Cancel { key } => self.cancel(&key, &process).await,

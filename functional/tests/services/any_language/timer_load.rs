@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::IntoResponse as _;
 use axum::routing::post;
-use functional::process::{Instance, free_port};
+use functional::process::Instance;
 use functional::site::Site;
 use futures_util::{StreamExt as _, stream};
 use pushonce::{Ack, IdempotentLayer, Lease, PubSub};
@@ -56,20 +57,21 @@ async fn the_proxy_runs_four_wakes_at_once_by_default() {
 #[tokio::test]
 async fn an_instance_whose_service_is_down_leaves_its_wakes_to_another() {
     let site = Site::sqlite().await;
-    let (asked, closed) = (Asked::of(&site), format!("http://127.0.0.1:{}", free_port()));
+    let asked = Asked::of(&site);
     let variables = [("PUSHONCE_ROUTES", DEFERRED), ("PUSHONCE_STORE", &asked.variables[0].1)];
-    let sick = Instance::start(
-        "pushonce proxy",
-        "the sick proxy",
-        &[variables[0], variables[1], ("PUSHONCE_TO", &closed)],
-    )
-    .await;
-    defer(&sick, "/", 10).await;
-    sick.process.await_log(LIMIT, "takes no wakes").await;
+    let mut sick = Pair::start(&variables, async |_| [("connection", "close")].into_response()).await;
+    // The health check of this wake still counts for the next ones, which then can't connect.
+    defer(&sick.proxy, "/", 1).await;
+    wait_until("it is done", async || asked.json(&["keys", "get", "jobs:0"]).await.1["status"] == "done")
+        .await;
+    sick.service.abort();
+    assert!((&mut sick.service).await.is_err());
+    defer(&sick.proxy, "/", 10).await;
+    sick.proxy.process.await_log(LIMIT, "takes no wakes").await;
     let healthy = Pair::start(&variables, async |_| status(200)).await;
-    wait_until("all have run", async || healthy.seen().len() == 10).await;
+    wait_until("all have run", async || healthy.seen().len() == 9).await;
     assert_eq!(asked.lines(&["failures"]).await, [] as [Value; 0]);
-    assert_eq!(sick.process.log().matches("takes no wakes").count(), 1);
+    assert_eq!(sick.proxy.process.log().matches("takes no wakes").count(), 1);
 }
 
 #[tokio::test]

@@ -123,15 +123,26 @@ struct WithQueue {
 impl WithQueue {
     /// The queue doesn't exist yet.
     async fn start(routes: (&str, &str)) -> Self {
+        Self::start_as(routes, false).await
+    }
+
+    /// With `is_own` the queue is the route's own, and the shared one never exists.
+    async fn start_as(routes: (&str, &str), is_own: bool) -> Self {
         let emulator =
             std::env::var("CLOUD_TASKS_EMULATOR_HOST").expect("run it with functional/with-servers");
         let port = free_port().to_string();
         let (queue, url) =
             (format!("projects/p/locations/l/queues/q{port}"), format!("http://127.0.0.1:{port}"));
+        let (shared, own) = if is_own {
+            (format!("{queue}-shared"), format!("trials={queue},typo={queue}"))
+        } else {
+            (queue.clone(), String::new())
+        };
         let variables = [
             routes,
             ("PORT", &port),
-            ("PUSHONCE_TIMER_QUEUE", &queue),
+            ("PUSHONCE_TIMER_QUEUE", &shared),
+            ("PUSHONCE_ROUTE_QUEUES", &own),
             ("PUSHONCE_SERVICE_URL", &url),
             ("PUSHONCE_TIMER_SERVICE_ACCOUNT", "push@p.iam.gserviceaccount.com"),
         ];
@@ -189,6 +200,20 @@ async fn without_a_task_nothing_is_acked_before_it_is_done() {
     wait_until("the wake", async || pair.seen().len() == 3).await;
     assert_eq!(queue.call(Method::GET).await["tasks"].as_array().unwrap().len(), 1);
     functional::report::test("tasks-emulator", "a deferred event");
+}
+
+#[tokio::test]
+async fn a_route_with_its_own_queue_runs_nothing_beside_it() {
+    let queue = WithQueue::start_as(DEFERRED, true).await;
+    let pair = &queue.pair;
+    pair.proxy.process.await_log(LIMIT, r#"has a queue for \"typo\""#).await;
+    assert_eq!((outcome(&pair.send(event("a", 0)).await), pair.seen().len()), ((503, "unavailable"), 0));
+    pair.proxy.process.await_log(LIMIT, r#""event":"not-deferred""#).await;
+
+    queue.call(Method::PUT).await;
+    assert_eq!(outcome(&pair.send(event("a", 0)).await), WAITING);
+    wait_until("the wake", async || pair.seen().len() == 1).await;
+    functional::report::test("tasks-emulator", "a route's own queue");
 }
 
 #[tokio::test]

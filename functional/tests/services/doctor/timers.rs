@@ -21,9 +21,8 @@ pub(super) async fn with_timers() -> Setup {
     *setup.google.at(QUEUE) = json!({ "state": "RUNNING", "retryConfig": { "maxAttempts": -1 } });
     setup.google.bind(QUEUE, "roles/cloudtasks.enqueuer", &runner);
     let agent = AGENT.replace("pubsub", "cloudtasks");
-    for member in [&runner, &agent] {
-        setup.google.bind(&account_path(), "roles/iam.serviceAccountUser", member);
-    }
+    *setup.google.policy(&account_path()) =
+        json!({ "bindings": [{ "role": "roles/iam.serviceAccountUser", "members": [runner, agent] }] });
     setup.set_variable("PUSHONCE_ROUTE_QUEUES", &format!("builds={}", &OWN_QUEUE[4..]));
     let limits = json!({ "maxDispatchesPerSecond": 0.5, "maxConcurrentDispatches": 3 });
     *setup.google.at(OWN_QUEUE) =

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use chrono::SecondsFormat;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use pushonce::pubsub::Trace;
 use pushonce::store::BoxError;
@@ -94,6 +95,8 @@ struct Running {
     /// `None` for a message without a key, which keeps no steps.
     lease: Option<Lease>,
     delivery: Option<Delivery>,
+    /// Whether its content type is that of a URL-encoded form.
+    is_form: bool,
     is_strict: bool,
     topics: Topics,
     traceparent: Option<String>,
@@ -198,6 +201,9 @@ impl Runs {
             lease,
             traceparent: Trace::to_continue(request.headers(), delivery.as_ref()),
             delivery,
+            is_form: request.headers().get(CONTENT_TYPE).is_some_and(|media| {
+                media.as_bytes().to_ascii_lowercase().starts_with(b"application/x-www-form-urlencoded")
+            }),
             is_strict,
             topics,
             reported: Mutex::default(),

@@ -7,7 +7,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
 
 use super::protocol::{ErrorResponse, reject};
 use super::publish::publish;
@@ -26,7 +27,29 @@ pub(super) async fn read_data(
     }
     let data = run.delivery.as_ref().map(pushonce::Delivery::data).transpose();
     let data = data.map_err(|error| reject(StatusCode::UNPROCESSABLE_ENTITY, &error.to_string()))?;
-    Ok(Json(json!({ "data": BASE64_STANDARD.encode(data.unwrap_or_default()) })))
+    let data = data.unwrap_or_default();
+    let mut response = json!({ "data": BASE64_STANDARD.encode(&data) });
+    // curl sends JSON with this content type by default.
+    if run.is_form
+        && !matches!(data.trim_ascii_start().first(), None | Some(b'{' | b'['))
+        && serde_json::from_slice::<IgnoredAny>(&data).is_err()
+    {
+        response["form"] = parse_form(&data).into();
+    }
+    Ok(Json(response))
+}
+
+/// A name that is repeated has a list.
+fn parse_form(form: &[u8]) -> Map<String, Value> {
+    let mut fields = Map::new();
+    for (name, value) in form_urlencoded::parse(form) {
+        match fields.entry(name).or_insert(Value::Null) {
+            field @ Value::Null => *field = value.into(),
+            Value::Array(values) => values.push(value.into()),
+            first => *first = json!([first, value]),
+        }
+    }
+    fields
 }
 
 #[derive(Deserialize)]
