@@ -1,5 +1,7 @@
 //! The connections to the service, and its health check.
 
+use std::error::Error as _;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::task::{Context, Poll};
@@ -121,7 +123,14 @@ impl Upstream {
         let check = async {
             if path.is_none() {
                 let connected = HttpConnector::new().call(self.uri(None)).await;
-                return connected.map(drop).map_err(|error| format!("does not respond: {}", chain(&error)));
+                return connected.map(drop).map_err(|error| {
+                    match error.source().and_then(|source| source.downcast_ref()).map(io::Error::kind) {
+                        Some(io::ErrorKind::ConnectionRefused) => {
+                            "does not respond: nothing listens there".to_owned()
+                        }
+                        _ => format!("does not respond: {}", chain(&error)),
+                    }
+                });
             }
             match self.client.get(self.uri(path.cloned())).await {
                 Ok(response) if response.status().as_u16() < 400 => Ok(()),
