@@ -19,7 +19,7 @@
 //!
 //! **Not modelled**, but tested by the simulation: the pauses between tries and their limit of six, the list of
 //! pending completions in a process, waiting for a live holder, the answers to Pub/Sub, the handler's own
-//! transaction, and payload digests. Large values and timers have their own models, in `chunks` and `timers`.
+//! transaction, and payload digests. Large values, timers and signals have their own models.
 
 mod bounds;
 mod chunks;
@@ -37,6 +37,7 @@ mod real;
 mod records;
 mod rules;
 mod runs;
+mod signals;
 mod tests;
 mod timers;
 mod walk;
