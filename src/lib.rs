@@ -101,6 +101,7 @@ pub mod sender;
 mod serve;
 #[doc(hidden)]
 pub mod setting;
+pub mod signal;
 pub mod sizing;
 pub mod store;
 pub mod timer;

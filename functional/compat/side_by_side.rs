@@ -30,6 +30,7 @@ functional::on_servers! {
         the_release_neither_runs_nor_acks_a_parked_key
         the_current_build_finishes_waiting_and_failing_events
         the_release_finishes_waiting_and_failing_events
+        the_release_loses_neither_a_waiter_nor_its_signal
         requests_whose_ids_hash_bytes_are_found
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
@@ -217,6 +218,40 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     }
     for listing in ["failures", "waiting"] {
         assert_eq!(operate_with(site, &writer, listing).await, [Value::Null; 0], "{listing}");
+    }
+}
+
+/// The release acks copies, and takes the wakes. It can't serve a wait, so it fails them and sets their retries.
+async fn the_release_loses_neither_a_waiter_nor_its_signal(site: &Site) {
+    const DAY: &str = r#"{"seconds":86400}"#;
+    let routes = "route = [{ consumer = 'orders', key = '/id', wait = '0s', timers = true }]";
+    let next_run = async |proxy: &Proxy| {
+        let arrival = async { proxy.arrivals.lock().await.recv().await.unwrap() };
+        tokio::time::timeout(proxy::TIMEOUT, arrival).await.unwrap()
+    };
+    let current = start_one(site, &program("pushonce"), routes).await;
+    for order in ["before", "after"] {
+        let run = current.hold(push(order, order)).await;
+        assert_eq!(run.step("POST", "paid?wait", DAY).await.0, 425);
+        assert_eq!(outcome(&run.finish(200).await), (202, "waiting"));
+    }
+    drop(current);
+    assert_eq!(operate(site, "signal orders:before paid 7").await[0]["result"], "sent");
+
+    let old = start_one(site, &release(), routes).await;
+    assert_eq!(outcome(&old.send(push("after", "after")).await), (202, "waiting"));
+    let (request, status) = next_run(&old).await;
+    assert_eq!(proxy::step(&request, "POST", "paid?wait", DAY).await.0, 400);
+    status.send(500).unwrap();
+    while operate_with(site, &release(), "keys list --state failed").await.is_empty() {}
+    drop(old);
+
+    let current = start_one(site, &program("pushonce"), routes).await;
+    assert_eq!(operate(site, "signal orders:after paid 7").await[0]["result"], "sent");
+    for _ in 0..2 {
+        let (request, status) = next_run(&current).await;
+        assert_eq!(proxy::step(&request, "POST", "paid?wait", DAY).await, (200, json!({ "value": 7 })));
+        status.send(200).unwrap();
     }
 }
 

@@ -20,6 +20,8 @@ pages! {
     Steps "steps.md"
     Errors "errors.md"
     Timers "timers.md"
+    Signals "signals.md"
+    Reminders "reminders.md"
     Inbox "inbox.md"
     ApiClients "idempotency-key.md"
     WithoutHttp "without-http.md"

@@ -1,10 +1,11 @@
 //! Stops the work of a key for an operator.
 
 use super::close::{erase_event, read_work_key, sweep};
+use super::spelling::resolve;
 use super::state::{EventState, assess};
 use super::storage::records::Space;
 use super::storage::restarts::Restarts;
-use pushonce_core::__private::KeyHistory;
+use pushonce_core::__private::{KeyHistory, Mailbox};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Entry, Status};
 use pushonce_core::store::{Store, StoreError};
@@ -23,18 +24,18 @@ pub enum Cancelled {
     AlreadyDone,
 }
 
+/// Before its event, a key's text may stand for a plain or a joined key, so both are cancelled.
 pub(super) async fn cancel(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
-    // Before the key itself, whose cancel may close their requests.
     let mut found = Vec::new();
-    for own in Restarts::own_keys(store, key).await? {
-        found.push(cancel_one(store, &own).await?);
+    for key in resolve(store, key).await? {
+        // Before the key itself, whose cancel may close their requests.
+        for key in Restarts::own_keys(store, &key).await?.into_iter().chain([key]) {
+            found.push(cancel_one(store, &key).await?);
+            Mailbox::of(store, &key)?.sweep().await?;
+        }
     }
-    let plain = cancel_one(store, key).await?;
-    found.push(plain);
-    Ok([Cancelled::Running, Cancelled::Unfinished]
-        .into_iter()
-        .find(|open| found.contains(open))
-        .unwrap_or(plain))
+    let open = [Cancelled::Running, Cancelled::Unfinished].into_iter().find(|open| found.contains(open));
+    Ok(open.or(found.pop()).unwrap_or(Cancelled::NotBegun))
 }
 
 async fn cancel_one(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {

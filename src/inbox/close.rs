@@ -6,6 +6,7 @@ use super::storage::marker::Marker;
 use super::storage::records::{self, RequestRecord, Space};
 use super::storage::request::{Closure, StoredRequest};
 use crate::document::{self, Document as _, read_key};
+use pushonce_core::__private::Mailbox;
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError, Stored};
 
@@ -44,6 +45,10 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
 
 /// Returns false if the event has changed.
 pub(crate) async fn delete_done(record: &RequestRecord) -> Result<bool, StoreError> {
+    // First, because after a crash only the request leads to the mailbox.
+    if let Some(key) = record.work_key().filter(|_| record.signal.is_some()) {
+        Mailbox::of(&record.at.store, &key)?.sweep().await?;
+    }
     let is_deleted = record.delete().await?;
     if is_deleted && record.is_in(Space::Letters) {
         Marker::of_letter(&record.id).delete(&record.at.store).await?;

@@ -15,7 +15,7 @@ use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
 use super::storage::request::Binding;
 use crate::document::{self, Document, read_key};
-use pushonce_core::__private::{Blob, KeyHistory, VALUE_LIMIT};
+use pushonce_core::__private::{Blob, KeyHistory, Mailbox, VALUE_LIMIT};
 use pushonce_core::key::spaces::Space as SubmitSpace;
 use pushonce_core::key::{Consumer, Key, join};
 use pushonce_core::lease::{Amend, Entry, First};
@@ -153,6 +153,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
             erase_result(&at, &found).await?;
             records.push(found);
         }
+        Mailbox::of(store, &at.key)?.erase().await?;
     }
     // These have arrived since the listing, or are stored under another key.
     let mut earlier_keys = Vec::new();
@@ -195,6 +196,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
     let mut has_record = found != Cancelled::NotBegun;
     if forgets && found != Cancelled::Running {
         has_record = false;
+        Mailbox::of(store, &holdings.key)?.forget(None).await?;
         for key in holdings.owners().into_iter().chain(reserved("tenants", &holdings.key.in_full())) {
             delete(&entry(key.clone())).await?;
             tokio::time::sleep(EXPIRY_DELAY).await;

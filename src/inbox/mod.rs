@@ -29,6 +29,7 @@ pub(crate) mod reopen;
 pub(crate) mod replay;
 mod search;
 mod sources;
+pub(crate) mod spelling;
 pub(crate) mod state;
 pub(crate) mod storage;
 pub(crate) mod topic;

@@ -53,6 +53,10 @@ impl Inbox {
         Self { store: store.into(), sweeps: true }
     }
 
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Makes listings leave done requests in the store, for a dry run.
     #[doc(hidden)]
     #[must_use]
@@ -168,23 +172,25 @@ impl Inbox {
         Ok(with_lock(&self.store, id, close::discard(self.store.clone(), id.to_owned())).await??)
     }
 
-    /// Like [`Store::reset`], and closes the key's failure unless it has a stored request. The steps stay.
+    /// Like [`Store::reset`], and closes the key's failure unless it has a stored request. The steps and
+    /// signals stay.
     pub async fn reset(&self, key: &Key, force: Force) -> Result<Reset, StoreError> {
         reopen::reset(&self.store, key, force, false).await
     }
 
-    /// Like [`reset`](Self::reset), but drops the recorded steps, so that the next run repeats them.
+    /// Like [`reset`](Self::reset), but drops the recorded steps and the signals, so that the next run repeats them.
     #[doc(alias = "drop_steps")]
     pub async fn restart(&self, key: &Key, force: Force) -> Result<Reset, StoreError> {
         reopen::reset(&self.store, key, force, true).await
     }
 
-    /// Like [`reset`](Self::reset), but drops this one step, so that the next run repeats it.
+    /// Like [`reset`](Self::reset), but drops this one step or signal, so that the next run repeats it.
     ///
     /// # Errors
     /// [`StoreError::Refused`] if the key has no such step.
     pub async fn rerun_step(&self, key: &Key, step: &str, force: Force) -> Result<Reset, StoreError> {
-        self.store.repair_step(key, force, Repair::Rerun(step)).await
+        let reset = self.store.repair_step(key, force, Repair::Rerun(step)).await?;
+        reopen::forget_signals(&self.store, key, reset, Some(step)).await.map(|()| reset)
     }
 
     /// Like [`reset`](Self::reset), and accepts a step whose value could not be stored. Later runs get `null` for it.
@@ -218,24 +224,25 @@ impl Inbox {
         Finder::new(&self.store, None).under_key(key).await
     }
 
-    /// Makes a key done without running the rest of its work, and deletes its steps and stored requests. A key without
-    /// a record is done for 7 days, so this may come before its event. It also stops the events that
-    /// [`from_start`](Replay::from_start) has run beside later work.
+    /// Makes a key done without running the rest of its work, and deletes its steps, signals and stored requests.
+    /// It also stops the events that [`from_start`](Replay::from_start) has run beside later work.
+    ///
+    /// A key without a record is done for 7 days, so an event that comes later is skipped **from its first step**. To skip
+    /// only a reminder, send a [`signal`](Self::signal).
     ///
     /// ```
     /// use pushonce::{IntoKey, inbox::Inbox};
     ///
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> pushonce::Result<()> {
     /// # let store = pushonce::Store::memory();
-    /// // The invoice is paid, so its reminder must not be sent.
-    /// Inbox::new(&store).cancel(&("reminders", "inv-42").into_key()?).await?;
+    /// Inbox::new(&store).cancel(&("exports", "acme", 42).into_key()?).await?;
     /// # Ok(()) }
     /// ```
     pub async fn cancel(&self, key: &Key) -> Result<Cancelled, StoreError> {
         cancel(&self.store, key).await
     }
 
-    /// Removes the attempts, steps, results, stored responses, stored requests and dead letters of these keys.
+    /// Removes the attempts, steps, signals, results, stored responses, stored requests and dead letters of these keys.
     ///
     /// Each key and its event ids stay, so that a late copy is still a duplicate. An unfinished key is
     /// [cancelled](Self::cancel). This reads every record of the store, so pass all keys in one call.

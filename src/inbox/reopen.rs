@@ -2,7 +2,7 @@
 
 use super::state::{Rerun, rerun};
 use super::storage::request::StoredRequest;
-use pushonce_core::__private::{KeyHistory, dismissed, reopened};
+use pushonce_core::__private::{KeyHistory, Mailbox, dismissed, reopened};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
@@ -96,5 +96,21 @@ pub(super) async fn reset(
         });
         amended.await?;
     }
+    if drops_steps {
+        forget_signals(store, key, reset, None).await?;
+    }
     Ok(reset)
+}
+
+/// Lets the waits whose steps a reset has dropped begin again.
+pub(super) async fn forget_signals(
+    store: &Store,
+    key: &Key,
+    reset: Reset,
+    name: Option<&str>,
+) -> Result<(), StoreError> {
+    match reset {
+        Reset::Freed | Reset::Free => Mailbox::of(store, key)?.forget(name).await,
+        Reset::Held { .. } | Reset::Overtaken => Ok(()),
+    }
 }

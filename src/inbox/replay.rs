@@ -141,7 +141,8 @@ impl Replay {
         Self { overrides: Overrides { allows_stale: true, ..self.overrides }, ..self }
     }
 
-    /// Also ends the [sleep](crate::Lease::sleep) that the event is in. Otherwise its handler runs, and sleeps on.
+    /// Also ends the [sleep](crate::Lease::sleep) that the event is in, or lets its wait for a signal time out.
+    /// Otherwise its handler runs, and sleeps on.
     pub fn now(self) -> Self {
         Self { overrides: Overrides { skips_wait: true, ..self.overrides }, ..self }
     }
@@ -294,6 +295,9 @@ impl Replay {
             Some("ran" | "unguarded" | "uncertain") => (ReplayOutcome::Succeeded, None),
             Some("continued") => (ReplayOutcome::Succeeded, Some("its next slice is published".to_owned())),
             Some("waiting") => (ReplayOutcome::Succeeded, Some("it waits for its timer now".to_owned())),
+            Some("stale") if self.read().await?.is_none() => {
+                (ReplayOutcome::AlreadyDone, Some("a newer event has replaced it".to_owned()))
+            }
             Some("stale") => refused(STALE),
             // Another replay may have been rejected just now.
             Some("duplicate") => self

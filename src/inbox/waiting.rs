@@ -31,11 +31,11 @@ const MAX_TIMER_PAGE_SIZE: usize = 4000;
 pub struct Waiting {
     /// Its key.
     pub key: Key,
-    /// When it runs.
+    /// When it runs. For a wait for a signal, that is its deadline.
     pub due_at: DateTime<Utc>,
     /// Why it waits.
     pub reason: WaitReason,
-    /// The name of its sleep.
+    /// The name of its sleep, or of its signal.
     pub step: Option<String>,
     /// Its stored request, without the data.
     pub request: DeadLetterEntry,
@@ -180,7 +180,7 @@ impl Finder {
         let Some((wait, key)) = pending_wait(stored.as_ref(), &request).zip(request.named_key()) else {
             return Ok(None);
         };
-        let (due_at, reason, step) = (time(wait.due_us), wait.reason, wait.step.clone());
+        let (due_at, reason, step) = (time(wait.due_us), request.reason_of(wait), wait.step.clone());
         Ok(Some(Waiting { key, due_at, reason, step, request: request.request.letter.without_data() }))
     }
 }

@@ -233,6 +233,7 @@ impl Config {
 
     fn check_newest(&self) -> Result<(), &'static str> {
         match &self.newest {
+            None if self.supersedes => Err("`supersede` needs it, to know which event is the newer one"),
             Some(_) if self.serialize.is_none() => {
                 Err("it needs `serialize`, which says whose version it is")
             }

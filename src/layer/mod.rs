@@ -72,6 +72,7 @@ mod span;
 mod stored_response;
 mod task_tracking;
 mod timer_options;
+mod version_options;
 pub(crate) mod warnings;
 
 #[doc(hidden)]

@@ -66,6 +66,7 @@ pub(crate) struct Options {
     pub(super) serialize: Option<KeyRule>,
     /// Where an event has its version.
     pub(super) newest: Option<KeyRule>,
+    pub(super) supersedes: bool,
     /// The methods that are guarded beside the sender's own.
     pub(super) methods: Vec<Method>,
     pub(super) duplicate_status: Option<StatusCode>,
@@ -196,6 +197,7 @@ impl IdempotentLayer {
             key: KeyRule::default(),
             serialize: None,
             newest: None,
+            supersedes: false,
             methods: Vec::new(),
             duplicate_status: None,
             explicit: Explicit::default(),
@@ -258,28 +260,6 @@ impl IdempotentLayer {
             self.options.explicit.repeated = Some("serialize");
         }
         self
-    }
-
-    /// Skips an event that is older than the newest that its [entity](Self::serialize) has begun, and acks it as
-    /// [`Stale`](Outcome::Stale). Use it only if each event has the entity's whole state. It implies
-    /// [`allow_replay`](Self::allow_replay).
-    ///
-    /// `version` finds a number or an RFC 3339 time: `"/created"`, or a rule such as
-    /// [`event_time`](crate::event_time). An event without one, or with a time more than a day ahead, gets 422. Equal
-    /// versions run: see [`Lease::is_tie`](crate::Lease::is_tie). A stale event with finished steps becomes a dead letter.
-    ///
-    /// ```
-    /// use pushonce::{IdempotentLayer, Store};
-    ///
-    /// let layer = IdempotentLayer::new("sync", Store::memory()).serialize("/data/object/id").newest("/created");
-    /// assert!(layer.check().is_ok());
-    /// ```
-    ///
-    /// It fails startup without `serialize`, with a joined rule, and with a sender whose responses are replayed.
-    #[doc(alias("out_of_order", "last_write_wins", "stale"))]
-    pub fn newest(mut self, version: impl Into<KeyRule>) -> Self {
-        self.options.newest = Some(version.into());
-        self.allow_replay()
     }
 
     /// Also guards these methods, such as PUT and PATCH. Default: POST, or the methods of the [sender](Self::sender).

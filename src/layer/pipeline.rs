@@ -13,6 +13,7 @@ use http_body::Body;
 use serde::de::IgnoredAny;
 use tracing::{Instrument as _, Span};
 
+use super::admit::entity::wake_replaced;
 use super::admit::finish::{self, Fate};
 use super::admit::gate::Gate;
 use super::admit::keeper::Keeper;
@@ -33,7 +34,7 @@ use super::{span, task_tracking};
 use crate::delivery::{Delivery, GRANT_HEADER, Origin};
 use crate::inbox::storage::lock::{LockError, with_lock};
 use crate::timer::wake::{ack_idle, is_wake};
-use pushonce_core::lease::{RunError, Skip};
+use pushonce_core::lease::{Lease, RunError, Skip};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::task::{Caller, outlive_caller};
@@ -276,6 +277,10 @@ impl Pipeline {
             drop((alias, keeper));
             &event
         };
+        if let Some(replaced) = lease.as_ref().and_then(Lease::replaced_request).filter(|_| config.supersedes)
+        {
+            Box::pin(wake_replaced(config, replaced)).await;
+        }
         match path.zip(event.key()) {
             Some((path, key)) if lease.is_some() => path_collision::note_run(key, path),
             Some((path, key))

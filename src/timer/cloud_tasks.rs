@@ -13,6 +13,7 @@ use super::queue::Queue;
 use super::wake::Timer;
 use crate::delivery::GRANT_HEADER;
 use pushonce_core::__private::env::{Env, clean};
+use pushonce_core::__private::event_name;
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::{disabled, google};
 
@@ -102,6 +103,10 @@ impl Queue for TaskQueue {
             client.create_task().set_parent(&self.name).set_task(task).send().await?;
             Ok(())
         })
+    }
+
+    fn service(&self) -> Option<String> {
+        Some(event_name(&self.url))
     }
 }
 

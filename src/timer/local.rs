@@ -2,6 +2,7 @@
 //!
 //! An instance schedules the timers that it creates itself, so the poll only adds later ones and those of other instances.
 
+use std::collections::HashSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -19,11 +20,13 @@ use super::queue::{NOT_ON_CLOUD_RUN, Queue};
 use super::slots::Slots;
 use super::wake::{Target, Timer, target_of};
 use super::{lock, this_runtime};
+use crate::document::read_key;
 use crate::inbox::storage::timer::{self as record, TimerRecord};
 use pushonce_core::__private::startup;
 use pushonce_core::chain::chain;
 use pushonce_core::disabled::{cloud_run, disabled};
-use pushonce_core::key::Consumer;
+use pushonce_core::key::{Consumer, Key};
+use pushonce_core::random::Id;
 use pushonce_core::store::{BoxError, BoxFuture, Page, Store, StoreError};
 use pushonce_core::time::{duration_micros, micros};
 use pushonce_core::{random, task};
@@ -96,12 +99,24 @@ impl Lane {
         let is_same =
             |lane: &Arc<Self>| lane.store.is(store) && lane.consumer == consumer && lane.runtime == runtime;
         lanes.iter().filter_map(Weak::upgrade).find(is_same).unwrap_or_else(|| {
-            let (is_started, schedules) = Default::default();
-            let (store, slots) = (store.clone(), Slots::new(DEFAULT_CONCURRENCY));
-            let lane = Arc::new(Self { store, consumer, slots, runtime, is_started, schedules });
+            let lane = Self::new(store, consumer);
             lanes.push(Arc::downgrade(&lane));
             lane
         })
+    }
+
+    /// Unless it is registered, it only creates timers for other processes.
+    pub(super) fn new(store: &Store, consumer: Consumer) -> Arc<Self> {
+        let (is_started, schedules) = Default::default();
+        let (store, slots) = (store.clone(), Slots::new(DEFAULT_CONCURRENCY));
+        Arc::new(Self { store, consumer, slots, runtime: this_runtime(), is_started, schedules })
+    }
+
+    /// The lane of a route in this process, preferably one that is started.
+    pub(super) fn find(store: &Store, consumer: &Consumer) -> Option<Arc<Self>> {
+        let lanes: Vec<_> = lock(&LANES).iter().filter_map(Weak::upgrade).collect();
+        let own = lanes.into_iter().filter(|lane| lane.store.is(store) && lane.consumer == *consumer);
+        own.max_by_key(|lane| lane.is_started.load(Ordering::Relaxed))
     }
 
     fn dispatcher(self: &Arc<Self>, target: &Target) -> Dispatcher {
@@ -220,6 +235,25 @@ impl Manual {
 
     /// Sends the wake of each timer as if it were due, the earliest first.
     pub async fn fire_all(&self) -> Result<Vec<Response<Body>>, StoreError> {
+        self.fire(None).await
+    }
+
+    /// The store of the route with this consumer, or else of any.
+    pub fn store_of(&self, consumer: &Consumer) -> Option<Store> {
+        self.lanes.iter().max_by_key(|lane| lane.consumer == *consumer).map(|lane| lane.store.clone())
+    }
+
+    /// Sends the wake of the event that has parked this key, if it is due.
+    pub async fn fire_due(&self, key: &Key) -> Result<Vec<Response<Body>>, StoreError> {
+        let Some(store) = self.store_of(key.consumer()) else { return Ok(Vec::new()) };
+        match read_key(&store, key).await?.and_then(|key| key.record.parked()) {
+            Some(parked) => self.fire(Some((parked.timer, micros(store.clock().wall())))).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// `only` has an id, and a time by which one of its timers must be due. Timers with one id stand for one wait.
+    async fn fire(&self, only: Option<(Id, u64)>) -> Result<Vec<Response<Body>>, StoreError> {
         let mut timers = Vec::new();
         for lane in &self.lanes {
             let (schedule, mut found) = mpsc::channel(tokio::sync::Semaphore::MAX_PERMITS);
@@ -227,9 +261,19 @@ impl Manual {
             timers.extend(std::iter::from_fn(|| Some((lane, found.try_recv().ok()?))));
         }
         timers.sort_by_key(|(_, timer)| timer.not_before_us());
-        let mut responses = Vec::new();
+        if let Some((id, now_us)) = only {
+            timers.retain(|(_, timer)| timer.id() == id);
+            if timers.first().is_some_and(|(_, first)| first.not_before_us() > now_us) {
+                timers.clear();
+            }
+        }
+        let (mut responses, mut fired) = (Vec::new(), HashSet::new());
         for (lane, timer) in timers {
-            if let Fired::Responded(response, _) = lane.dispatcher(&self.target).fire(timer, None).await {
+            if !fired.insert(timer.id()) {
+                timer.delete().await?;
+            } else if let Fired::Responded(response, _) =
+                lane.dispatcher(&self.target).fire(timer, None).await
+            {
                 responses.push(response);
             }
         }

@@ -9,6 +9,7 @@
 #[cfg(feature = "cloud-tasks")]
 mod cloud_tasks;
 pub(crate) mod dispatch;
+pub(crate) mod hasten;
 pub(crate) mod local;
 pub(crate) mod queue;
 pub(crate) mod route;

@@ -35,10 +35,8 @@ impl RouteTimers {
     /// The error says what to correct.
     pub(crate) fn choose(store: &Store, consumer: &str, reads_env: bool) -> Result<Arc<Self>, String> {
         if let Some(env) = reads_env.then(Env::read) {
-            let own = env.timer_queues.clone()?.into_iter().find(|(name, _)| name == consumer);
-            let has_own_queue = own.is_some();
-            match own.map_or_else(|| env.timer[0].clone(), |(_, queue)| queue) {
-                queue if !queue.is_empty() => {
+            match queue_name(&env, consumer)? {
+                (queue, has_own_queue) if !queue.is_empty() => {
                     return Ok(Self::remote(store, consumer, cloud_tasks(queue, env)?, has_own_queue));
                 }
                 _ if env.cloud_run.is_some() => return Err(NOT_ON_CLOUD_RUN.to_owned()),
@@ -82,6 +80,38 @@ impl RouteTimers {
         routes.retain(|route| route.runtime.is_none() || route.runtime == this_runtime());
         routes
     }
+}
+
+/// The consumer's queue of Cloud Tasks or an empty string, and whether that is its own.
+fn queue_name(env: &Env, consumer: &str) -> Result<(String, bool), String> {
+    let own = env.timer_queues.clone()?.into_iter().find(|(name, _)| name == consumer);
+    Ok(own.map_or_else(|| (env.timer[0].clone(), false), |(_, queue)| (queue, true)))
+}
+
+fn remote_routes(store: &Store, consumer: &Consumer) -> impl Iterator<Item = Arc<RouteTimers>> {
+    let routes: Vec<_> = lock(&REMOTE).iter().filter_map(Weak::upgrade).collect();
+    routes.into_iter().filter(move |route| route.store.is(store) && route.consumer == consumer.as_str())
+}
+
+/// Whether this process has a route with timers for this consumer.
+pub(crate) fn has_route(store: &Store, consumer: &Consumer) -> bool {
+    Lane::find(store, consumer).is_some() || remote_routes(store, consumer).next().is_some()
+}
+
+/// A queue whose wakes reach this consumer in the [service](Queue::service) where it waits. No URL is taken from the
+/// store, because write access to that must not redirect a task and its token.
+pub(crate) fn find_queue(
+    store: &Store,
+    consumer: &Consumer,
+    service: Option<&str>,
+) -> Option<Arc<dyn Queue>> {
+    if service.is_none() {
+        return Some(Lane::find(store, consumer).unwrap_or_else(|| Lane::new(store, consumer.clone())));
+    }
+    let from_env = std::iter::once_with(Env::read)
+        .filter_map(|env| cloud_tasks(queue_name(&env, consumer.as_str()).ok()?.0, env).ok());
+    let mut queues = remote_routes(store, consumer).map(|route| route.queue.clone()).chain(from_env);
+    queues.find(|queue| queue.service().as_deref() == service)
 }
 
 /// A mistyped name would leave its route without its limit.

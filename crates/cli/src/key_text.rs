@@ -2,11 +2,9 @@
 
 use pushonce::__private::entity_key;
 use pushonce::{Consumer, Key};
-use pushonce_core::key::{join, split};
+use pushonce_core::key::{SEPARATOR, join, parse_parts, split};
 
 use crate::output::escape;
-
-const SEPARATOR: &str = " | ";
 
 /// `orders:acme | po-123` for the stored `orders:4.acme|6.po-123`.
 pub(crate) fn display(consumer: &str, text: &str) -> String {
@@ -28,27 +26,6 @@ fn display_parts(text: &str) -> Option<String> {
     let part =
         |part: &str| display_parts(part).map_or_else(|| part.to_owned(), |nested| format!("({nested})"));
     Some(split(text)?.into_iter().map(part).collect::<Vec<_>>().join(SEPARATOR))
-}
-
-fn parse_parts(shown: &str) -> String {
-    let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
-    for (at, c) in shown.char_indices() {
-        match c {
-            '(' => depth += 1,
-            ')' => depth = depth.saturating_sub(1),
-            _ if depth == 0 && at >= start && shown[at..].starts_with(SEPARATOR) => {
-                parts.push(&shown[start..at]);
-                start = at + SEPARATOR.len();
-            }
-            _ => {}
-        }
-    }
-    parts.push(&shown[start..]);
-    let part = |part: &str| match part.strip_prefix('(').and_then(|part| part.strip_suffix(')')) {
-        Some(nested) if parts.len() > 1 && nested.contains(SEPARATOR) => parse_parts(nested),
-        _ => part.to_owned(),
-    };
-    join(&parts.iter().copied().map(part).collect::<Vec<_>>())
 }
 
 /// The keys that this text may stand for, the literal one first.

@@ -31,6 +31,7 @@ mod push;
 mod replay;
 mod scan;
 mod schema;
+mod signal;
 mod store;
 mod table;
 mod tasks;
@@ -68,6 +69,7 @@ enum Command {
     Doctor(doctor::Doctor),
     Failures(failures::Failures),
     Waiting(waiting::Waiting),
+    Signal(signal::Signal),
     Replay(replay::Replay),
     Keys(keys::Keys),
     Tasks(tasks::Tasks),
@@ -100,6 +102,7 @@ fn main() -> ExitCode {
         Command::Doctor(doctor) => store::run(doctor.run()),
         Command::Failures(failures) => store::run(failures.run()),
         Command::Waiting(waiting) => store::run(waiting.run()),
+        Command::Signal(signal) => store::run(signal.run()),
         Command::Replay(replay) => store::run(replay.run()),
         Command::Keys(keys) => store::run(keys.run()),
         Command::Tasks(tasks) => store::run(tasks.run()),

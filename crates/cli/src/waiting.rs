@@ -14,7 +14,7 @@ use crate::{BoxError, Output};
 
 /// Lists the events that wait for a timer, the next one first
 ///
-/// `replay --now` runs one at once, and `keys cancel` cancels it. An overdue one is in `failures` instead.
+/// `signal` sends one its signal, `replay --now` runs it at once, and `keys cancel` cancels it. An overdue one is in `failures` instead.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Waiting {
@@ -31,8 +31,8 @@ const HELP: &str = "\
 With --json it prints one object per line:
   id              its stored request
   consumer, key, display, due_at, received_at
-  reason          deferred, sleep, retry-after, backoff (after a failure), duplicate (another event with its key waits)
-  step            the name of its sleep";
+  reason          deferred, sleep, signal, retry-after, backoff (after a failure), duplicate (another event with its key waits)
+  step            the name of its sleep or signal";
 
 /// There may be very many, so it has no text that can be derived.
 #[derive(Debug)]

@@ -64,10 +64,12 @@ pub mod __private {
     };
     pub use crate::lease::machine::{has_other_payload, has_payload_value};
     pub use crate::lease::{
-        Approval, Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, InvalidVersion, MAX_WAIT,
-        OutgoingEvent, Parked, PayloadHint, Repair, Retain, Sleeper, Stale, Terms, Tracking, UnfinishedStep,
-        VALUE_LIMIT, Versioned, Waiter, crash_of, is_step_or_item,
+        Approval, Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, InvalidVersion, MAX_SIGNALS,
+        MAX_WAIT, Mailbox, OutgoingEvent, Parked, PayloadHint, Posted, Repair, Retain, SIGNALS_LIMIT,
+        Sleeper, Stale, Terms, Tracking, UnfinishedStep, VALUE_LIMIT, Versioned, WaitEnd, Waiter, crash_of,
+        is_step_or_item,
     };
+    pub use crate::measure::CONSUMERS as MAX_CONSUMERS;
     pub use crate::operator::reopen::{dismissed, reopened};
     pub use crate::verbs::legacy::LegacyOptions;
     pub use crate::verbs::{Acquired, NotAcquired, acquire};

@@ -1,7 +1,13 @@
 //! `ManualTimer`: skips the waits of a handler.
 
 use axum::Router;
+use axum::response::Response;
 use pushonce::__private::timer::Manual;
+use pushonce::Key;
+use pushonce::inbox::Inbox;
+use pushonce::signal::Signalled;
+use pushonce::store::StoreError;
+use serde::Serialize;
 
 use super::{Answer, fail_test};
 
@@ -38,19 +44,39 @@ impl ManualTimer {
         Self(Manual::new(app))
     }
 
-    /// Ends the current wait of each event: a sleep, a retry's delay, or a deferral. Returns the response to each wake,
-    /// the earliest first. A handler that waits again needs another call.
+    /// Ends the current wait of each event: a sleep, a retry's delay, or a deferral. A wait for a signal times out, unless
+    /// its signal has come. Returns the response to each wake, the earliest first. A handler that waits again needs
+    /// another call.
     ///
     /// # Panics
     /// If the store fails.
     pub async fn skip(&self) -> Vec<Answer> {
-        let fired = Box::pin(self.0.fire_all()).await;
-        let mut answers = Vec::new();
-        for response in
-            fired.unwrap_or_else(|error| fail_test(format_args!("the timers are not listed: {error}")))
-        {
-            answers.push(Answer::read(response).await.unwrap_or_else(|error| fail_test(error)));
-        }
-        answers
+        read_all(Box::pin(self.0.fire_all()).await).await
     }
+
+    /// Sends a signal, and returns the response to its wake. That is `None` unless the handler of this key waits for it
+    /// now. No other wait ends.
+    ///
+    /// # Panics
+    /// If no route has the key's consumer, or the signal is late or invalid.
+    pub async fn signal(&self, key: &Key, name: &str, value: &(impl Serialize + ?Sized)) -> Option<Answer> {
+        let store = self.0.store_of(key.consumer());
+        let inbox = Inbox::new(store.unwrap_or_else(|| fail_test("the app has no route with timers")));
+        let key = Box::pin(inbox.find_addressee(key)).await.unwrap_or_else(|error| fail_test(error));
+        match inbox.signal(&key, name, value).await {
+            Ok(Signalled::Late) => fail_test(format_args!("the signal `{name}` to {key} is late")),
+            Ok(_) => read_all(Box::pin(self.0.fire_due(&key)).await).await.pop(),
+            Err(error) => fail_test(error),
+        }
+    }
+}
+
+async fn read_all(fired: Result<Vec<Response>, StoreError>) -> Vec<Answer> {
+    let mut answers = Vec::new();
+    for response in
+        fired.unwrap_or_else(|error| fail_test(format_args!("the timers are not listed: {error}")))
+    {
+        answers.push(Answer::read(response).await.unwrap_or_else(|error| fail_test(error)));
+    }
+    answers
 }

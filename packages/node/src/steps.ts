@@ -4,9 +4,10 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { PermanentFailure, StepFailed, Waiting } from "./errors.js";
 import { readHeader, requireGuard, truncate, type RequestHeaders, type Run } from "./headers.js";
 import { publish, type PublishOptions } from "./publish.js";
+import { describeSignal, describeTarget, sendToKey, type Cancelled, type Key, type Signalled } from "./signal.js";
 import { findTransport, type Transport } from "./transport.js";
-import { describeFailure, encode, isObservable, type Stored } from "./value.js";
-import { describeEnd, retryAfter, sleep, TOO_EARLY, toSeconds, type Wait } from "./wait.js";
+import { describeFailure, encode, isObservable, type Json, type Stored } from "./value.js";
+import { describeEnd, readTime, retryAfter, sleep, TOO_EARLY, toSeconds, type Time, type Wait } from "./wait.js";
 
 /** The step whose work is running. */
 const outerStep = new AsyncLocalStorage<string>();
@@ -70,7 +71,24 @@ export interface Steps extends Step {
    */
   sleep(name: string, duration: Wait): Promise<void>;
   /** As `sleep`, until a time. The first call's time counts. */
-  sleepUntil(name: string, time: Date): Promise<void>;
+  sleepUntil(name: string, time: Time): Promise<void>;
+  /**
+   * Waits for the signal `name` to this key, as `sleep` does. One that has come earlier is found.
+   *
+   * @returns The signal's unchecked JSON, or true if it has none. Null after the timeout. Every later run gets the same.
+   */
+  waitFor<T = Json>(name: string, timeout: Wait): Promise<T | null>;
+  /**
+   * A step that sends a signal to the handler of another key. The first value of a name counts, and a key's signals are
+   * limited to 32 KiB together.
+   *
+   * @param consumer That of the waiting handler's route.
+   * @returns "late" if the wait has timed out or the key is done. After any other result the handler gets the signal, but
+   * after "delayed" only at its deadline.
+   */
+  signal(consumer: string, key: Key, name: string, value?: unknown): Promise<Signalled>;
+  /** A step that makes another key done, without the rest of its work. An event that comes later is skipped too. */
+  cancel(consumer: string, key: Key): Promise<Cancelled>;
   /** Fails the run by throwing `Waiting`, and has a timer retry it later. */
   retryAfter(wait: Wait): Promise<never>;
   /** Declares that the run may succeed although this step fails. Call it before `each`, which then goes on. */
@@ -98,20 +116,40 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
   const each: Steps["each"] = (name, items, work, options) => track(runEach(transport, accepted, name, items, work, options));
   const publishStep: Steps["publish"] = (name, topic, event, options) => step(name, (id) => publish(transport, id, topic, event, options));
   const acceptFailure = (name: string) => track(accepted.add(name));
-  const sleepStep = (name: string, until: Wait | Date) => track(runSleep(transport, name, until));
-  const waits = { sleep: sleepStep, sleepUntil: sleepStep, retryAfter: retry };
+  const waits: Pick<Steps, "sleep" | "sleepUntil" | "waitFor" | "retryAfter" | "signal" | "cancel"> = {
+    sleep: (name, duration) => track(runSleep(transport, name, () => duration)),
+    sleepUntil: (name, time) => track(runSleep(transport, name, () => readTime(name, time))),
+    waitFor: (name, timeout) => track(runWait(transport, name, timeout)),
+    retryAfter: retry,
+    signal: (consumer, key, name, value) => track(runSend<Signalled>(transport, "signal", () => describeSignal(consumer, key, name, value))),
+    cancel: (consumer, key) => track(runSend<Cancelled>(transport, "cancel", () => describeTarget(consumer, key))),
+  };
   return Object.assign(step, { run: requireGuard(headers), each, publish: publishStep, acceptFailure, ...waits });
 }
 
-async function runSleep(transport: Transport, name: string, until: Wait | Date): Promise<void> {
-  let end;
+/** Sends a request with its outer step. If its arguments are invalid, the step `name` has failed. */
+async function ask<T>(transport: Transport, name: string, describeRequest: () => object, call: (request: object) => Promise<T>) {
+  let request;
   try {
-    end = describeEnd(name, until);
+    request = describeRequest();
   } catch (error) {
     await reportFailure(transport, error, truncate(String(name)));
     throw error;
   }
-  await sleep(transport, name, { ...end, outer: outerStep.getStore() });
+  return call({ ...request, outer: outerStep.getStore() });
+}
+
+async function runSleep(transport: Transport, name: string, until: () => Wait | Date): Promise<void> {
+  await ask(transport, name, () => describeEnd(name, until()), (request) => sleep(transport, name, "sleep", request));
+}
+
+async function runWait(transport: Transport, name: string, timeout: Wait) {
+  const signal = await ask(transport, name, () => describeEnd(name, timeout), (request) => sleep(transport, name, "wait", request));
+  return signal ? (JSON.parse(signal).value ?? true) : null;
+}
+
+function runSend<Result>(transport: Transport, kind: "signal" | "cancel", describeRequest: () => object): Promise<Result> {
+  return ask(transport, kind, describeRequest, (request) => sendToKey<Result>(transport, kind, request));
 }
 
 /** Accepting an item's failure doesn't make up for the items that it has kept from running. */

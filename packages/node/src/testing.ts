@@ -18,11 +18,17 @@ export class FakeProxy {
   readonly ran: string[] = [];
   /** Each event of `step.publish`, with repeats. */
   readonly published: { id: string; topic: string; data: Json; orderingKey: string | null }[] = [];
-  /** The sleep that has ended the last run. The next `deliver` skips it. */
+  /** Each `step.signal`. A key is a list of its parts as strings. */
+  readonly signalled: { consumer: string; key: string[]; name: string; value: Json }[] = [];
+  /** Each `step.cancel`. */
+  readonly cancelled: { consumer: string; key: string[] }[] = [];
+  /** The sleep or the wait that has ended the last run. At the next `deliver` it is over, or has timed out. */
   sleeping: string | undefined;
   /** The seconds after which the last run has asked for a retry. */
   retryAfter: number | undefined;
   readonly #slept = new Set<string>();
+  readonly #signals = new Map<string, string>();
+  readonly #sent = new Set<string>();
   readonly #asking = new Set<string>();
   readonly #outer = new Map<string, string | undefined>();
   readonly #id = randomUUID();
@@ -73,6 +79,13 @@ export class FakeProxy {
     };
   }
 
+  /** Sends a signal, which the next `deliver` finds. Throws if the wait has timed out. */
+  signal(name: string, value: unknown = null): void {
+    if (this.#signals.has(name)) return;
+    if (this.#slept.has(name)) throw new Error(`the signal \`${name}\` is late`);
+    this.#signals.set(name, JSON.stringify({ value }));
+  }
+
   /** The id that the work of this step gets. */
   effectId(step: string): string {
     return createHash("sha256").update(this.#id).update(step).digest("hex");
@@ -95,12 +108,14 @@ export class FakeProxy {
       const { ordering_key: orderingKey, ...event } = JSON.parse(body);
       return { status: 200, body: JSON.stringify({ message_id: String(this.published.push({ ...event, orderingKey })) }) };
     }
+    if (!name && (query === "signal" || query === "cancel")) return this.#send(query, body);
     if (!name && body) this.#noteRetry(JSON.parse(body));
     if (!name) return method === "GET" ? { status: 200, body: JSON.stringify({ data: this.#data }) } : NO_CONTENT;
     const request = method === "POST" ? JSON.parse(body || "{}") : undefined;
+    if (query === "wait" && this.sleeping) return { status: 409, body: "a wait for a signal can't run beside another wait or a sleep" };
     if (request && !request.outer && (this.sleeping || this.retryAfter !== undefined)) return ASLEEP;
     if (request) this.#outer.set(name, request.outer);
-    if (query === "sleep") return this.#sleep(name, request);
+    if (query === "sleep" || query === "wait") return this.#sleep(name, request, query === "wait");
     if (method === "POST") return this.#begin(name, query === "at-most-once");
     this.#open.delete(name);
     if (method === "PUT" && this.#asking.has(name)) return ASLEEP;
@@ -119,10 +134,21 @@ export class FakeProxy {
     for (let step = outer; step && !this.#asking.has(step); step = this.#outer.get(step)) this.#asking.add(step);
   }
 
-  #sleep(name: string, { outer, seconds, until }: { outer?: string; seconds?: number; until?: string }): Reply {
+  #send(kind: "signal" | "cancel", body: string): Reply {
+    const { outer, ...request } = JSON.parse(body);
+    if (!outer && (this.sleeping || this.retryAfter !== undefined)) return ASLEEP;
+    const target = JSON.stringify({ ...request, value: null });
+    if (!this.#sent.has(target)) (kind === "signal" ? this.signalled : this.cancelled).push(request);
+    this.#sent.add(target);
+    return { status: 200, body: JSON.stringify({ result: kind === "signal" ? "sent" : "unfinished" }) };
+  }
+
+  #sleep(name: string, { outer, seconds, until }: { outer?: string; seconds?: number; until?: string }, awaitsSignal: boolean): Reply {
     if (outer) return { status: 409, body: "a sleep can't be inside another step" };
     if (this.#returned.has(name)) return { status: 409, body: "this run has already used its name" };
     this.#returned.add(name);
+    const signal = awaitsSignal ? this.#signals.get(name) : undefined;
+    if (signal) return { status: 200, body: signal };
     if (this.#slept.has(name) || (seconds ?? Date.parse(until ?? "") - Date.now()) <= 0) return NO_CONTENT;
     this.sleeping = name;
     return ASLEEP;

@@ -38,7 +38,23 @@ export function findTransport(url: string | undefined): Transport {
         "if --local is not a loopback address, set PUSHONCE_LOCAL to it for this service too",
     );
   }
+  return connect(host, port, run);
+}
 
+/** For signals outside a run. */
+export function findLocalTransport(): Transport {
+  const [, authority = "", port] = /^(.+):([1-9]\d{0,4})$/.exec(process.env.PUSHONCE_LOCAL?.trim() ?? "") ?? [];
+  const host = authority.replace(/[[\]]/g, "");
+  if (!isIP(host)) {
+    throw new NotGuarded(
+      "the proxy's address is unknown: start this service with `pushonce run`, " +
+        "or set PUSHONCE_LOCAL for both it and the proxy, such as to 127.0.0.1:3001",
+    );
+  }
+  return connect(host, port, "/signals");
+}
+
+function connect(host: string, port: string | undefined, run: string | undefined): Transport {
   return async (method, name, query, body) => {
     const path = `${run}${name && "/"}${encodeURIComponent(name)}${query && "?"}${query}`;
     const headers = { "content-length": Buffer.byteLength(body) };

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from datetime import datetime
 from functools import partial
 from inspect import isawaitable
 from typing import Any, Literal, NoReturn, TypeVar, overload
@@ -14,9 +13,10 @@ from ._each import AcceptedFailures, Item, ItemId, name_items
 from ._headers import Headers, read_header, require_guard
 from ._protocol import ExceptionTypes, StepCall, report_failure, reporting_failure
 from ._publish import publish
+from ._signal import Cancelled, Key, Signalled, cancel_in_run, signal_in_run
 from ._sqlalchemy import watch_sessions, watch_writes
 from ._transport import find_transport
-from ._wait import Wait, retry_after, sleep
+from ._wait import Time, Wait, retry_after, sleep, sleep_until, wait_for
 
 T = TypeVar("T")
 
@@ -152,9 +152,27 @@ class AsyncSteps:
         """As `Steps.sleep`."""
         await _request(sleep, self._transport, name, duration)
 
-    async def sleep_until(self, name: str, time: datetime) -> None:
+    async def sleep_until(self, name: str, time: Time) -> None:
         """As `Steps.sleep_until`."""
-        await _request(sleep, self._transport, name, time)
+        await _request(sleep_until, self._transport, name, time)
+
+    @overload
+    async def wait_for(self, name: str, timeout: Wait, *, returns: type[T]) -> T | None: ...
+
+    @overload
+    async def wait_for(self, name: str, timeout: Wait, *, returns: object = ...) -> Any: ...
+
+    async def wait_for(self, name: str, timeout: Wait, *, returns: object = Any) -> Any:
+        """As `Steps.wait_for`."""
+        return await _request(wait_for, self._transport, name, timeout, returns)
+
+    async def signal(self, consumer: str, key: Key, name: str, value: object = None) -> Signalled:
+        """As `Steps.signal`."""
+        return await _request(signal_in_run, self._transport, consumer, key, name, value)
+
+    async def cancel(self, consumer: str, key: Key) -> Cancelled:
+        """As `Steps.cancel`."""
+        return await _request(cancel_in_run, self._transport, consumer, key)
 
     def retry_after(self, wait: Wait) -> NoReturn:
         """As `Steps.retry_after`. It raises at once, so that a missing `await` can't let its step succeed."""
@@ -165,8 +183,8 @@ class AsyncSteps:
         await asyncio.get_running_loop().run_in_executor(_REQUESTS, self._accepted.add, name)
 
 
-async def _request(send: Callable[..., object], *args: object) -> None:
-    await asyncio.get_running_loop().run_in_executor(_REQUESTS, partial(copy_context().run, send, *args))
+async def _request(send: Callable[..., T], *args: object) -> T:
+    return await asyncio.get_running_loop().run_in_executor(_REQUESTS, partial(copy_context().run, send, *args))
 
 
 class _StepTask(asyncio.Task[Any]):

@@ -90,6 +90,18 @@ class _TrackedSteps(AsyncSteps):
         self._calls.append(super().sleep_until(*args, **kwargs))
         return self._calls[-1]
 
+    def wait_for(self, *args: Any, **kwargs: Any) -> Any:
+        self._calls.append(super().wait_for(*args, **kwargs))
+        return self._calls[-1]
+
+    def signal(self, *args: Any, **kwargs: Any) -> Any:
+        self._calls.append(super().signal(*args, **kwargs))
+        return self._calls[-1]
+
+    def cancel(self, *args: Any, **kwargs: Any) -> Any:
+        self._calls.append(super().cancel(*args, **kwargs))
+        return self._calls[-1]
+
     async def run_forgotten(self) -> None:
         for call in self._calls.copy():
             if getcoroutinestate(call) == CORO_CREATED:

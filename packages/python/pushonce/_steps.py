@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from datetime import datetime
 from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import Any, Literal, NoReturn, TypeVar, overload
@@ -13,9 +12,10 @@ from ._each import AcceptedFailures, Item, ItemId, name_items, run_apart
 from ._headers import Headers, read_header, require_guard
 from ._protocol import ExceptionTypes, StepCall, reporting_failure
 from ._publish import publish
+from ._signal import Cancelled, Key, Signalled, cancel_in_run, signal_in_run
 from ._sqlalchemy import watch_sessions, watch_writes
 from ._transport import find_transport
-from ._wait import Wait, retry_after, sleep
+from ._wait import Time, Wait, retry_after, sleep, sleep_until, wait_for
 
 T = TypeVar("T")
 
@@ -181,9 +181,52 @@ class Steps:
         """
         sleep(self._transport, name, duration)
 
-    def sleep_until(self, name: str, time: datetime) -> None:
-        """As `sleep`, until a time with a time zone. The first call's time counts."""
-        sleep(self._transport, name, time)
+    def sleep_until(self, name: str, time: Time) -> None:
+        """As `sleep`, until a time. The first call's time counts.
+
+        Args:
+            name: Unique among the message's steps.
+            time: A `datetime` or an RFC 3339 string with a time zone, or a Unix time in seconds or milliseconds.
+        """
+        sleep_until(self._transport, name, time)
+
+    @overload
+    def wait_for(self, name: str, timeout: Wait, *, returns: type[T]) -> T | None: ...
+
+    @overload
+    def wait_for(self, name: str, timeout: Wait, *, returns: object = ...) -> Any: ...
+
+    def wait_for(self, name: str, timeout: Wait, *, returns: object = Any) -> Any:
+        """Waits for the signal `name` to this key, as `sleep` does. One that has come earlier is found.
+
+        Args:
+            name: Unique among the message's steps.
+            timeout: Seconds or a `timedelta`, counted from the first call.
+            returns: The type to rebuild from the signal's JSON.
+
+        Returns:
+            The signal's value, or True if it has none. None after the timeout. Every later run gets the same.
+        """
+        return wait_for(self._transport, name, timeout, returns)
+
+    def signal(self, consumer: str, key: Key, name: str, value: object = None) -> Signalled:
+        """A step that sends a signal to the handler of another key. The first value of a name counts.
+
+        Args:
+            consumer: That of the waiting handler's route.
+            key: Its key, or a tuple of the parts of a joined key.
+            name: What it passes to `wait_for`.
+            value: Anything that can be a step's value. A key's signals are limited to 32 KiB together.
+
+        Returns:
+            "late" if the wait has timed out or the key is done. After any other result the handler gets the signal,
+            but after "delayed" only at its deadline.
+        """
+        return signal_in_run(self._transport, consumer, key, name, value)
+
+    def cancel(self, consumer: str, key: Key) -> Cancelled:
+        """A step that makes another key done, without the rest of its work. An event that comes later is skipped too."""
+        return cancel_in_run(self._transport, consumer, key)
 
     def retry_after(self, wait: Wait) -> NoReturn:
         """Fails the run by raising `Waiting`, and has a timer retry it after these seconds or this `timedelta`."""

@@ -31,8 +31,21 @@ def find_transport(url: str | None) -> Transport:
             "the header `pushonce-steps` is not the URL of a local proxy: "
             "if --local is not a loopback address, set PUSHONCE_LOCAL to it for this service too"
         )
-    host, port, path = match[1].strip("[]"), int(match[2]), match[3]
+    return _connect(match[1].strip("[]"), int(match[2]), match[3])
 
+
+def find_local_transport() -> Transport:
+    """For signals outside a run."""
+    host, _, port = os.environ.get("PUSHONCE_LOCAL", "").strip().rpartition(":")
+    if not port.isdecimal() or not _can_be_proxy(host, int(port)):
+        raise NotGuarded(
+            "the proxy's address is unknown: start this service with `pushonce run`, "
+            "or set PUSHONCE_LOCAL for both it and the proxy, such as to 127.0.0.1:3001"
+        )
+    return _connect(host.strip("[]"), int(port), "/signals")
+
+
+def _connect(host: str, port: int, path: str) -> Transport:
     def send(method: str, name: str, query: str, body: bytes) -> tuple[int, bytes]:
         target = f"{path}{'/' if name else ''}{quote(name, safe='')}{'?' if query else ''}{query}"
         try:

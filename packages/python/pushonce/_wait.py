@@ -1,30 +1,83 @@
-"""Sleeps and later retries, in the proxy's protocol."""
+"""Sleeps, waits for signals and later retries, in the proxy's protocol."""
 
 import json
-from datetime import datetime, timedelta
+import re
+from datetime import datetime, timedelta, timezone
 from math import isfinite
-from typing import NoReturn
+from typing import Any, NoReturn
 
+from ._decode import build_decoder
 from ._errors import Retrying, StepFailed, Waiting
 from ._protocol import OUTER_STEP, TOO_EARLY, reporting_failure
 from ._transport import Transport
 
 Wait = float | timedelta
+Time = datetime | str | float
+
+_MAX_WAIT_SECONDS = 366 * 86_400
+_MIN_MILLISECONDS = 1e11
+"""As seconds this would be in the year 5138."""
 
 
 def sleep(transport: Transport, name: str, until: Wait | datetime) -> None:
     """Returns once the sleep is over."""
     with reporting_failure(transport, name):
-        if not isinstance(name, str) or not name:
-            raise TypeError("the name of a sleep must be a string that is not empty")
+        _check_name(name)
         if isinstance(until, datetime) and until.utcoffset() is None:
             raise ValueError(f"{name}: the time needs a time zone, such as `tzinfo=timezone.utc`")
         time = {"until": until.isoformat()} if isinstance(until, datetime) else {"seconds": _to_seconds(until)}
-    status, body = transport("POST", name, "sleep", json.dumps({**time, "outer": OUTER_STEP.get()}).encode())
+    _begin(transport, name, "sleep", time)
+
+
+def sleep_until(transport: Transport, name: str, time: Time) -> None:
+    with reporting_failure(transport, name):
+        until = _read_time(name, time)
+    sleep(transport, name, until)
+
+
+def wait_for(transport: Transport, name: str, timeout: Wait, returns: Any) -> Any:
+    with reporting_failure(transport, name):
+        _check_name(name)
+        decode, seconds = build_decoder(returns, {}), _to_seconds(timeout)
+    if not (body := _begin(transport, name, "wait", {"seconds": seconds})):
+        return None
+    with reporting_failure(transport, name):
+        try:
+            value = decode(json.loads(body)["value"])
+        except Exception as error:
+            # A validation error would quote the value.
+            raise StepFailed(f"{name}: the signal's value doesn't match `returns` ({type(error).__name__})") from None
+    return True if value is None else value
+
+
+def _begin(transport: Transport, name: str, kind: str, end: dict[str, Any]) -> bytes:
+    status, body = transport("POST", name, kind, json.dumps({**end, "outer": OUTER_STEP.get()}).encode())
     if status == TOO_EARLY:
         raise Waiting(f"{name}: the run sleeps")
-    if status != 204:
+    if status not in (200, 204):
         raise StepFailed(f"{name}: {body.decode(errors='replace').strip() or f'status {status}'}")
+    return body
+
+
+def _check_name(name: object) -> None:
+    if not isinstance(name, str) or not name:
+        raise TypeError("the name of a sleep must be a string that is not empty")
+
+
+def _read_time(name: str, time: object) -> Wait | datetime:
+    """A `timedelta` or a small number is a duration, as for `sleep`."""
+    if isinstance(time, str) and re.fullmatch(r"\d{10,}(\.\d+)?", time, re.ASCII):
+        time = float(time)
+    if isinstance(time, datetime | timedelta):
+        return time
+    if isinstance(time, int | float) and not isinstance(time, bool) and isfinite(time):
+        seconds = time / 1000 if time >= _MIN_MILLISECONDS else time
+        return datetime.fromtimestamp(seconds, timezone.utc) if time > _MAX_WAIT_SECONDS else time
+    if isinstance(time, str) and (match := re.fullmatch(r"(.+[Tt ][\d:]+)(?:\.(\d+))?(?:[Zz]|([+-][\d:]+))", time.strip())):
+        # Python 3.10 reads neither `Z` nor nanoseconds.
+        fraction = f".{match[2][:6]:0<6}" if match[2] else ""
+        return datetime.fromisoformat(f"{match[1]}{fraction}{match[3] or '+00:00'}")
+    raise TypeError(f"{name}: the time must be a `datetime` or an RFC 3339 string with a time zone, or a Unix time")
 
 
 def retry_after(transport: Transport, wait: Wait) -> NoReturn:

@@ -34,10 +34,15 @@ class FakeProxy:
         self.published: list[dict[str, Any]] = []
         """The `id`, `topic`, `data` and `ordering_key` of each event of `step.publish`, with repeats."""
         self.sleeping: str | None = None
-        """The sleep that has ended the last run. The next `deliver` skips it."""
+        """The sleep or the wait that has ended the last run. At the next `deliver` it is over, or has timed out."""
+        self.signalled: list[dict[str, Any]] = []
+        """The `consumer`, `key`, `name` and `value` of each `step.signal`. A key is a list of its parts as strings."""
+        self.cancelled: list[dict[str, Any]] = []
+        """The `consumer` and `key` of each `step.cancel`."""
         self.retry_after: float | None = None
         """The seconds after which the last run has asked for a retry."""
         self._slept: set[str] = set()
+        self._signals: dict[str, bytes] = {}
         self._asking: set[str] = set()
         self._outer: dict[str, str | None] = {}
         self._data = data if isinstance(data, bytes | None) else encode(data)
@@ -80,6 +85,13 @@ class FakeProxy:
                 **({"pushonce-tie": "true"} if tie else {}),
             }
 
+    def signal(self, name: str, value: object = None) -> None:
+        """Sends a signal, which the next `deliver` finds. Raises `ValueError` if the wait has timed out."""
+        with self._lock:
+            if name in self._slept and name not in self._signals:
+                raise ValueError(f"the signal `{name}` is late")
+            self._signals.setdefault(name, encode(value))
+
     def effect_id(self, step: str) -> str:
         """The id that the work of this step gets."""
         return sha256(self._id.bytes + step.encode()).hexdigest()
@@ -99,6 +111,8 @@ class FakeProxy:
             if (name, query) == ("", "publish"):
                 self.published.append(json.loads(body))
                 return 200, json.dumps({"message_id": str(len(self.published))}).encode()
+            if not name and query in ("signal", "cancel"):
+                return self._send(query, json.loads(body))
             if not name:
                 self._note_retry(json.loads(body or "{}"))
                 message = json.dumps({"data": b64encode(self._data or b"").decode()})
@@ -109,8 +123,8 @@ class FakeProxy:
                 return _RUN_ENDED
             if method == "POST":
                 self._outer[name] = json.loads(body or "{}").get("outer")
-                is_waiting = self.sleeping or self.retry_after is not None or query == "sleep"
-                reply = self._sleep(name, query == "sleep", json.loads(body or "{}")) if is_waiting else None
+                is_waiting = self.sleeping or self.retry_after is not None or query in ("sleep", "wait")
+                reply = self._sleep(name, query, json.loads(body or "{}")) if is_waiting else None
                 return reply or self._begin(name, query == "at-most-once")
             self._open.discard(name)
             if method == "PUT" and name in self._asking:
@@ -131,13 +145,26 @@ class FakeProxy:
                 self._asking.add(step)
                 step = self._outer.get(step)
 
-    def _sleep(self, name: str, is_sleep: bool, request: dict[str, Any]) -> tuple[int, bytes] | None:
+    def _send(self, kind: str, request: dict[str, Any]) -> tuple[int, bytes]:
+        if not request.pop("outer") and (self.sleeping or self.retry_after is not None):
+            return 425, b"the run waits"
+        sent = self.signalled if kind == "signal" else self.cancelled
+        if all({**earlier, "value": None} != {**request, "value": None} for earlier in sent):
+            sent.append(request)
+        return 200, json.dumps({"result": "sent" if kind == "signal" else "unfinished"}).encode()
+
+    def _sleep(self, name: str, query: str, request: dict[str, Any]) -> tuple[int, bytes] | None:
+        is_sleep = query in ("sleep", "wait")
+        if query == "wait" and self.sleeping:
+            return 409, b"a wait for a signal can't run beside another wait or a sleep"
         if request.get("outer"):
             return (409, b"a sleep can't be inside another step") if is_sleep else None
         if is_sleep and not self.sleeping and self.retry_after is None:
             if name in self._returned:
                 return 409, b"this run has already used its name"
             self._returned.add(name)
+            if query == "wait" and name in self._signals:
+                return 200, b'{"value": %b}' % self._signals[name]
             until = datetime.fromisoformat(request["until"]).timestamp() if "until" in request else None
             if name in self._slept or (request["seconds"] if until is None else until - time()) <= 0:
                 return 204, b""

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::http::Format;
 use super::letter::{DeadLetterEntry, DeadLetterState, Source};
-use super::wait::Wait;
+use super::wait::{Awaited, Wait, WaitReason};
 use crate::canonical;
 use crate::document::{self, Document};
 use pushonce_core::__private::{Blob, UrlTag, Waiter, event_name};
@@ -26,6 +26,9 @@ pub(crate) struct StoredRequest {
     /// A hash of its entity under `serialize`, if it has waited.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) entity: Option<String>,
+    /// The last signal that it has waited for.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) signal: Option<Box<Awaited>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) grants: Vec<Grant>,
     /// The chunks of a removed payload, until they are blanked.
@@ -215,6 +218,7 @@ impl From<DeadLetterEntry> for StoredRequest {
             meta: Metadata::default(),
             by_value: None,
             entity: None,
+            signal: None,
             grants: Vec::new(),
             erasing: Vec::new(),
         }
@@ -260,7 +264,15 @@ impl StoredRequest {
         (meta.error, meta.busy_until_age_ms, meta.carried, meta.wait) = (None, None, Vec::new(), None);
         (meta.flags.is_final, meta.flags.is_done) = (closure == Closure::Discarded, closure == Closure::Done);
         let letter = DeadLetterEntry { state: DeadLetterState::Discarded, ..self.letter.without_payload() };
-        Self { letter, meta, by_value: self.by_value, entity: None, grants: Vec::new(), erasing }
+        Self {
+            letter,
+            meta,
+            by_value: self.by_value,
+            entity: None,
+            signal: None,
+            grants: Vec::new(),
+            erasing,
+        }
     }
 
     pub(crate) fn blobs(&self) -> Vec<Blob> {
@@ -344,6 +356,17 @@ impl StoredRequest {
 
     pub(crate) fn name(&self) -> Option<String> {
         self.meta.name.clone().or_else(|| self.source_message_id.as_deref().map(event_name))
+    }
+
+    /// The signal that ends its current wait.
+    pub(crate) fn awaited(&self) -> Option<&Awaited> {
+        let wait = self.meta.wait.as_ref().filter(|wait| wait.reason == WaitReason::Sleep)?;
+        self.signal.as_deref().filter(|signal| wait.step.as_ref() == Some(&signal.name))
+    }
+
+    /// The reason of its `wait`, which tells a sleep from a wait for a signal.
+    pub(crate) fn reason_of(&self, wait: &Wait) -> WaitReason {
+        if self.awaited().is_some() { WaitReason::Signal } else { wait.reason }
     }
 
     /// What a key that it parks calls it.

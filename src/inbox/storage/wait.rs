@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use pushonce_core::key::spaces::hash;
+use pushonce_core::random::Id;
 
-/// Each delivery of a sender that creates a timer adds a secret.
+/// Each delivery of a sender that creates a timer adds a secret, and so does each signal.
 const MAX_SECRETS: usize = 16;
 /// A wake is overdue after this many leases.
 pub(crate) const OVERDUE_LEASES: u32 = 10;
@@ -24,6 +25,8 @@ pub enum WaitReason {
     Backoff,
     /// Another event with its key waits.
     Duplicate,
+    /// Its handler waits for a signal.
+    Signal,
     /// A reason of a newer release.
     #[serde(other)]
     Unknown,
@@ -38,6 +41,7 @@ impl WaitReason {
             Self::RetryAfter => "retry-after",
             Self::Backoff => "backoff",
             Self::Duplicate => "duplicate",
+            Self::Signal => "signal",
             Self::Unknown => "unknown",
         }
     }
@@ -63,6 +67,17 @@ pub(crate) struct Wait {
     pub(crate) secrets: Vec<String>,
 }
 
+/// What a signal's sender needs to wake a request. Its [`Wait`] is stored as a sleep, which release 0.1.2 keeps intact.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Awaited {
+    pub(crate) name: String,
+    /// The id with which its key is about to be parked.
+    pub(crate) timer: Id,
+    /// What its queue calls the service. `None` for the in-process timer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) service: Option<String>,
+}
+
 impl Wait {
     pub(crate) fn accepts(&self, secret: &str) -> bool {
         self.secrets.contains(&hash(secret))
@@ -79,14 +94,22 @@ impl Wait {
             }),
         };
         for secret in &self.secrets {
-            if !wait.secrets.contains(secret) {
-                wait.secrets.push(secret.clone());
+            if self.reason.parks() {
+                wait.secrets.retain(|known| known != secret);
+                wait.secrets.insert(0, secret.clone());
             }
-        }
-        // The first secret stays, because its timers are most likely the ones that have parked the key.
-        if wait.secrets.len() > MAX_SECRETS {
-            wait.secrets.remove(1);
+            wait.add_secret(secret.clone());
         }
         wait
+    }
+
+    /// The first secret stays, because its timer has parked the key.
+    pub(crate) fn add_secret(&mut self, hash: String) {
+        if !self.secrets.contains(&hash) {
+            self.secrets.push(hash);
+        }
+        if self.secrets.len() > MAX_SECRETS {
+            self.secrets.remove(1);
+        }
     }
 }

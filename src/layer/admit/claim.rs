@@ -60,13 +60,15 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
                 name: event_name(&name),
                 ttl: config.settings.ttl,
                 allows_stale,
+                request: (config.supersedes && config.queue().is_some()).then(|| keeper.id(event)),
             })
         }),
     }
 }
 
-/// For a duplicate that no claim has compared with its key.
-pub(super) fn warn_of_other_payload(config: &Config, event: &Event, done: &Record) {
+/// Logs what is surprising about a duplicate that no claim has compared with its key.
+pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
+    event.key().inspect(|key| done.warn_if_cancelled(key));
     if let Some((hint, job)) = payload_hint(config, event).zip(event.job.as_ref()) {
         hint.compare(&job.entry.key, done, &job.note);
     }

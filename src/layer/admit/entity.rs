@@ -1,15 +1,25 @@
 //! The last part of admission under `serialize`: the entity of an event without a key, and the event's version.
 
+use std::time::Duration;
+
 use http::request::Parts;
+use tokio::time::timeout;
 
 use super::claim;
 use super::keeper::Keeper;
+use crate::inbox::close::read_work_key;
+use crate::inbox::storage::records::Space;
+use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::rejection::Rejection;
+use crate::timer::hasten::hasten;
 use pushonce_core::__private::{Acquired, ClaimOptions, KeyHistory, NotAcquired, Stale};
 use pushonce_core::lease::{AttemptOutcome, RunError};
 use pushonce_core::store::Record;
 use pushonce_core::task::Caller;
+
+/// How long a response waits for the wake of a replaced event.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An extension by which the proxy says that the handler is in another process, which can outlive this one.
 #[derive(Debug, Clone, Copy)]
@@ -34,14 +44,16 @@ pub(super) async fn admit(
         };
     };
     let Some(stale) = acquired.stale().cloned() else { return Ok(Some(acquired)) };
-    let key = acquired.record();
+    let (key, supersedes) = (acquired.record(), keeper.config.supersedes);
     match stale {
+        Stale::Tie if supersedes => close_replaced(acquired, head, event).await,
         Stale::Tie | Stale::OtherSteps { .. } => return Ok(Some(acquired)),
         Stale::Incomparable { .. } => acquired.give_back().await,
         // The key's steps and failures are those of another event.
         Stale::Older { .. } if options.versioned.is_some_and(|own| own.other_steps(key).is_some()) => {
             acquired.give_back().await;
         }
+        Stale::Older { .. } if supersedes => close_replaced(acquired, head, event).await,
         Stale::Older { .. }
             if key.has_effects()
                 || may_have_outlived_its_lease(head, key)
@@ -53,6 +65,38 @@ pub(super) async fn admit(
         Stale::Older { .. } => acquired.dismiss().await,
     }
     Err(reject(Box::new(stale)))
+}
+
+async fn close_replaced(acquired: Acquired, head: &Parts, event: &Event) {
+    if may_have_outlived_its_lease(head, acquired.record()) {
+        tracing::warn!(
+            key = event.key().map(ToString::to_string),
+            "a newer event has replaced this one, whose handler may have continued after a timeout or a crash: unless its \
+             writes are conditional on the version, check the entity's state"
+        );
+    }
+    acquired.dismiss().await;
+}
+
+/// Wakes the event that a newer one has replaced, so that it closes now. Otherwise its own timer does that.
+pub(in crate::layer) async fn wake_replaced(config: &Config, id: &str) {
+    let wake = async {
+        let (Some(queue), Some(request)) = (config.queue(), Space::Requests.read(&config.store, id).await?)
+        else {
+            return Ok(());
+        };
+        // Routes that share a scope share their entities.
+        let is_own = request.is_pending() && request.consumer.as_deref() == Some(config.consumer.as_str());
+        match read_work_key(&request).await?.and_then(|key| key.record.parked()) {
+            Some(parked) if is_own && parked.waiter == request.waiter() => {
+                hasten(&request, parked.timer, queue, |_| false, WAKE_TIMEOUT).await
+            }
+            _ => Ok(()),
+        }
+    };
+    if !matches!(timeout(WAKE_TIMEOUT, wake).await, Ok(Ok(()))) {
+        tracing::info!(id, "a replaced event is listed as waiting until its timer closes it");
+    }
 }
 
 /// Whether the key's history began after this event first arrived, which has dropped any steps that it had.

@@ -16,7 +16,7 @@ use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records::{RequestRecord, Space};
 use crate::inbox::storage::request::StoredRequest;
 use crate::layer::read::key::Event;
-use pushonce_core::__private::{DEAD_LETTER_TTL, PayloadHint};
+use pushonce_core::__private::{DEAD_LETTER_TTL, Mailbox, PayloadHint};
 use pushonce_core::chain::chain;
 use pushonce_core::key::{Key, hidden};
 use pushonce_core::lease::{History, Lease};
@@ -86,9 +86,16 @@ pub(in crate::layer) async fn finish(
     let limit = if keeper.is_restored { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
     let (has_lease, has_history) = (lease.is_some(), has_history(lease));
     let completed = lease.and_then(Lease::take_completed);
+    // Otherwise the deletion of its request sweeps the mailbox.
+    let must_sweep =
+        lease.is_some_and(Lease::has_signals) && keeper.open_record().is_none_or(|own| own.signal.is_none());
     let update = async move {
         let (keeper, event) = (&mut keeper, &*event);
         let is_done = matches!(fate, Fate::Succeeded | Fate::Incomplete) || event.is_done;
+        if let Some(key) = event.key().filter(|_| must_sweep && is_done) {
+            let swept = Box::pin(async { Mailbox::of(&keeper.config.store, key)?.sweep().await });
+            swept.await.unwrap_or_else(|error| warn_outdated(Some(key), &error));
+        }
         let updated = match fate {
             _ if is_done && !complete(alias).await => Ok(()),
             Fate::Succeeded => Box::pin(delete_succeeded(keeper, event, has_history, completed)).await,

@@ -213,8 +213,7 @@ impl Gate<'_> {
                     self.event.is_done = true;
                     // No claim compares the payloads. A replay's operator is told who did the work.
                     let by = by.filter(|key| !self.event.delivery.is_replay() && key.has_succeeded());
-                    by.iter()
-                        .for_each(|key| claim::warn_of_other_payload(self.config, self.event, &key.record));
+                    by.iter().for_each(|key| claim::warn_of_duplicate(self.config, self.event, &key.record));
                     let conflict = by.is_some_and(|key| arrival.conflicts_with(&key.record));
                     return Err(if conflict { Acked::DoneWithOtherPayload } else { Acked::Done }.into());
                 }
@@ -222,7 +221,7 @@ impl Gate<'_> {
                     if let Keys::Bound(Some(key)) = &found.keys
                         && !key.record.is_rejected()
                     {
-                        claim::warn_of_other_payload(self.config, self.event, &key.record);
+                        claim::warn_of_duplicate(self.config, self.event, &key.record);
                     }
                     return Err(skip.into());
                 }

@@ -8,16 +8,17 @@ use super::keeper::Keeper;
 use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::records::RequestRecord;
 use crate::inbox::storage::request::StoredRequest;
-use crate::inbox::storage::wait::{OVERDUE_LEASES, Wait, WaitReason};
+use crate::inbox::storage::wait::{Awaited, OVERDUE_LEASES, Wait, WaitReason};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
-use crate::timer::wake::{Timer, Token};
+use crate::timer::queue;
+use crate::timer::wake::Token;
 use pushonce_core::__private::Parked;
-use pushonce_core::chain::chain;
 use pushonce_core::key::spaces::hash;
-use pushonce_core::random;
+use pushonce_core::lease::Lease;
+use pushonce_core::random::{self, Id};
 use pushonce_core::store::StoreError;
-use pushonce_core::time::{answer_within, duration_micros, micros};
+use pushonce_core::time::{duration_micros, micros};
 
 /// A longer wait takes several timers. Each wake renews the request and the chunks, and Cloud Tasks keeps a task for 31
 /// days at most.
@@ -50,6 +51,7 @@ pub(super) struct Prepared {
     pub(super) wait: Wait,
     at_us: u64,
     secret: String,
+    timer: Id,
 }
 
 /// Why the event must not be acked for a timer, with the remedy.
@@ -97,7 +99,9 @@ pub(super) async fn wait_behind(
 ) -> Result<(), StoreError> {
     let pause = duration_micros(random::jitter(keeper.config.settings.lease));
     let due_us = parked.wake_us.max(keeper.now_us()).saturating_add(pause);
-    schedule(keeper, event, Plan { reason: WaitReason::Duplicate, step: None, due_us }, None).await.map(drop)
+    schedule(keeper, event, Plan { reason: WaitReason::Duplicate, step: None, due_us }, None, None)
+        .await
+        .map(drop)
 }
 
 pub(super) async fn wait_out_skew(keeper: &Keeper, request: &StoredRequest) {
@@ -113,14 +117,19 @@ pub(in crate::layer) async fn schedule(
     event: &Event,
     plan: Plan,
     error: Option<String>,
+    lease: Option<&Lease>,
 ) -> Result<Parked, StoreError> {
-    let (has_run, prepared) = (plan.reason.parks(), prepare(keeper, plan));
+    let signal = plan.step.clone().filter(|_| plan.reason == WaitReason::Signal);
+    let (has_run, mut prepared) = (plan.reason.parks(), prepare(keeper, plan));
+    let service = || keeper.config.queue().and_then(|queue| queue.service());
+    let awaited = signal.map(|name| Box::new(Awaited { name, timer: prepared.timer, service: service() }));
     let (arrival, moved_to) = ((!keeper.is_restored).then(|| keeper.arrival()), keeper.moved_to.clone());
     if !keeper.is_restored {
         warn_of_omitted_headers(keeper, event);
     }
     let change = |stored: &mut StoredRequest| {
         stored.entity = event.entity_tag();
+        stored.signal = awaited.clone().or(stored.signal.take());
         stored.meta.wait = Some(prepared.wait.after(stored.meta.wait.take()));
         if let Some((http, path)) = stored.http.as_mut().zip(moved_to.as_deref()) {
             path.clone_into(&mut http.path);
@@ -134,6 +143,17 @@ pub(in crate::layer) async fn schedule(
         }
     };
     keeper.write_after_run(event, &change).await?;
+    // The handler reads the mailbox, a sender writes it and finds no wait in the request, and only then is the wait
+    // written. So the mailbox is read again.
+    if let Some((awaited, lease)) = awaited.zip(lease)
+        && lease.is_signalled(&awaited.name).await?
+    {
+        let now_us = keeper.now_us();
+        (prepared.at_us, prepared.wait.due_us) = (now_us, now_us);
+        keeper
+            .update_open(&|stored| stored.meta.wait.iter_mut().for_each(|wait| wait.due_us = now_us))
+            .await?;
+    }
     create_timer(keeper, prepared, CREATE_TIMEOUT).await
 }
 
@@ -147,7 +167,9 @@ pub(super) fn prepare(keeper: &Keeper, Plan { reason, step, due_us }: Plan) -> P
         _ => random::id().to_string(),
     };
     let secrets = (!secret.is_empty()).then(|| hash(&secret)).into_iter().collect();
+    let reason = if reason == WaitReason::Signal { WaitReason::Sleep } else { reason };
     Prepared {
+        timer: random::id(),
         wait: Wait { reason, step, due_us, overdue_us: at_us.saturating_add(margin), secrets },
         at_us,
         secret,
@@ -159,10 +181,10 @@ pub(super) async fn create_timer(
     prepared: Prepared,
     limit: Duration,
 ) -> Result<Parked, StoreError> {
-    let Prepared { wait: Wait { due_us, overdue_us, .. }, at_us, secret } = prepared;
+    let Prepared { wait: Wait { due_us, overdue_us, .. }, at_us, secret, timer } = prepared;
     let gone = || StoreError::unavailable("an operator has closed the event during its run");
     let record = keeper.open_record().ok_or_else(gone)?;
-    let (waiter, timer) = (record.waiter(), random::id());
+    let waiter = record.waiter();
     let token = Token { request: waiter.request.clone(), received_us: waiter.received_us, timer, secret };
     send_to_queue(&keeper.config, record, token, at_us, limit).await?;
     Ok(Parked { waiter, timer, due_us, wake_us: at_us, overdue_us })
@@ -186,14 +208,7 @@ async fn send_to_queue(
     at_us: u64,
     limit: Duration,
 ) -> Result<(), StoreError> {
-    let failed = |why: &str| StoreError::unavailable(format!("no timer could be created: {why}"));
-    let (queue, http) =
-        config.queue().zip(record.http.as_ref()).ok_or_else(|| failed("its request is not stored"))?;
-    let (method, path) = (http.method.parse().unwrap_or_default(), http.target_path());
-    let timer = Timer { at_us, method, path, token, place: record.place() };
+    let queue = config.queue().ok_or_else(|| StoreError::unavailable(NO_TIMERS))?;
     let time_limit = config.settings.time_limit.saturating_add(config.settings.lease);
-    match answer_within(limit, async || queue.create(&timer, time_limit).await).await {
-        Ok(created) => created.map_err(|error| failed(&chain(&*error))),
-        Err(_) => Err(failed(&format!("no response within {limit:?}"))),
-    }
+    queue::create_timer(queue, record, token, at_us, time_limit, limit).await
 }

@@ -11,6 +11,7 @@ use crate::delivery::Delivery;
 use crate::inbox::storage::http::Supplied;
 use crate::inbox::storage::records::{RequestRecord, Space};
 use crate::inbox::storage::request::Overrides;
+use crate::inbox::storage::timer::is_replaced;
 use crate::layer::admit::gate::ServiceDown;
 use crate::layer::admit::schedule::postpone;
 use crate::layer::config::Config;
@@ -118,7 +119,9 @@ async fn authenticate(
         return Ok(None);
     };
     if !token.has_secret_of(&record) {
-        return Err(WakeRefusal::Unknown.into());
+        // Later signals may have pushed out the secret of a timeout that was never needed.
+        let has_ended = record.signal.is_some() && is_replaced(&record, token.timer).await?;
+        return if has_ended { Ok(None) } else { Err(WakeRefusal::Unknown.into()) };
     }
     timers.lookups.refund();
     Ok(Some(record))

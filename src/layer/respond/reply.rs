@@ -83,9 +83,10 @@ impl Reply {
             }
         };
         let is_closed = matches!(why, Rejection::Unwanted { .. });
+        let is_replaced = config.supersedes && why.verdict().outcome == Outcome::Stale;
         let reply = match why {
             // Its request stays, so that the operator can still override this.
-            Rejection::Stale { .. } if event.delivery.is_replay() => {
+            Rejection::Stale { .. } if event.delivery.is_replay() && !is_replaced => {
                 let reply = Self::rejected(config, why);
                 let fate = reply.failed(config, None, false);
                 return (reply, fate);

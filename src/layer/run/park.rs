@@ -64,19 +64,19 @@ fn misuse(why: String) -> Unsuccessful {
 }
 
 /// Lets the handler sleep. Returns what is left to wait if the wake is early, so that the handler must not run.
-pub(super) fn begin(Run { event, keeper, .. }: &Run<'_>, lease: &Lease) -> Option<Plan> {
+pub(super) fn begin(run @ Run { event, keeper, .. }: &Run<'_>, lease: &Lease) -> Option<Plan> {
     let wait =
         keeper.open_record().and_then(|own| own.meta.wait.as_deref()).filter(|wait| wait.reason.parks());
     lease.allow_sleep(wait.filter(|_| event.overrides.skips_wait).and_then(|wait| wait.step.clone()));
     let is_early = |due_us| keeper.is_wake() && !event.overrides.skips_wait && due_us > keeper.now_us();
-    let wait = wait.filter(|wait| is_early(wait.due_us))?;
-    Some(Plan { reason: wait.reason, step: wait.step.clone(), due_us: wait.due_us })
+    wait.filter(|wait| is_early(wait.due_us)).and_then(|_| current_plan(run))
 }
 
 /// What the event has waited for, so that a wake which has not reached its handler comes again in its turn.
 pub(super) fn current_plan(run: &Run<'_>) -> Option<Plan> {
-    let wait = run.keeper.open_record()?.meta.wait.as_deref()?;
-    Some(Plan { reason: wait.reason, step: wait.step.clone(), due_us: wait.due_us })
+    let own = run.keeper.open_record()?;
+    let wait = own.meta.wait.as_deref()?;
+    Some(Plan { reason: own.reason_of(wait), step: wait.step.clone(), due_us: wait.due_us })
 }
 
 /// The sleep that the run has reached, whatever its handler has returned since, unless a step has failed.
@@ -85,11 +85,12 @@ pub(super) fn plan_sleep(
     lease: &Lease,
     has_failed: bool,
 ) -> Option<Result<Plan, Unsuccessful>> {
-    let Sleeper { name, until_us } = lease.sleeper()?;
+    let Sleeper { name, until_us, awaits_signal } = lease.sleeper()?;
     if let Some(why) = lease.why_not_asleep() {
         return (!has_failed).then(|| Err(Unsuccessful::Error(why.into())));
     }
-    let plan = Plan { reason: WaitReason::Sleep, step: Some(name), due_us: until_us };
+    let reason = if awaits_signal { WaitReason::Signal } else { WaitReason::Sleep };
+    let plan = Plan { reason, step: Some(name), due_us: until_us };
     Some(check_can_wait(run.keeper, run.event).map(|()| plan).map_err(misuse))
 }
 
@@ -99,7 +100,7 @@ pub(super) async fn pause(run: &mut Run<'_>, lease: &Lease, plan: Plan) -> (RunE
         .keeper
         .open_record()
         .and_then(|own| own.meta.error.clone())
-        .filter(|_| plan.reason != WaitReason::Sleep);
+        .filter(|_| !matches!(plan.reason, WaitReason::Sleep | WaitReason::Signal));
     let stop = match park(run, lease, plan, error).await {
         Ok(until) => RunEnd::Parked(Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED), until.into()),
         Err(why) => {
@@ -149,7 +150,8 @@ async fn park(
         NotOurs::Committed => "it can't wait, because it has committed its key".to_owned(),
         NotOurs::Unknown(why) => format!("it can't wait, because {why}"),
     })?;
-    let parked = schedule(run.keeper, run.event, plan, error).await.map_err(|error| chain(&error))?;
+    let parked =
+        schedule(run.keeper, run.event, plan, error, Some(lease)).await.map_err(|error| chain(&error))?;
     let until = WaitsUntil(parked.due_us);
     lease.park_afterwards(parked).await;
     Ok(until)

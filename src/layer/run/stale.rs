@@ -25,8 +25,8 @@ pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, b
     let reason = match stale {
         Stale::OtherSteps { .. } => stale.to_string(),
         _ if *has_steps => format!(
-            "stale and half done: {stale}. Finish the rest by hand and discard it. `pushonce replay --allow-stale` runs \
-             the remaining steps, even if they overwrite newer state"
+            "stale and half done: {stale}. If the newer event replaces it, discard it, and set `supersede` on the route. \
+             Otherwise finish the rest by hand, or with `pushonce replay --allow-stale`, which can overwrite newer state"
         ),
         _ => format!(
             "stale: {stale}. Its handler may have continued after a timeout or a crash, and may have overwritten newer \

@@ -58,9 +58,9 @@ impl Job {
 
 /// A fake queue, whose tasks the test sends.
 #[derive(Debug, Default)]
-struct Tasks {
+pub(super) struct Tasks {
     pending: Mutex<Vec<Timer>>,
-    is_down: AtomicBool,
+    pub(super) is_down: AtomicBool,
 }
 
 impl Queue for Tasks {
@@ -76,16 +76,16 @@ impl Queue for Tasks {
 }
 
 impl Tasks {
-    fn take(&self) -> Vec<Timer> {
+    pub(super) fn take(&self) -> Vec<Timer> {
         std::mem::take(&mut self.pending.lock().unwrap())
     }
 }
 
-async fn wake(app: &Router, task: &Timer) -> Answer {
+pub(super) async fn wake(app: &Router, task: &Timer) -> Answer {
     send(app, http(&format!("POST {}", task.path), &[(GRANT_HEADER, &task.token.to_header())], "")).await
 }
 
-fn started(app: Router) -> Router {
+pub(super) fn started(app: Router) -> Router {
     pushonce::timer::start(&app).unwrap();
     app
 }

@@ -14,7 +14,14 @@ pub(super) async fn cancel(args: &StoreArgs, named: &KeyArgs) -> Result<Output, 
     }
     let (store, key) = named.resolve(args).await?;
     reject_lookalike(&store, &key, named.key.as_ref().unwrap_or(&named.consumer)).await?;
-    let (found, text) = match Inbox::new(store).cancel(&key).await? {
+    let (found, text) = describe(Inbox::new(store).cancel(&key).await?);
+    let report = json!({ "consumer": key.consumer().as_str(), "key": key.text(), "found": found });
+    render(args.json, &report, || format!("{} {text}.\n", escape(&key.to_string())), false)
+}
+
+/// Its name in JSON, and what it says about the key.
+pub(crate) fn describe(found: Cancelled) -> (&'static str, &'static str) {
+    match found {
         Cancelled::Running => {
             ("running", "is cancelled. It was running, so one more step may have its effect")
         }
@@ -24,7 +31,5 @@ pub(super) async fn cancel(args: &StoreArgs, named: &KeyArgs) -> Result<Output, 
         ),
         Cancelled::AlreadyDone => ("already-done", "was done already"),
         _ => ("unfinished", "is cancelled"),
-    };
-    let report = json!({ "consumer": key.consumer().as_str(), "key": key.text(), "found": found });
-    render(args.json, &report, || format!("{} {text}.\n", escape(&key.to_string())), false)
+    }
 }

@@ -1,7 +1,7 @@
 //! `pushonce keys`: shows, lists, resets, cancels, erases and purges keys.
 
 mod attempt;
-mod cancel;
+pub(crate) mod cancel;
 mod erase;
 mod event_report;
 mod find;
@@ -50,6 +50,7 @@ With --json, `get` prints one document (null if the key has no record), and `lis
   attempts        the last five runs: run, at, duration_ms, outcome, step, error, trace_id, replay
   version         only for an entity of `newest`: the newest that it has begun
   due_at          only for a key that waits for a timer
+  signal          from `get`, only for a key that waits for one: its name
   is_cancelled    only for a key that an operator has made done
   failure         from `get`: null, or what `list --state failed` prints for this key
 `list --state failed` prints consumer, key, display, step, error, runs, since, last_at, is_running, and
@@ -131,10 +132,10 @@ struct ResetArgs {
     /// Frees even a held key; two runs may then overlap
     #[arg(long)]
     force: bool,
-    /// Also drops the recorded steps, so that the next run repeats them
+    /// Also drops the recorded steps and the signals, so that the next run repeats them
     #[arg(long, alias = "from-start")]
     drop_steps: bool,
-    /// Drops only this step, so that the next run repeats it
+    /// Drops only this step or signal, so that the next run repeats it
     #[arg(long, value_name = "NAME", conflicts_with_all = ["drop_steps", "skip_step"])]
     step: Option<String>,
     /// Accepts this step, whose value could not be stored; later runs get null for it
@@ -171,6 +172,9 @@ impl Keys {
         };
         let mut report = KeyReport::of(key.consumer().as_str(), key.text(), &found).with_steps(&steps);
         report = report.with_failures(Inbox::new(&store).failures_of(key).await?.into_iter().map(Into::into));
+        if found.record.parked().is_some() {
+            report = report.with_wait(Inbox::new(&store).waiting_for(key).await?);
+        }
         if args.values {
             report = report.with_values(&found, steps);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use pushonce::dead_letter::Source;
+use pushonce::inbox::{WaitReason, Waiting};
 use pushonce::store::record::{Ended, Progress, Receipt, State, Verb};
 use pushonce::store::{Inspected, Status, Step};
 use serde::Serialize;
@@ -43,6 +44,8 @@ pub(super) struct KeyReport {
     version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     due_at: Option<DateTime<Utc>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signal: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cancelled: bool,
     /// Only `get` looks for the dead letter.
@@ -100,6 +103,14 @@ impl KeyReport {
         self
     }
 
+    pub(super) fn with_wait(mut self, waiting: Option<Waiting>) -> Self {
+        if let Some(Waiting { reason: WaitReason::Signal, step: Some(name), due_at, .. }) = waiting {
+            self.description = format!("waiting for the signal `{name}` until {}", format_time(Some(due_at)));
+            self.signal = Some(name);
+        }
+        self
+    }
+
     pub(super) fn of(consumer: &str, key: &str, found: &Inspected) -> Self {
         let (status, left) = describe_status(found.status);
         let record = &found.record;
@@ -126,6 +137,7 @@ impl KeyReport {
             attempts: AttemptReport::all(found),
             version: record.newest_version(),
             due_at,
+            signal: None,
             is_cancelled: record.is_cancelled(),
             failure: None,
             other_failures: Vec::new(),

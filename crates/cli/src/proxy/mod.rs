@@ -27,6 +27,7 @@ use clap::Args;
 use http::Uri;
 use pushonce::__private::setting::clean;
 use pushonce::__private::{serve_front, serve_steps};
+use pushonce::inbox::Inbox;
 use pushonce::publish::Publisher;
 use pushonce::{Store, store};
 use pushonce_core::__private::env::Env;
@@ -72,7 +73,7 @@ struct Options {
     /// The store's connection URL; keep passwords in the variable
     #[arg(long, value_name = "URL", env = "PUSHONCE_STORE", hide_env_values = true)]
     store: Option<String>,
-    /// Listener for the service's steps and tasks; port 0 picks one
+    /// Listener for the service's steps, signals and tasks; port 0 picks one
     #[arg(long, value_name = "ADDRESS", env = "PUSHONCE_LOCAL", default_value = "127.0.0.1:0")]
     local: SocketAddr,
     /// The topic of submitted tasks, as projects/PROJECT/topics/TOPIC
@@ -130,6 +131,8 @@ fn block_on<T>(main: impl Future<Output = Result<T, BoxError>>) -> Result<T, Box
 struct Server {
     dispatcher: Dispatcher,
     upstream: Arc<Upstream>,
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only `run` reads it"))]
+    local: SocketAddr,
 }
 
 impl Server {
@@ -154,11 +157,11 @@ impl Server {
             .await
             .map_err(|error| format!("--local {}: {error}", options.local))?;
         let parts = Parts {
+            runs: Runs::at(local.local_addr()?, Inbox::new(&store)),
             store,
             publisher: CloudPubSub::from_env().map(|publisher| Arc::new(publisher) as Arc<dyn Publisher>),
             tasks: submitter.as_ref().map(Submitter::tasks),
             upstream: Arc::new(Upstream::new(to, health_path)),
-            runs: Runs::at(local.local_addr()?),
         };
         let dispatcher = Dispatcher::new(&settings.routes, &parts, unrouted)?;
         let local_routes = parts
@@ -168,7 +171,7 @@ impl Server {
         parts.store.ready().await?;
         // It runs until the process exits, because the service needs it while it starts and during the drain.
         drop(tokio::spawn(serve_steps(local_routes).listener(local).until(pending()).into_future()));
-        Ok(Self { dispatcher, upstream: parts.upstream })
+        Ok(Self { dispatcher, upstream: parts.upstream, local: parts.runs.at })
     }
 
     /// Serves until `stop`, or else until SIGTERM, and drains.

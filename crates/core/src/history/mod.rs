@@ -201,6 +201,11 @@ impl KeyHistory {
         arrival < self.from_us
     }
 
+    /// The earliest arrival that the current work includes.
+    pub(crate) fn start_us(&self) -> u64 {
+        self.from_us
+    }
+
     pub fn last_reset(&self) -> Option<u64> {
         self.reset_us
     }

@@ -1,6 +1,7 @@
 //! `Key`: names what a handler does once.
 
 mod consumer;
+mod into_key;
 mod parts;
 pub mod spaces;
 
@@ -12,8 +13,8 @@ use std::sync::Arc;
 use sha2::{Digest as _, Sha256};
 
 pub use self::consumer::Consumer;
-pub use self::parts::join;
-pub use self::parts::split;
+pub use self::into_key::IntoKey;
+pub use self::parts::{SEPARATOR, join, parse_parts, split};
 
 /// The longest key that a store keeps in full beside its record, in bytes.
 const SHOWN_LIMIT: usize = 128 * 1024;
@@ -229,45 +230,6 @@ pub fn hex(bytes: &[u8]) -> String {
         let _ = write!(text, "{byte:02x}");
         text
     })
-}
-
-/// Can be made into a key: a [`Key`], `("consumer", "text")`, or only a string, for the consumer `default`.
-pub trait IntoKey {
-    /// Makes the key.
-    ///
-    /// # Errors
-    /// [`InvalidKey`] if the text is blank or the consumer's name is invalid.
-    fn into_key(self) -> Result<Key, InvalidKey>;
-}
-
-impl IntoKey for Key {
-    fn into_key(self) -> Result<Key, InvalidKey> {
-        Ok(self)
-    }
-}
-
-impl IntoKey for &Key {
-    fn into_key(self) -> Result<Key, InvalidKey> {
-        Ok(self.clone())
-    }
-}
-
-impl IntoKey for &str {
-    fn into_key(self) -> Result<Key, InvalidKey> {
-        Key::new(Consumer::default(), self)
-    }
-}
-
-impl IntoKey for String {
-    fn into_key(self) -> Result<Key, InvalidKey> {
-        self.as_str().into_key()
-    }
-}
-
-impl<C: AsRef<str>, T: AsRef<str>> IntoKey for (C, T) {
-    fn into_key(self) -> Result<Key, InvalidKey> {
-        Key::new(Consumer::new(self.0)?, self.1)
-    }
 }
 
 /// An invalid key. Nothing was stored, and no work was started.

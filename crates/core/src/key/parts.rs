@@ -1,5 +1,9 @@
 //! Joins several parts into one text, and splits it again.
 
+/// What the CLI displays between the parts of a key.
+#[doc(hidden)]
+pub const SEPARATOR: &str = " | ";
+
 /// Joins parts into one text. Each part begins with its length, so that `a` + `bc` and `ab` + `c` differ. A single part
 /// stays as it is.
 pub fn join(parts: &[String]) -> String {
@@ -23,6 +27,29 @@ pub fn split(text: &str) -> Option<Vec<&str>> {
         }
         rest = after.strip_prefix('|')?;
     }
+}
+
+/// The joined text that the CLI displays like this, such as `acme | po-123`. Parentheses nest.
+#[doc(hidden)]
+pub fn parse_parts(shown: &str) -> String {
+    let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
+    for (at, c) in shown.char_indices() {
+        match c {
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            _ if depth == 0 && at >= start && shown[at..].starts_with(SEPARATOR) => {
+                parts.push(&shown[start..at]);
+                start = at + SEPARATOR.len();
+            }
+            _ => {}
+        }
+    }
+    parts.push(&shown[start..]);
+    let part = |part: &str| match part.strip_prefix('(').and_then(|part| part.strip_suffix(')')) {
+        Some(nested) if parts.len() > 1 && nested.contains(SEPARATOR) => parse_parts(nested),
+        _ => part.to_owned(),
+    };
+    join(&parts.iter().copied().map(part).collect::<Vec<_>>())
 }
 
 #[cfg(test)]

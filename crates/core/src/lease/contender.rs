@@ -115,6 +115,10 @@ impl Contender {
             Some(Approval { decide, .. }) => decide(stored),
             None => (!(options.stops_at_history && has_history())).then(Terms::default),
         };
+        if terms.is_some() && options.tracking.is_some() && matches!(Status::of(stored), Status::Done { .. })
+        {
+            record.warn_if_cancelled(&entry.key);
+        }
         self.undecided = terms.is_none().then(|| Box::new(stored.clone()));
         terms.ok_or(Duration::ZERO)
     }

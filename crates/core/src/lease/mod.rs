@@ -13,6 +13,7 @@ mod error;
 mod extract;
 mod handle;
 pub mod machine;
+mod mailbox;
 mod newest;
 mod parked;
 mod payload_hint;
@@ -43,6 +44,8 @@ pub use self::error::{
 pub use self::extract::{Cause, NoLease, Reason};
 pub use self::handle::{Claims, History, Lease, NotOurs};
 pub use self::machine::{Ask, Force, HolderWrite, Note, Op, Stamp, Taken, higher};
+#[doc(hidden)]
+pub use self::mailbox::{MAX_SIGNALS, Mailbox, Posted, SIGNALS_LIMIT, WaitEnd};
 #[doc(hidden)]
 pub use self::newest::{EventVersion, InvalidVersion, Stale, Versioned};
 #[doc(hidden)]

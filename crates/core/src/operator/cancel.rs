@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::history::KeyHistory;
+use crate::key::Key;
 use crate::lease::{Amend, Entry, First, Stamp, Status, erase_steps, higher};
 use crate::store::members::Member;
 use crate::store::record::{Progress, Receipt, State, Verb};
@@ -73,6 +74,15 @@ impl Stored {
 }
 
 impl Record {
+    /// Logs that an event is skipped, if that is because of a cancel.
+    #[doc(hidden)]
+    pub fn warn_if_cancelled(&self, key: &Key) {
+        if self.is_cancelled() {
+            tracing::warn!(event = "cancelled", %key,
+                "acked without a run, because its key is cancelled. If it should run, reset the key and send it again");
+        }
+    }
+
     /// Whether an operator has made the key done.
     #[doc(hidden)]
     pub fn is_cancelled(&self) -> bool {

@@ -69,6 +69,13 @@ pub fn watch_layer(store: &Store, consumer: &Consumer) {
     }
 }
 
+/// The consumers of the layers that this process has built on a store.
+pub fn consumers_of(store: &Store) -> Vec<Consumer> {
+    let (backend, stores) = (store.downgrade(), stores());
+    let own = stores.iter().filter(|watched| watched.backend.ptr_eq(&backend));
+    own.flat_map(|watched| watched.consumers.iter().cloned()).collect()
+}
+
 /// Adds the consumers of all layers to their stores' directories, in the background.
 pub fn register_consumers() {
     for watched in stores().iter() {

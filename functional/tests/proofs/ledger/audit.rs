@@ -91,6 +91,10 @@ impl World {
             false => None,
         };
         let (requests, text) = read_raw(&self.memory).await;
+        if lists {
+            let events = requests.iter().map(|request| (request.id.clone(), request.event)).collect();
+            self.audit_signals(&events, &text).await;
+        }
         let mut book = self.book();
         let now = book.now();
         for event in 0..book.accounts.len() {

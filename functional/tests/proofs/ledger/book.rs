@@ -11,6 +11,7 @@ use pushonce::{Clock, Delivery, Key, Lease};
 
 use super::process::Process;
 use super::route::{Event, Route, Rule, TOKEN};
+use super::signals::Signals;
 use super::timers::{RETRY_DELAY, Task, Waits};
 
 /// How long a stored request is kept.
@@ -41,6 +42,8 @@ pub(super) enum Invariant {
     HasTimer,
     /// No sleep ends and no wake runs the handler before its time, unless an operator asked for that.
     NotEarly,
+    /// Every run of a key's work takes the branch that the senders of its signal are told, and inherits no signal.
+    OneBranch,
 }
 
 #[derive(Debug)]
@@ -94,7 +97,7 @@ pub(super) struct Account {
 /// One call of the handler.
 pub(super) struct Run {
     pub(super) event: usize,
-    key: Option<String>,
+    pub(super) key: Option<String>,
     fence: Option<u64>,
 }
 
@@ -124,6 +127,7 @@ pub(super) struct Book {
     pub(super) tasks: Vec<Task>,
     pub(super) lost_tasks: Vec<Task>,
     pub(super) last_wake_at: Option<Duration>,
+    pub(super) signals: Signals,
     pub(super) history: Vec<String>,
     pub(super) violations: Vec<(Invariant, String)>,
     pub(super) seen: BTreeSet<String>,
@@ -149,6 +153,7 @@ impl Book {
             tasks: Vec::new(),
             lost_tasks: Vec::new(),
             last_wake_at: None,
+            signals: Signals::default(),
             history,
             violations,
             seen,
@@ -230,6 +235,9 @@ impl Book {
     }
 
     pub(super) fn note_reset(&mut self, key: &str, drops_steps: bool) {
+        if drops_steps {
+            self.signals.begin_work(key, self.clock.monotonic());
+        }
         for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {
             (account.discarded_at, account.deduplicated, account.waits.retry_at) = (None, None, None);
             account.settled_at = account.settled_at.max(account.done_at);
@@ -337,7 +345,15 @@ impl Book {
     /// Whether a newer event has claimed its entity.
     pub(super) fn is_outdated(&self, event: usize) -> bool {
         let event = &self.accounts[event].event;
-        self.claimed_versions.get(event.tenant).is_some_and(|claimed| event.version() < *claimed)
+        self.claimed_versions
+            .get(event.tenant)
+            .is_some_and(|claimed| event.version() < *claimed + usize::from(self.has_rival(event)))
+    }
+
+    /// Under `supersede`, whether another event with its version may have replaced it.
+    fn has_rival(&self, event: &Event) -> bool {
+        let is_rival = |other: &Event| other.number != event.number && other.version() == event.version();
+        self.route.supersedes() && self.accounts.iter().any(|other| is_rival(&other.event))
     }
 
     pub(super) fn note_effect(&mut self, process: &Process, run: &Run, step: &'static str) {
@@ -351,6 +367,9 @@ impl Book {
                 run.event,
                 &format!("repeats its step `{step}` in a replay"),
             );
+        }
+        if let (Some(key), "charge") = (&run.key, step) {
+            self.signals.begin_work(key, self.clock.monotonic());
         }
         let has_effect = std::mem::replace(&mut self.accounts[run.event].has_effect, true);
         let resumable = self.accounts[run.event].resumable.remove(step);
@@ -442,6 +461,7 @@ impl Book {
         }
         if let Some(event) = self.finished.remove(&(key.text().to_owned(), record.fence)) {
             self.log(format!("    event {event} is done"));
+            self.signals.note_success(key.text(), now);
             self.accounts[event].done_at = Some(now);
             self.accounts[event].last_key = Some(key.text().to_owned());
             self.accounts[event].deduplicated = Some((now, self.route.rule));
@@ -470,7 +490,7 @@ impl Book {
         let is_own = |key: &String| *has_effect || self.route.key(own).as_ref() == Some(key);
         let is_half_done = (resumable.values())
             .any(|(key, at)| is_own(key) && now + SLACK < *at + RETENTION && Some(*at) > *settled_at);
-        if self.is_outdated(event) && !is_half_done {
+        if self.is_outdated(event) && (!is_half_done || self.route.supersedes()) {
             self.accounts[event].owed.clear();
         }
         let account = &mut self.accounts[event];

@@ -11,6 +11,7 @@ mod permutations;
 mod plant;
 mod process;
 mod route;
+mod signals;
 mod timers;
 mod world;
 
@@ -19,6 +20,7 @@ use std::collections::BTreeSet;
 use self::book::Invariant;
 use self::erasure::FIRST_ERASING_SEED;
 use self::plant::Plant;
+use self::signals::FIRST_SIGNALLING_SEED;
 use self::timers::FIRST_SEED;
 use self::world::World;
 use crate::simulation::number;
@@ -108,6 +110,19 @@ fn an_erased_event_leaves_nothing_and_never_runs() {
     search(FIRST_ERASING_SEED, &["erase AlreadyDone", "erase Running", "erase Unfinished", "wake skipped"]);
 }
 
+#[test]
+fn each_wait_for_a_signal_ends_on_one_branch() {
+    let expected = [
+        "branch signal",
+        "branch timeout",
+        "listed signal",
+        "signal already-sent",
+        "signal late",
+        "signal sent",
+    ];
+    search(FIRST_SIGNALLING_SEED, &expected);
+}
+
 fn search(first: u64, expected: &[&str]) {
     let count = number("PUSHONCE_HISTORIES").unwrap_or(functional::by_suite(QUICK_HISTORIES, 10_000));
     let seeds = number("PUSHONCE_SEED").map_or(first..first + count, |seed| seed..seed + 1);
@@ -153,7 +168,11 @@ fn each_planted_fault_is_found() {
     for (plant, invariant) in Plant::ALL {
         let finds =
             |seed: &u64| play(*seed, Some(plant)).violations.iter().any(|(found, _)| *found == invariant);
-        let first = if invariant == Invariant::HasTimer { FIRST_SEED } else { 0 };
+        let first = match invariant {
+            Invariant::HasTimer => FIRST_SEED,
+            Invariant::OneBranch => FIRST_SIGNALLING_SEED,
+            _ => 0,
+        };
         let seed = (first..first + QUICK_HISTORIES)
             .find(finds)
             .unwrap_or_else(|| panic!("{plant:?} breaks nothing"));

@@ -25,11 +25,13 @@ pub(super) enum Plant {
     CrashIsNotListed,
     /// A wake is acked although the next timer of its event doesn't exist.
     WakeSetsNoTimer,
+    /// A wake doesn't find the mailbox of its key.
+    WakeMissesSignal,
 }
 
 impl Plant {
     /// Each with the invariant that it breaks.
-    pub(super) const ALL: [(Self, Invariant); 7] = [
+    pub(super) const ALL: [(Self, Invariant); 8] = [
         (Self::LaterWorkDeletes, Invariant::Untouched),
         (Self::KeylessIsNotStored, Invariant::Accounted),
         (Self::OneRequestPerKey, Invariant::Untouched),
@@ -37,6 +39,7 @@ impl Plant {
         (Self::ReplayIgnoresNewKey, Invariant::NotRepeated),
         (Self::CrashIsNotListed, Invariant::Listed),
         (Self::WakeSetsNoTimer, Invariant::HasTimer),
+        (Self::WakeMissesSignal, Invariant::OneBranch),
     ];
 
     pub(super) fn drops_timer(self, process: &Process) -> bool {
@@ -44,6 +47,10 @@ impl Plant {
     }
 
     pub(super) async fn before_read(self, process: &Process, key: &Key) {
+        if self == Self::WakeMissesSignal && process.is_wake && key.consumer().as_str() == "pushonce-signals"
+        {
+            process.memory.forget(key);
+        }
         if self == Self::ReplayIgnoresNewKey && process.is_replay && key.consumer().as_str() == "shop" {
             let (requests, _) = read_raw(&process.memory).await;
             if requests.iter().all(|request| request.key.as_deref() != Some(key.text())) {

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 
 use super::book::{Book, Invariant};
 use super::process::Process;
+use super::signals::SIGNAL;
 use super::timers::{RETRY_DELAY, Timers, Trouble};
 use crate::simulation::rng::Rng;
 
@@ -165,6 +166,10 @@ impl Route {
         rng.pick(&[EventId, EventId, Order, Order, Order, TenantHeaderAndId, TenantAndOrder, Typo])
     }
 
+    pub(super) fn supersedes(&self) -> bool {
+        self.has_versions && self.timers.is_some_and(|timers| timers.has_signals)
+    }
+
     /// The text of the event's key by today's rule.
     pub(super) fn key(&self, event: &Event) -> Option<String> {
         let join = |second: &str| pushonce_core::key::join(&[event.tenant.to_owned(), second.to_owned()]);
@@ -232,7 +237,8 @@ impl Route {
             Fields::StoreToken => layer.store_fields([format!("query:{TOKEN}")]),
             Fields::OmitPage => layer.omit_fields(["query:page"]),
         };
-        let switches: [(bool, fn(_) -> _); 7] = [
+        let switches: [(bool, fn(_) -> _); 8] = [
+            (self.supersedes(), IdempotentLayer::supersede),
             (self.allows_replay, IdempotentLayer::allow_replay),
             (self.is_strict, IdempotentLayer::strict),
             (self.keeps, IdempotentLayer::keep_requests),
@@ -259,6 +265,7 @@ impl Route {
             (self.layer(process), from_fn_with_state((process.clone(), Arc::default()), meet_trouble));
         let (process, book) = (process.clone(), book.clone());
         let sleep = self.timers.and_then(|timers| timers.sleep);
+        let has_signals = self.timers.is_some_and(|timers| timers.has_signals);
         let handler = async move |head: Parts, delivery: Delivery| -> pushonce::Result {
             process.pause().await;
             let lease = head.extensions.get::<Lease>();
@@ -266,8 +273,17 @@ impl Route {
             for step in STEPS {
                 if let (Some(lease), "mail", Some(sleep)) = (lease, step, sleep) {
                     book.lock().unwrap().note_sleep(&run);
-                    lease.sleep("trial", sleep).await?;
-                    book.lock().unwrap().check_slept(run.event, sleep);
+                    let value = match has_signals {
+                        true => lease.wait_for(SIGNAL, sleep).await?,
+                        false => lease.sleep("trial", sleep).await.map(|()| None)?,
+                    };
+                    let mut book = book.lock().unwrap();
+                    if value.is_none() {
+                        book.check_slept(run.event, sleep);
+                    }
+                    if has_signals {
+                        book.check_branch(&process, &run, value);
+                    }
                 }
                 if (step, bug) == ("mail", Bug::RetriesAfter) {
                     book.lock().unwrap().note_retry_after(&process, &run);

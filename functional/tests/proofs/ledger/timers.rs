@@ -36,6 +36,8 @@ pub(super) struct Timers {
     pub(super) sleep: Option<Duration>,
     /// Whether it runs one wake at a time, and its instances have a [`Trouble`] now and then.
     pub(super) is_under_load: bool,
+    /// Whether a signal can end that sleep.
+    pub(super) has_signals: bool,
 }
 
 /// What a wake meets at its instance.
@@ -50,12 +52,13 @@ pub(super) enum Trouble {
 }
 
 impl Timers {
-    pub(super) fn draw(rng: &mut Rng, is_under_load: bool) -> Self {
-        let hours = rng.pick(&[None, Some(1), Some(3 * 24), Some(3 * 24), Some(40 * 24)]);
+    pub(super) fn draw(rng: &mut Rng, is_under_load: bool, has_signals: bool) -> Self {
+        let hours = rng.pick(&[has_signals.then_some(1), Some(1), Some(3 * 24), Some(3 * 24), Some(40 * 24)]);
         Self {
             is_deferred: rng.chance(0.4),
             sleep: hours.map(|hours| Duration::from_secs(hours * 3600)),
             is_under_load,
+            has_signals,
         }
     }
 }
@@ -64,7 +67,7 @@ impl Timers {
 pub(super) struct Task {
     pub(super) event: usize,
     /// By the book's time.
-    at: Duration,
+    pub(super) at: Duration,
     path: String,
     header: String,
 }

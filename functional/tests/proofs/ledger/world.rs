@@ -17,6 +17,7 @@ use super::operator::{self, Options, Row};
 use super::plant::Plant;
 use super::process::{Fault, Process};
 use super::route::{Bug, Event, Fields, LEASE, RegionIn, Route, Rule, Sender, TOKEN};
+use super::signals::FIRST_SIGNALLING_SEED;
 use super::timers::{FIRST_SEED, Task, Timers, Trouble};
 use crate::simulation::rng::Rng;
 
@@ -70,6 +71,7 @@ pub(super) enum Action {
     Lose { task: Task },
     Cancel { key: String },
     Erase { key: String },
+    Signal { key: String },
 }
 
 pub(super) struct World {
@@ -86,13 +88,14 @@ impl World {
         let (mut rng, clock) = (Rng::new(seed), Arc::new(JumpingClock::default()));
         // Not drawn, so that the seeds of `rare_histories_hold` keep their histories.
         let mut route = Route { has_versions: seed % 7 < 2, ..Route::draw(&mut rng) };
-        let erases = seed >= FIRST_ERASING_SEED;
+        let (erases, has_signals) =
+            ((FIRST_ERASING_SEED..FIRST_SIGNALLING_SEED).contains(&seed), seed >= FIRST_SIGNALLING_SEED);
         if seed >= FIRST_SEED && (!erases || seed.is_multiple_of(2)) {
             let fields =
                 rng.pick(&[Fields::StoreToken, Fields::StoreToken, Fields::StoreToken, route.fields]);
             let is_under_load = seed.is_multiple_of(10) || (!erases && matches!(seed % 10, 4 | 6));
             route = Route {
-                timers: Some(Timers::draw(&mut rng, is_under_load)),
+                timers: Some(Timers::draw(&mut rng, is_under_load, has_signals)),
                 keeps: true,
                 at_most_once: false,
                 fields,
@@ -220,8 +223,10 @@ impl World {
         let (asks_for_retry, is_now) =
             if has_timers { self.draw(|rng| (rng.chance(0.15), rng.chance(0.3))) } else { (false, false) };
         let bug = if asks_for_retry { Bug::RetriesAfter } else { bug };
-        if let Some(action) =
-            self.draw_erasure(row.as_ref()).or_else(|| self.draw_timer_action(row.as_ref(), bug))
+        if let Some(action) = self
+            .draw_erasure(row.as_ref())
+            .or_else(|| self.draw_signal())
+            .or_else(|| self.draw_timer_action(row.as_ref(), bug))
         {
             return action;
         }
@@ -311,6 +316,7 @@ impl World {
             }
             Action::Lose { task } => self.lose(&task),
             Action::Cancel { key } => self.cancel(&key, &process).await,
+            Action::Signal { key } => self.signal(key, &process).await,
             Action::Erase { key } => self.erase(&key, &process).await,
         }
     }

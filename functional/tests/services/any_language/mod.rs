@@ -17,6 +17,7 @@ mod responses;
 mod routes;
 mod run;
 mod settings;
+mod signals;
 mod steered;
 mod step_failures;
 mod steps;

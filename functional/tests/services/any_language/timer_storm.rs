@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use axum::response::Response;
 use bytes::Bytes;
 use functional::client;
+use functional::process::free_port;
 use functional::site::Site;
 use futures_util::{StreamExt as _, stream};
 use http::Request;
@@ -65,60 +67,103 @@ async fn handle(journal: &Mutex<Journal>, instance: usize, run: &Request<Bytes>)
     step(journal, instance, run, "remind").await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_event_is_done_once_despite_kills() {
-    let (site, journal) = (Site::postgres().await, Arc::<Mutex<Journal>>::default());
-    let (store, ports) = (site.variables(), [0, 0].map(AtomicU16::new));
-    // Instances are numbered, and killed, in the order of their start.
-    let start = async |instance: usize| {
-        let journal = journal.clone();
-        let service = move |run| {
-            let journal = journal.clone();
-            async move { status(handle(&journal, instance, &run).await.map_or(500, |()| 200)) }
-        };
-        let variables =
-            [("PUSHONCE_STORE", &*store[0].1), ("PUSHONCE_ROUTES", ROUTES), ("RUST_LOG", "error")];
-        let pair = Pair::start(&variables, service).await;
-        ports[instance % 2].store(pair.proxy.port, Relaxed);
-        pair
-    };
-    let mut pairs = [start(0).await, start(1).await];
-    // The sender stops at the first ack.
-    let sender = stream::iter(0..EVENTS).for_each_concurrent(24, async |id| {
+/// Two proxies on one store.
+pub(super) struct Fleet<'a> {
+    site: &'a Site,
+    routes: &'a str,
+    /// The public and the local port of each.
+    ports: [[AtomicU16; 2]; 2],
+}
+
+impl<'a> Fleet<'a> {
+    pub(super) fn new(site: &'a Site, routes: &'a str) -> Self {
+        Self { site, routes, ports: Default::default() }
+    }
+
+    pub(super) fn local_port(&self, attempt: usize) -> u16 {
+        self.ports[attempt % 2][1].load(Relaxed)
+    }
+
+    /// Like a sender, it stops at the first ack.
+    pub(super) async fn deliver(&self, id: usize, event: impl Fn() -> Request<Bytes>) {
         for attempt in id.. {
-            let (to, event) =
-                (ports[attempt % 2].load(Relaxed), request("POST", "/", &[("x-id", &id.to_string())], "{}"));
-            if client::send(client::local(to), event).await.is_ok_and(|answer| answer.status().is_success()) {
+            let to = client::local(self.ports[attempt % 2][0].load(Relaxed));
+            if client::send(to, event()).await.is_ok_and(|answer| answer.status().is_success()) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+
+    /// Kills an instance whenever `progress` has grown by `interval`, until it reaches `total` and the inbox is empty.
+    /// Instances are numbered, and killed, in the order of their start. Returns the number of kills.
+    pub(super) async fn storm<S, A>(
+        &self,
+        senders: impl Future<Output = ()>,
+        service: impl Fn(usize) -> S,
+        progress: impl Fn() -> usize,
+        (total, interval): (usize, usize),
+    ) -> usize
+    where
+        S: Fn(Request<Bytes>) -> A + Clone + Send + Sync + 'static,
+        A: Future<Output = Response> + Send + 'static,
+    {
+        let start = async |instance: usize| {
+            let (store, local) = (self.site.variables(), free_port());
+            let variables = [
+                ("PUSHONCE_STORE", &*store[0].1),
+                ("PUSHONCE_ROUTES", self.routes),
+                ("PUSHONCE_LOCAL", &format!("127.0.0.1:{local}")),
+                ("RUST_LOG", "error"),
+            ];
+            let pair = Pair::start(&variables, service(instance)).await;
+            self.ports[instance % 2][0].store(pair.proxy.port, Relaxed);
+            self.ports[instance % 2][1].store(local, Relaxed);
+            pair
+        };
+        let mut pairs = [start(0).await, start(1).await];
+        let killer = async {
+            let (mut kills, mut retired) = (0, Vec::new());
+            while progress() < total {
+                if progress() > (kills + 1) * interval {
+                    pairs[kills % 2].proxy.process.kill_9().await;
+                    retired.push(std::mem::replace(&mut pairs[kills % 2], start(kills + 2).await));
+                    kills += 1;
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            kills
+        };
+        let inbox = Inbox::new(self.site.store());
+        let storm = async {
+            let ((), kills) = tokio::join!(senders, killer);
+            while !inbox.waiting().await.unwrap().is_empty()
+                || !inbox.failures().await.unwrap().found.is_empty()
+            {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+            kills
+        };
+        tokio::time::timeout(Duration::from_secs(600), storm).await.expect("every event is done")
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_event_is_done_once_despite_kills() {
+    let (site, journal) = (Site::postgres().await, Arc::<Mutex<Journal>>::default());
+    let fleet = Fleet::new(&site, ROUTES);
+    let service = |instance| {
+        let journal = journal.clone();
+        move |run| {
+            let journal = journal.clone();
+            async move { status(handle(&journal, instance, &run).await.map_or(500, |()| 200)) }
+        }
+    };
+    let senders = stream::iter(0..EVENTS).for_each_concurrent(24, |id| {
+        fleet.deliver(id, move || request("POST", "/", &[("x-id", &id.to_string())], "{}"))
     });
-    let killer = async {
-        let (mut kills, mut retired) = (0, Vec::new());
-        loop {
-            let steps = journal.lock().unwrap().steps.len();
-            if steps == 2 * EVENTS {
-                return kills;
-            }
-            if steps > (kills + 1) * STEPS_PER_KILL {
-                pairs[kills % 2].proxy.process.kill_9().await;
-                retired.push(std::mem::replace(&mut pairs[kills % 2], start(kills + 2).await));
-                kills += 1;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let inbox = Inbox::new(site.store());
-    let storm = async {
-        let ((), kills) = tokio::join!(sender, killer);
-        while !inbox.waiting().await.unwrap().is_empty() || !inbox.failures().await.unwrap().found.is_empty()
-        {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-        kills
-    };
-    let kills = tokio::time::timeout(Duration::from_secs(600), storm).await.expect("every event is done");
+    let steps = || journal.lock().unwrap().steps.len();
+    let kills = fleet.storm(senders, service, steps, (2 * EVENTS, STEPS_PER_KILL)).await;
 
     let journal = journal.lock().unwrap();
     let cut_off: Vec<_> = journal.steps.values().flat_map(|(runs, _)| runs.windows(2)).collect();

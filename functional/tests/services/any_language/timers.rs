@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 use super::{LIMIT, Pair, header, outcome, request, send, status, wait_until};
 use crate::command::fixture::Asked;
 
-const TIMERS: (&str, &str) =
+pub(super) const TIMERS: (&str, &str) =
     ("PUSHONCE_ROUTES", "[[route]]\nconsumer = 'trials'\nkey = '/id'\ntimers = true");
 const DEFERRED: (&str, &str) =
     ("PUSHONCE_ROUTES", "[[route]]\nconsumer = 'trials'\nkey = '/id'\ndeferred = true");
-const WAITING: (u16, &str) = (202, "waiting");
+pub(super) const WAITING: (u16, &str) = (202, "waiting");
 
 functional::on_servers! {
     [sqlite postgres mariadb redis datastore_emulator firestore_native s3] {
@@ -114,20 +114,24 @@ async fn a_timer_that_cannot_work_fails_the_start() {
 }
 
 /// A proxy whose timers are tasks.
-struct WithQueue {
-    pair: Pair,
+pub(super) struct WithQueue {
+    pub(super) pair: Pair,
     emulator: SocketAddr,
-    path: String,
+    pub(super) name: String,
 }
 
 impl WithQueue {
     /// The queue doesn't exist yet.
     async fn start(routes: (&str, &str)) -> Self {
-        Self::start_as(routes, false).await
+        Self::start_with(&[routes], false, sleeper).await
     }
 
     /// With `is_own` the queue is the route's own, and the shared one never exists.
-    async fn start_as(routes: (&str, &str), is_own: bool) -> Self {
+    pub(super) async fn start_with<A: Future<Output = Response> + Send + 'static>(
+        others: &[(&str, &str)],
+        is_own: bool,
+        service: impl Fn(Request<Bytes>) -> A + Clone + Send + Sync + 'static,
+    ) -> Self {
         let emulator =
             std::env::var("CLOUD_TASKS_EMULATOR_HOST").expect("run it with functional/with-servers");
         let port = free_port().to_string();
@@ -139,19 +143,18 @@ impl WithQueue {
             (queue.clone(), String::new())
         };
         let variables = [
-            routes,
-            ("PORT", &port),
+            ("PORT", &*port),
             ("PUSHONCE_TIMER_QUEUE", &shared),
             ("PUSHONCE_ROUTE_QUEUES", &own),
             ("PUSHONCE_SERVICE_URL", &url),
             ("PUSHONCE_TIMER_SERVICE_ACCOUNT", "push@p.iam.gserviceaccount.com"),
         ];
-        let pair = Pair::start(&variables, sleeper).await;
-        Self { pair, emulator: emulator.parse().unwrap(), path: format!("/v2/{queue}/tasks") }
+        let pair = Pair::start(&[others, &variables].concat(), service).await;
+        Self { pair, emulator: emulator.parse().unwrap(), name: queue }
     }
 
-    async fn call(&self, method: Method) -> Value {
-        client::json(self.emulator, method, &self.path, None).await.unwrap().1
+    pub(super) async fn call(&self, method: Method) -> Value {
+        client::json(self.emulator, method, &format!("/v2/{}/tasks", self.name), None).await.unwrap().1
     }
 }
 
@@ -204,7 +207,7 @@ async fn without_a_task_nothing_is_acked_before_it_is_done() {
 
 #[tokio::test]
 async fn a_route_with_its_own_queue_runs_nothing_beside_it() {
-    let queue = WithQueue::start_as(DEFERRED, true).await;
+    let queue = WithQueue::start_with(&[DEFERRED], true, sleeper).await;
     let pair = &queue.pair;
     pair.proxy.process.await_log(LIMIT, r#"has a queue for \"typo\""#).await;
     assert_eq!((outcome(&pair.send(event("a", 0)).await), pair.seen().len()), ((503, "unavailable"), 0));

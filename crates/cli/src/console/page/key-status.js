@@ -19,7 +19,10 @@ export function describeStatus(key) {
   });
   switch (key.status) {
     case 'held':
-      if (key.due_at) return status('waiting', 'busy', `It waits for its timer, until ${new Date(key.due_at).toLocaleString()}.`);
+      if (key.due_at) {
+        const awaited = key.signal ? `the signal “${key.signal}”` : 'its timer';
+        return status('waiting', 'busy', `It waits for ${awaited}, until ${new Date(key.due_at).toLocaleString()}.`);
+      }
       return status('held', 'busy', `A run holds it. If that run is gone, it is free in ${left}.`);
     case 'lapsed':
       return status('lapsed', 'stuck', 'Its lease expired without a result. Another delivery would run it.');

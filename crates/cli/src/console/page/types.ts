@@ -50,6 +50,7 @@ export interface Key extends Named {
   runs: number;
   ended: string;
   due_at?: string;
+  signal?: string;
   is_cancelled?: boolean;
   receipt: { progress: string; at: string | null; message: string | null; delivery: string | null } | null;
   written_at: string | null;

@@ -79,6 +79,9 @@ pub(super) struct Route {
     /// The version of an event that lacks that of --newest
     #[arg(long, value_name = "KEY")]
     newest_fallback: Option<String>,
+    /// Lets a newer event replace an unfinished older one, without a dead letter; needs --newest
+    #[arg(long)]
+    supersede: bool,
     /// Never reruns a message, even after a failure
     #[arg(long)]
     at_most_once: bool,
@@ -288,7 +291,8 @@ impl Route {
         layer = set_if_some(layer, concurrency, IdempotentLayer::concurrency);
         layer = set_if_some(layer, self.max_failures, IdempotentLayer::max_failures);
         layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields);
-        let switches: [(bool, fn(_) -> _); 8] = [
+        let switches: [(bool, fn(_) -> _); 9] = [
+            (self.supersede, IdempotentLayer::supersede),
             (self.strict, IdempotentLayer::strict),
             (self.at_most_once, IdempotentLayer::at_most_once),
             (self.allow_unguarded, IdempotentLayer::allow_unguarded),

@@ -79,6 +79,7 @@ impl Route {
             ("serialize-fallback", !self.serialize_fallback.is_empty()),
             ("newest", self.newest.is_some()),
             ("newest-fallback", self.newest_fallback.is_some()),
+            ("supersede", self.supersede),
             ("at-most-once", self.at_most_once),
             ("allow-unguarded", self.allow_unguarded),
             ("payload-check", self.payload_check.is_some()),

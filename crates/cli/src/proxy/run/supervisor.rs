@@ -43,7 +43,7 @@ pub(super) async fn supervise(run: Run) -> Result<u8, BoxError> {
     let Some(server) = stop.run_until_cancelled(Box::pin(server)).await.transpose()? else { return Ok(0) };
     let upstream = server.upstream.clone();
     drop(reserved);
-    let service = Service::spawn(&command, port)?;
+    let service = Service::spawn(&command, port, server.local)?;
     let keeper = service.keeper;
 
     let watch = async {
@@ -110,11 +110,11 @@ struct Service {
 }
 
 impl Service {
-    fn spawn(arguments: &[OsString], port: u16) -> io::Result<Self> {
+    fn spawn(arguments: &[OsString], port: u16, local: SocketAddr) -> io::Result<Self> {
         let inherited = reaper::children();
         reaper::adopt_orphans();
         let mut command = Command::new(env::current_exe()?);
-        command.args(["keeper", &process::id().to_string(), "--"]);
+        command.args(["keeper", &process::id().to_string(), "--"]).env("PUSHONCE_LOCAL", local.to_string());
         port::configure(&mut command, arguments, port);
         Ok(Self { keeper: Pid::from_child(&command.spawn()?), inherited })
     }

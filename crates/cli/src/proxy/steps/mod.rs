@@ -4,6 +4,7 @@ mod execute;
 mod protocol;
 mod publish;
 mod run_protocol;
+mod signals;
 mod value;
 mod waiting;
 
@@ -16,12 +17,13 @@ use axum::extract::Request;
 use chrono::SecondsFormat;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use pushonce::inbox::Inbox;
 use pushonce::pubsub::Trace;
 use pushonce::store::BoxError;
 use pushonce::{Delivery, History, Key, Lease};
 use pushonce_core::__private::{UnfinishedStep, is_step_or_item};
 use pushonce_core::random;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{OnceCell, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
@@ -58,7 +60,8 @@ const MAX_ENDED_RUNS: usize = 4096;
 /// The runs whose service may ask for steps.
 #[derive(Clone)]
 pub(super) struct Runs {
-    at: SocketAddr,
+    pub(super) at: SocketAddr,
+    inbox: Inbox,
     running: Arc<Mutex<HashMap<String, Arc<Running>>>>,
     /// The token and key of each, the latest last.
     ended: Arc<Mutex<VecDeque<(String, Key)>>>,
@@ -105,6 +108,8 @@ struct Running {
     ended: CancellationToken,
     /// The steps that the service is doing.
     steps: Mutex<HashMap<String, OpenStep>>,
+    /// The result of each signal and cancel, by the name of its step.
+    sent: Mutex<HashMap<String, Arc<OnceCell<String>>>>,
     activity: watch::Sender<Activity>,
 }
 
@@ -189,8 +194,8 @@ pub(super) struct Run {
 }
 
 impl Runs {
-    pub(super) fn at(at: SocketAddr) -> Self {
-        Self { at, running: Arc::default(), ended: Arc::default() }
+    pub(super) fn at(at: SocketAddr, inbox: Inbox) -> Self {
+        Self { at, inbox, running: Arc::default(), ended: Arc::default() }
     }
 
     pub(super) fn begin(&self, request: &mut Request, is_strict: bool, topics: Topics) -> Run {
@@ -210,6 +215,7 @@ impl Runs {
             span: Span::current(),
             ended: CancellationToken::new(),
             steps: Mutex::default(),
+            sent: Mutex::default(),
             activity: watch::Sender::default(),
         });
         lock(&self.running).insert(token.clone(), running.clone());

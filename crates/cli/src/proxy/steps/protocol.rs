@@ -21,9 +21,10 @@ use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
 use super::execute::{Report, execute};
-use super::run_protocol::{publish_or_report, read_data};
+use super::run_protocol::{act_or_report, read_data};
+use super::signals::signal_without_run;
 use super::value::StepValue;
-use super::waiting::{reject_if_waiting, sleep};
+use super::waiting::{reject_if_waiting, sleep, wait_for};
 use super::{OpenStep, Running, Runs, lock};
 use crate::BoxError;
 use crate::output::chain;
@@ -40,7 +41,8 @@ impl Runs {
         Router::new()
             .route("/runs/{token}/{step}", step)
             .route("/runs/{token}/", unnamed)
-            .route("/runs/{token}", get(read_data).post(publish_or_report))
+            .route("/runs/{token}", get(read_data).post(act_or_report))
+            .route("/signals", post(signal_without_run))
             .with_state(self.clone())
     }
 
@@ -71,14 +73,17 @@ async fn begin(
         None | Some("") => false,
         Some("at-most-once") => true,
         Some("sleep" | "sleep=") => return Ok(sleep(run, name, &body).await?.into_response()),
+        Some("wait" | "wait=") => return wait_for(run, name, &body).await,
         Some(_) => {
             return Err(reject(
                 StatusCode::BAD_REQUEST,
-                "the options of a step are `at-most-once` and `sleep`",
+                "the options of a step are `at-most-once`, `sleep` and `wait`",
             ));
         }
     };
-    reject_if_waiting(&run, outer.as_deref())?;
+    reject_if_waiting(&run, outer.as_deref()).inspect_err(|_| {
+        run.span.in_scope(|| run.lease.iter().for_each(|lease| lease.warn_if_beside_sleep(&name)));
+    })?;
     lock(&run.reported).outer_steps.extend(outer.clone().map(|outer| (name.clone(), outer)));
     let begun_with = |id: String| {
         let body = if run.is_strict { json!({ "id": id, "strict": true }) } else { json!({ "id": id }) };

@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::protocol::{ErrorResponse, reject};
 use super::publish::publish;
+use super::signals::signal_or_cancel;
 use super::waiting::{ask_for_retry, to_duration};
 use super::{Runs, lock};
 
@@ -65,7 +66,7 @@ struct Report {
     ended: bool,
 }
 
-pub(super) async fn publish_or_report(
+pub(super) async fn act_or_report(
     State(runs): State<Runs>,
     Path(token): Path<String>,
     RawQuery(query): RawQuery,
@@ -73,6 +74,10 @@ pub(super) async fn publish_or_report(
 ) -> Result<Response, ErrorResponse> {
     Ok(match query.as_deref() {
         Some("publish" | "publish=") => publish(&*runs.get(&token, None)?, &body).await?.into_response(),
+        Some(kind @ ("signal" | "signal=" | "cancel" | "cancel=")) => {
+            let run = runs.get(&token, None)?;
+            signal_or_cancel(runs.inbox, run, &body, kind.starts_with("signal")).await?.into_response()
+        }
         _ => report_failure(&runs, &token, &body)?.into_response(),
     })
 }

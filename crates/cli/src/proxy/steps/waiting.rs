@@ -1,15 +1,18 @@
-//! A service's sleeps and later retries, which `docs/step-protocol.md` specifies.
+//! A service's sleeps, waits for signals and later retries, which `docs/step-protocol.md` specifies.
 //!
-//! The proxy remembers either, so the run waits whatever the service responds.
+//! The proxy remembers each, so the run waits whatever the service responds.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use axum::Json;
+use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
 use http::{HeaderValue, StatusCode};
-use pushonce::{Failure, Lease};
-use pushonce_core::__private::MAX_WAIT;
-use serde::Deserialize;
+use pushonce::{Failure, Lease, StepError};
+use pushonce_core::__private::{MAX_WAIT, WaitEnd};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use tracing::Instrument as _;
 
 use super::protocol::{ErrorResponse, reject, reject_failed, reject_late};
@@ -21,6 +24,11 @@ struct Sleep {
     seconds: Option<f64>,
     until: Option<DateTime<Utc>>,
     outer: Option<String>,
+}
+
+enum End {
+    After(Duration),
+    At(SystemTime),
 }
 
 /// `None` for a negative number. One beyond the limit stays so, without overflowing.
@@ -50,16 +58,49 @@ pub(super) fn ask_for_retry(run: &Running, wait: Duration, mut step: Option<Stri
 /// open one can finish.
 pub(super) fn reject_if_waiting(run: &Running, outer: Option<&str>) -> Result<(), ErrorResponse> {
     let is_waiting = run.is_asleep() || lock(&run.reported).retry_after.is_some();
-    match is_waiting && outer.is_none() {
-        true => {
-            Err(reject(StatusCode::TOO_EARLY, "the run waits: end the handler, and a timer calls it again"))
-        }
-        false => Ok(()),
-    }
+    if is_waiting && outer.is_none() { Err(too_early()) } else { Ok(()) }
+}
+
+fn too_early() -> ErrorResponse {
+    reject(StatusCode::TOO_EARLY, "the run waits: end the handler, and a timer calls it again")
 }
 
 /// Succeeds only if the sleep is over.
 pub(super) async fn sleep(run: Arc<Running>, name: String, body: &[u8]) -> Result<StatusCode, ErrorResponse> {
+    let is_ahead = begin(&run, name, body, false, async |lease, name, end| match end {
+        End::After(duration) => lease.begin_sleep(name, lease.now() + duration, false).await,
+        End::At(time) => lease.begin_sleep(name, time, true).await,
+    });
+    if is_ahead.await? { Err(too_early()) } else { Ok(StatusCode::NO_CONTENT) }
+}
+
+/// Succeeds only if the signal has come, or the wait has timed out.
+pub(super) async fn wait_for(
+    run: Arc<Running>,
+    name: String,
+    body: &[u8],
+) -> Result<Response, ErrorResponse> {
+    #[derive(Serialize)]
+    struct Signal {
+        value: Box<RawValue>,
+    }
+    let ended_by = begin(&run, name, body, true, async |lease, name, end| match end {
+        End::After(timeout) => lease.begin_wait(&name, timeout).await,
+        End::At(time) => lease.begin_wait(&name, time.duration_since(lease.now()).unwrap_or_default()).await,
+    });
+    Ok(match ended_by.await?.ok_or_else(too_early)? {
+        WaitEnd::Signal(value) => Json(Signal { value }).into_response(),
+        WaitEnd::Timeout => StatusCode::NO_CONTENT.into_response(),
+    })
+}
+
+async fn begin<T: Send + 'static, F: Future<Output = Result<T, StepError>> + Send>(
+    run: &Arc<Running>,
+    name: String,
+    body: &[u8],
+    awaits_signal: bool,
+    record: impl FnOnce(Lease, String, End) -> F + Send + 'static,
+) -> Result<T, ErrorResponse> {
     let refuse = |status, why| {
         run.note_failed_step(&name, why);
         reject(status, why)
@@ -70,30 +111,30 @@ pub(super) async fn sleep(run: Arc<Running>, name: String, body: &[u8]) -> Resul
             "a message without a key can't sleep: check the route's key rule",
         ));
     };
-    let (until, outer) = parse(body, lease.now()).ok_or_else(|| {
+    let (end, outer) = parse(body).ok_or_else(|| {
         refuse(
             StatusCode::BAD_REQUEST,
-            r#"expected JSON such as {"seconds": 60} or {"until": "2030-01-31T12:00:00Z"}"#,
+            r#"expected JSON such as {"seconds": 60} or {"until": "2030-01-31T12:00:00Z"}, whose time has a zone"#,
         )
     })?;
-    reject_if_waiting(&run, outer.as_deref())?;
+    // The lease refuses a wait for a signal beside another sleep.
+    if lease.sleeper().is_none_or(|other| !other.awaits_signal && !awaits_signal) {
+        reject_if_waiting(run, outer.as_deref())?;
+    }
     let active = run.activate(&name).ok_or_else(|| reject_late(run.key(), Some(&name)))?;
     // In a task, so that a client that disconnects doesn't drop it.
-    let begin = async move {
-        Box::pin(Lease::inside_step(outer, lease.begin_sleep(active.name.clone(), until))).await
-    };
+    let begin =
+        async move { Box::pin(Lease::inside_step(outer, record(lease, active.name.clone(), end))).await };
     let begun = tokio::spawn(begin.instrument(run.span.clone())).await;
-    match begun.map_err(Into::into).and_then(|begun| Ok(begun?)) {
-        Ok(is_ahead) if is_ahead => reject_if_waiting(&run, None).map(|()| StatusCode::NO_CONTENT),
-        Ok(_) => Ok(StatusCode::NO_CONTENT),
-        Err(error) => Err(reject_failed(&run, &name, &error)),
-    }
+    begun.map_err(Into::into).and_then(|begun| Ok(begun?)).map_err(|error| reject_failed(run, &name, &error))
 }
 
-fn parse(body: &[u8], now: SystemTime) -> Option<(SystemTime, Option<String>)> {
+fn parse(body: &[u8]) -> Option<(End, Option<String>)> {
     match serde_json::from_slice(body).ok()? {
-        Sleep { seconds: Some(seconds), until: None, outer } => Some((now + to_duration(seconds)?, outer)),
-        Sleep { seconds: None, until: Some(until), outer } => Some((until.into(), outer)),
+        Sleep { seconds: Some(seconds), until: None, outer } => {
+            Some((End::After(to_duration(seconds)?), outer))
+        }
+        Sleep { seconds: None, until: Some(until), outer } => Some((End::At(until.into()), outer)),
         _ => None,
     }
 }

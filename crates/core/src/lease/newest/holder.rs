@@ -9,12 +9,15 @@ use crate::store::{Record, StoreError};
 
 /// The version as this run's claim has left it.
 #[derive(Debug)]
-pub(in crate::lease) struct Begun(Newest);
+pub(in crate::lease) struct Begun {
+    newest: Newest,
+    replaced: Option<String>,
+}
 
 impl Begun {
     pub(in crate::lease) fn of(entity: &Record) -> Option<Box<Self>> {
         let state = entity.get::<State>(Member::Newest).filter(|state| state.holder == entity.holder)?;
-        Some(Box::new(Self(state.newest)))
+        Some(Box::new(Self { newest: state.newest, replaced: state.replaced }))
     }
 }
 
@@ -29,7 +32,13 @@ impl Lease {
     /// Under the layer's `newest`, whether another event with the same version has begun. Either may be the later
     /// one, so fetch the current state from its source: no other event of the entity runs meanwhile.
     pub fn is_tie(&self) -> bool {
-        self.0.begun.as_ref().is_some_and(|begun| begun.0.is_shared)
+        self.0.begun.as_ref().is_some_and(|begun| begun.newest.is_shared)
+    }
+
+    /// The stored request of the event that this one has replaced, which may still wait.
+    #[doc(hidden)]
+    pub fn replaced_request(&self) -> Option<&str> {
+        self.0.begun.as_ref()?.replaced.as_deref()
     }
 
     /// Whether another event of the entity has begun while this run was still working.
@@ -86,7 +95,7 @@ impl Lease {
         }
         // The renewal has read the record that replaced this claim.
         let is_another =
-            entity.record.get::<State>(Member::Newest).is_some_and(|state| state.newest != begun.0);
+            entity.record.get::<State>(Member::Newest).is_some_and(|state| state.newest != begun.newest);
         Ok(if is_another { Hold::LostToAnother } else { Hold::Lost })
     }
 }

@@ -33,6 +33,8 @@ pub struct Versioned {
     pub allows_stale: bool,
     /// Whether each copy of the event has this version. A publish time differs if the event is published twice.
     pub is_stable: bool,
+    /// The id of its stored request, if the next event of its entity should end its wait.
+    pub request: Option<String>,
 }
 
 /// Why an event must not run.
@@ -74,6 +76,11 @@ struct State {
     /// What an undo of that claim restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     before: Option<Newest>,
+    /// [`Versioned::request`] of the event that began last, and of the one that this claim has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    request: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replaced: Option<String>,
 }
 
 impl Versioned {
@@ -100,7 +107,8 @@ impl Versioned {
         // Pub/Sub retries for up to 31 days, and the request of the last try can be stored for as long again.
         let keep_us = duration_micros(self.ttl.max(RETENTION).saturating_add(RETENTION));
         let keep_us = keep_us.max(found.as_ref().map_or(0, |found| found.keep_us));
-        let before = found.map(|found| found.newest);
+        let (before, last_request) = found.map(|found| (found.newest, found.request)).unzip();
+        let (mut request, mut replaced) = (self.request.clone(), last_request.flatten());
         let mut newest = Newest { version: own.clone(), by: self.name.clone(), is_shared: false };
         if let Some(before) = &before
             && let Some(version) = EventVersion::parse(&before.version)
@@ -111,12 +119,22 @@ impl Versioned {
                 None => Some(Stale::Incomparable { own, newest: before.version.clone() }),
                 Some(order) => (order.is_eq() && is_other && has_steps).then_some(Stale::Tie),
             };
-            stale.filter(|_| !self.allows_stale).map_or(Ok(()), Err)?;
+            if let Some(stale) = stale {
+                if !self.allows_stale {
+                    return Err(stale);
+                }
+                // Otherwise the newer event would be stale at its wake or its retry.
+                (newest.by, request) = (before.by.clone(), replaced.take());
+            }
             if order != Some(Ordering::Greater) {
                 (newest.version, newest.is_shared) = (before.version.clone(), before.is_shared || is_other);
             }
         }
-        claimed.set(Member::Newest, State { newest, keep_us, holder: claimed.holder, before });
+        let replaced = replaced.filter(|replaced| Some(replaced) != request.as_ref());
+        claimed.set(
+            Member::Newest,
+            State { newest, keep_us, holder: claimed.holder, before, request, replaced },
+        );
         // Release 0.1.1 keeps a record with this member for 31 days, and any other mutex for one.
         claimed.retain_for(None);
         *claimed = claimed.clone().stamped(stamp);
@@ -144,8 +162,12 @@ impl Record {
     /// Undoes what the holder's claim has raised.
     pub(super) fn restore_version(&mut self) {
         match self.get::<State>(Member::Newest).filter(|state| state.holder == self.holder) {
-            Some(State { before: Some(newest), keep_us, .. }) => {
-                self.set(Member::Newest, State { newest, keep_us, holder: None, before: None });
+            Some(State { before: Some(newest), keep_us, request, replaced, .. }) => {
+                let request = replaced.or(request);
+                self.set(
+                    Member::Newest,
+                    State { newest, keep_us, holder: None, before: None, request, replaced: None },
+                );
             }
             Some(_) => self.forget_version(),
             None => {}

@@ -9,6 +9,7 @@ mod progress;
 mod publish;
 mod repair;
 mod result;
+mod signal;
 mod sleep;
 mod slices;
 mod storage;

@@ -141,6 +141,9 @@ impl Lease {
                  failure: unless it is a retry, name each step by its item's id");
         }
         let outer = outer_step();
+        if outer.is_none() {
+            self.warn_if_beside_sleep(name);
+        }
         loop {
             self.0.entry.store.budget().wait_for_room().await;
             let free = claims.try_lock().ok().filter(|_| !self.left().is_zero());

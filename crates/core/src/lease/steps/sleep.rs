@@ -10,28 +10,39 @@ use serde::{Deserialize, Serialize};
 
 use super::StepError;
 use super::format::Head;
-use super::progress::outer_step;
+use super::progress::{Steps, outer_step};
 use super::unfinished::UnfinishedStep;
-use crate::lease::Lease;
+use crate::lease::{Lease, WaitEnd};
 use crate::store::Record;
+use crate::sync::defer;
 use crate::time::micros;
 
 /// The longest sleep or delay of a retry.
 #[doc(hidden)]
 pub const MAX_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
+/// A time that has moved by less than this is no surprise, because clocks differ.
+const MAX_SKEW: Duration = Duration::from_secs(1);
+
 const NOT_ALLOWED: &str = "only a route with timers can sleep: add `.timers()` to its layer, or `timers` in the proxy. \
     `at_most_once`, `Idempotency-Key` and `PUSHONCE_DISABLED` rule that out";
 const INSIDE_STEP: &str =
     "a sleep ends the run, so it can't be inside another step: put it between two steps";
 const REUSED_NAME: &str = "the handler has already used its name: in a loop, give each sleep its own";
+const REUSED_SIGNAL: &str = "the handler has already used its name, and a signal is received or times out only once: \
+    wait once, and poll with sleeps before or after that";
 const TOO_LONG: &str = "a sleep is limited to 366 days";
+const BESIDE_WAIT: &str = "a wait for a signal can't run beside another wait or a sleep: await them in turn, or send one \
+    signal whose value says what has happened";
 
 /// The value of the step.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Deadline {
-    sleep_until: DateTime<Utc>,
+pub(super) struct Deadline {
+    pub(super) sleep_until: DateTime<Utc>,
+    /// Only for a wait for a signal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ended_by: Option<WaitEnd>,
 }
 
 /// A sleep that a run has reached before its deadline.
@@ -40,6 +51,8 @@ struct Deadline {
 pub struct Sleeper {
     pub name: String,
     pub until_us: u64,
+    /// Whether a signal with its name ends it.
+    pub awaits_signal: bool,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +67,10 @@ pub(super) struct Sleeps {
     pub(super) delays: Vec<(String, Duration)>,
     /// No step may have one of these names.
     pub(super) names: BTreeSet<String>,
+    /// The sleeps that have begun and not returned, and whether each awaits a signal.
+    open: Vec<(String, bool)>,
+    has_warned: bool,
+    pub(super) has_signals: bool,
 }
 
 impl Lease {
@@ -63,8 +80,8 @@ impl Lease {
     /// finish, the handler is dropped and the message is acked. A timer runs the handler again **from its start**, so put
     /// each side effect before the sleep into a [step](Self::step).
     ///
-    /// It stops the whole handler, including other branches of a `join!` or `select!`. If another step of the run has
-    /// failed, and that is not [accepted](Self::accept_failure), the run fails instead of sleeping.
+    /// It stops the whole handler, including other branches of a `join!` or `select!`, so it is no timeout. If another
+    /// step of the run has failed, and that is not [accepted](Self::accept_failure), the run fails instead of sleeping.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -84,10 +101,12 @@ impl Lease {
     pub async fn sleep(&self, name: impl Into<String>, duration: Duration) -> Result<(), StepError> {
         // Longer than the limit, without overflowing.
         let duration = duration.min(MAX_WAIT * 2);
-        self.sleep_until(name, self.now() + duration).await
+        self.sleep_or_return(name.into(), self.now() + duration, false).await
     }
 
-    /// Like [`sleep`](Self::sleep), until a time. The first call's time counts, and one in the past doesn't wait.
+    /// Like [`sleep`](Self::sleep), until a time. The first call's time counts, and one in the past doesn't wait. If a
+    /// later run passes a later time, it logs a warning and doesn't wait for that. To move a reminder, use the layer's
+    /// `supersede`.
     ///
     /// # Errors
     /// As [`sleep`](Self::sleep).
@@ -96,9 +115,19 @@ impl Lease {
         name: impl Into<String>,
         time: impl Into<SystemTime>,
     ) -> Result<(), StepError> {
-        if !self.begin_sleep(name.into(), time.into()).await? {
-            return Ok(());
-        }
+        self.sleep_or_return(name.into(), time.into(), true).await
+    }
+
+    async fn sleep_or_return(
+        &self,
+        name: String,
+        until: SystemTime,
+        is_fixed: bool,
+    ) -> Result<(), StepError> {
+        if self.begin_sleep(name, until, is_fixed).await? { self.wait_until_dropped().await } else { Ok(()) }
+    }
+
+    pub(super) async fn wait_until_dropped<T>(&self) -> T {
         {
             let mut steps = self.steps();
             steps.sleeps.is_awaited = true;
@@ -107,48 +136,112 @@ impl Lease {
         pending().await
     }
 
-    /// Returns whether the deadline is still ahead. If so, the run is parked whatever its handler returns.
+    /// Returns whether the deadline is still ahead. If so, the run is parked whatever its handler returns. `until` is
+    /// expected to be the same in each run if it `is_fixed`.
     #[doc(hidden)]
-    pub async fn begin_sleep(&self, name: String, until: SystemTime) -> Result<bool, StepError> {
-        let deadline = self.record_deadline(&name, until).await.inspect_err(|error| {
-            self.note_return(&name, false);
-            self.note_error(&name, error);
-        })?;
-        let (until_us, mut steps) = (micros(deadline), self.steps());
-        let (is_ahead, earliest) = (deadline > self.now(), &mut steps.sleeps.earliest);
-        if is_ahead && earliest.as_ref().is_none_or(|earliest| until_us < earliest.until_us) {
-            *earliest = Some(Sleeper { name, until_us });
-        }
-        Ok(is_ahead)
+    pub async fn begin_sleep(
+        &self,
+        name: String,
+        until: SystemTime,
+        is_fixed: bool,
+    ) -> Result<bool, StepError> {
+        self.note_if_failed(&name, self.record_sleep(&name, until, is_fixed).await)
     }
 
-    async fn record_deadline(&self, name: &str, until: SystemTime) -> Result<SystemTime, StepError> {
-        let (now, (is_allowed, is_reused, is_skipped)) = (self.now(), {
-            let steps = self.steps();
-            (
-                steps.sleeps.is_allowed,
-                steps.returned.contains(name),
-                steps.sleeps.skipped.as_deref() == Some(name),
-            )
-        });
+    async fn record_sleep(&self, name: &str, until: SystemTime, is_fixed: bool) -> Result<bool, StepError> {
+        let _open = self.open_sleep(name, until, false)?;
+        let (Deadline { sleep_until, .. }, is_skipped) = self.record_deadline(name, until).await?;
+        let (deadline, now) = (SystemTime::from(sleep_until), self.now());
+        if is_skipped {
+            // Recorded, so that a retry doesn't sleep again.
+            self.record_step(self.checkpoint(name, &Deadline { sleep_until: now.into(), ended_by: None }))
+                .await?;
+        } else if deadline > now {
+            self.fall_asleep(Sleeper {
+                name: name.to_owned(),
+                until_us: micros(deadline),
+                awaits_signal: false,
+            });
+        } else if is_fixed && until > now + MAX_SKEW {
+            tracing::warn!(event = "moved-sleep", key = %self.key(), step = name,
+                "a sleep has returned although its time is still ahead, because the first run's time counts: to move it, \
+                 send a new event on a route with `newest` and `supersede`, or put the time into the sleep's name");
+        }
+        Ok(!is_skipped && deadline > now)
+    }
+
+    pub(super) fn fall_asleep(&self, sleeper: Sleeper) {
+        let earliest = &mut self.steps().sleeps.earliest;
+        if earliest.as_ref().is_none_or(|earliest| sleeper.until_us < earliest.until_us) {
+            *earliest = Some(sleeper);
+        }
+    }
+
+    pub(super) fn note_if_failed<T>(&self, name: &str, result: Result<T, StepError>) -> Result<T, StepError> {
+        result.inspect_err(|error| {
+            self.note_return(name, false);
+            self.note_error(name, error);
+        })
+    }
+
+    /// Checks that the handler may sleep here. The sleep is open until the result is dropped.
+    pub(super) fn open_sleep<'a>(
+        &'a self,
+        name: &'a str,
+        until: SystemTime,
+        awaits_signal: bool,
+    ) -> Result<impl Sized + 'a, StepError> {
+        let mut steps = self.steps();
+        let Sleeps { is_allowed, earliest, open, .. } = &steps.sleeps;
+        let mut others =
+            open.iter().map(|(_, other)| *other).chain(earliest.iter().map(|other| other.awaits_signal));
         let mistakes = [
             (!is_allowed, NOT_ALLOWED),
             (outer_step().is_some(), INSIDE_STEP),
-            (is_reused, REUSED_NAME),
-            (until > now + MAX_WAIT, TOO_LONG),
+            (others.any(|other| other || awaits_signal), BESIDE_WAIT),
+            (steps.returned.contains(name), if awaits_signal { REUSED_SIGNAL } else { REUSED_NAME }),
+            (until > self.now() + MAX_WAIT, TOO_LONG),
         ];
         if let Some((_, why)) = mistakes.into_iter().find(|(is_made, _)| *is_made) {
             return Err(StepError::Failed { name: name.to_owned(), source: self.misused(name, why).into() });
         }
-        let first = Deadline { sleep_until: until.max(SystemTime::UNIX_EPOCH).into() };
-        let Deadline { sleep_until } = self.run_step(name, async |_| Ok::<_, Infallible>(first)).await?;
-        self.steps().sleeps.names.insert(name.to_owned());
-        if !is_skipped {
-            return Ok(sleep_until.into());
+        steps.sleeps.open.push((name.to_owned(), awaits_signal));
+        for step in steps.unfinished.in_flight() {
+            self.warn_of_race(&mut steps, &step);
         }
-        // Recorded, so that a retry doesn't sleep again.
-        self.record_step(self.checkpoint(name, &Deadline { sleep_until: now.into() })).await?;
-        Ok(SystemTime::UNIX_EPOCH)
+        Ok(defer(move || self.steps().sleeps.open.retain(|(open, _)| open != name)))
+    }
+
+    /// The first call's deadline, and whether an operator has cut the sleep short.
+    pub(super) async fn record_deadline(
+        &self,
+        name: &str,
+        until: SystemTime,
+    ) -> Result<(Deadline, bool), StepError> {
+        let first = Deadline { sleep_until: until.max(SystemTime::UNIX_EPOCH).into(), ended_by: None };
+        let deadline = self.run_step(name, async |_| Ok::<_, Infallible>(first)).await?;
+        let sleeps = &mut self.steps().sleeps;
+        sleeps.names.insert(name.to_owned());
+        Ok((deadline, sleeps.skipped.as_deref() == Some(name)))
+    }
+
+    /// Warns once if this step is asked for beside a sleep.
+    #[doc(hidden)]
+    pub fn warn_if_beside_sleep(&self, step: &str) {
+        self.warn_of_race(&mut self.steps(), step);
+    }
+
+    fn warn_of_race(&self, Steps { sleeps, .. }: &mut Steps, step: &str) {
+        let mut names =
+            sleeps.open.iter().map(|(name, _)| name).chain(sleeps.earliest.iter().map(|sleep| &sleep.name));
+        if let Some(sleep) = names.clone().next()
+            && names.all(|sleep| sleep != step)
+            && !std::mem::replace(&mut sleeps.has_warned, true)
+        {
+            tracing::warn!(event = "step-beside-sleep", key = %self.key(), step,
+                "a step runs beside the sleep `{sleep}`. A sleep is no timeout, and after its wake it can win a race \
+                 against any step: await them in turn, and put a timeout inside the step");
+        }
     }
 
     /// The time by the store's clock.

@@ -42,6 +42,11 @@ impl Unfinished {
         self.begun.insert(name.to_owned(), None).flatten().is_some()
     }
 
+    /// The steps that have begun, and have not returned.
+    pub(super) fn in_flight(&self) -> Vec<String> {
+        self.begun.iter().filter(|(_, error)| error.is_none()).map(|(name, _)| name.clone()).collect()
+    }
+
     pub(super) fn is_accepted(&self, name: &str) -> bool {
         self.accepted.iter().any(|accepted| is_step_or_item(name, accepted))
     }

@@ -1,0 +1,72 @@
+//! `pushonce signal`.
+
+use clap::Args;
+use pushonce::inbox::Inbox;
+use pushonce::signal::{DELAYED, Signalled};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::key_text::{display, full_readings};
+use crate::keys::first_recorded;
+use crate::output::{escape, render};
+use crate::store::StoreArgs;
+use crate::{BoxError, Output};
+
+/// Sends a signal to the handler of a key
+///
+/// The handler gets it from `wait_for`, even if it waits only later. The first value of a name counts, so it is safe to
+/// repeat.
+#[derive(Debug, Args)]
+#[command(after_long_help = HELP)]
+pub(crate) struct Signal {
+    #[command(flatten)]
+    store: StoreArgs,
+    /// The key, as CONSUMER:KEY
+    key: String,
+    /// The name that the handler waits for
+    name: String,
+    /// The signal's value
+    #[arg(value_name = "JSON", default_value = "null", allow_negative_numbers = true)]
+    value: String,
+}
+
+const HELP: &str = "\
+Example:
+  pushonce signal 'trials:acme | ada' paid '{\"cents\": 1250}'
+
+With --json it prints consumer, key, name, and result: sent, already-sent, late, or delayed (the handler gets it at its
+deadline).
+
+Exit codes: 0 the signal or an earlier one counts; 1 it is late; 2 an error.";
+
+impl Signal {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let value: &RawValue = serde_json::from_str(&self.value)
+            .map_err(|_| r#"the value is not JSON: a string needs its own quotes, as in '"yes"'"#)?;
+        let store = self.store.open()?;
+        let key = first_recorded(&store, full_readings(&self.key)).await?;
+        let key = key.ok_or("expected the key as CONSUMER:KEY")?;
+        let inbox = Inbox::new(&store);
+        let signalled = inbox.signal(&key, &self.name, value).await?;
+        let (name, shown) = (escape(&self.name), display(key.consumer().as_str(), key.text()));
+        let text = match signalled {
+            Signalled::AlreadySent => {
+                format!("{shown} has the signal `{name}` already, and its first value counts")
+            }
+            Signalled::Late => {
+                format!("The signal is late: {shown} is done, or its wait for `{name}` has timed out")
+            }
+            Signalled::Delayed => format!("Sent `{name}` to {shown}, but {DELAYED}"),
+            _ if inbox.key_state(&key).await?.is_none() => {
+                format!(
+                    "Sent `{name}` to {shown}, which has no run yet. If you expected one, check its spelling"
+                )
+            }
+            _ => format!("Sent `{name}` to {shown}"),
+        };
+        let report = json!({
+            "consumer": key.consumer().as_str(), "key": key.text(), "name": self.name, "result": signalled.name(),
+        });
+        render(self.store.json, &report, || format!("{text}.\n"), signalled == Signalled::Late)
+    }
+}

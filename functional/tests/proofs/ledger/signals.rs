@@ -1,0 +1,156 @@
+//! The histories in which the handler waits for a signal instead of sleeping, and senders signal at any time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pushonce::IntoKey as _;
+use pushonce::inbox::{Inbox, WaitReason};
+use pushonce::signal::Signalled;
+
+use super::book::{Book, Invariant, Run, SLACK};
+use super::process::Process;
+use super::route::Bug;
+use super::world::{Action, World};
+
+/// The seeds from here on have signals, and `supersede` if they have versions.
+pub(super) const FIRST_SIGNALLING_SEED: u64 = 3_000_000;
+pub(super) const SIGNAL: &str = "paid";
+
+/// One try of a sender. Its value is its number.
+#[derive(Debug)]
+pub(super) struct Signal {
+    key: String,
+    began: Duration,
+    /// What it was told, and when.
+    told: Option<(Signalled, Duration)>,
+    /// When a run that had got it has succeeded.
+    used_at: Option<Duration>,
+}
+
+/// What the book knows about signals.
+#[derive(Debug, Default)]
+pub(super) struct Signals {
+    sent: Vec<Signal>,
+    /// By key: when its first step has last run, which begins new work, or an operator has last reset it.
+    began: BTreeMap<String, Duration>,
+    /// By key: the branch that its current work has taken.
+    branches: BTreeMap<String, Option<usize>>,
+}
+
+impl Signals {
+    pub(super) fn begin_work(&mut self, key: &str, now: Duration) {
+        self.began.insert(key.to_owned(), now);
+        self.branches.remove(key);
+    }
+
+    pub(super) fn note_success(&mut self, key: &str, now: Duration) {
+        if let Some(Some(value)) = self.branches.get(key) {
+            self.sent[*value].used_at = Some(now);
+        }
+    }
+
+    /// Whether a sender was told, during the key's current work, that its signal counts and its handler is woken.
+    fn has_confirmed(&self, key: &str) -> bool {
+        self.sent.iter().any(|signal| {
+            signal.key == key
+                && self.began.get(key).is_some_and(|began| *began + Duration::from_secs(2) < signal.began)
+                && matches!(signal.told, Some((Signalled::Sent | Signalled::AlreadySent, _)))
+        })
+    }
+}
+
+impl Book {
+    /// Called when a run has passed the wait.
+    pub(super) fn check_branch(&mut self, process: &Process, run: &Run, value: Option<usize>) {
+        let Some(key) = &run.key else { return };
+        self.log(format!("    event {} gets the signal {value:?}", run.event));
+        self.seen.insert(format!("branch {}", if value.is_some() { "signal" } else { "timeout" }));
+        let signals = &mut self.signals;
+        let earlier = signals.branches.insert(key.clone(), value);
+        let fault = match value.map(|value| &signals.sent[value]) {
+            _ if earlier.is_some_and(|earlier| earlier != value) => {
+                "takes another branch than an earlier run"
+            }
+            Some(signal) if signal.key != *key => "gets the signal of another key",
+            Some(Signal { told: Some((Signalled::Late, _)), .. }) => "gets a signal that was late",
+            Some(Signal { used_at: Some(at), .. }) if *at < process.started => {
+                "gets the signal of earlier work"
+            }
+            None if signals.has_confirmed(key) => "times out after a signal",
+            _ => return,
+        };
+        self.violate(Invariant::OneBranch, run.event, fault);
+    }
+
+    /// The values that no record may have any more, with their keys.
+    fn used_values(&self) -> Vec<(String, String)> {
+        let sent = self.signals.sent.iter().enumerate();
+        let is_recent = |at: Duration| self.now() < at + SLACK;
+        let used = sent.filter(|(_, signal)| signal.used_at.is_some_and(is_recent));
+        used.map(|(number, signal)| (format!(r#""signal":{number}}}"#), signal.key.clone())).collect()
+    }
+}
+
+impl World {
+    pub(super) fn draw_signal(&self) -> Option<Action> {
+        let keys: Vec<_> = {
+            let book = self.book();
+            book.route.timers.filter(|timers| timers.has_signals)?;
+            let known = book.accounts.iter().flat_map(|account| account.keys.iter().cloned());
+            // The next event may have either of these.
+            known.chain(["o1".to_owned(), format!("e{}", book.accounts.len())]).collect()
+        };
+        self.draw(|rng| rng.chance(0.2).then(|| Action::Signal { key: keys[rng.below(keys.len())].clone() }))
+    }
+
+    pub(super) async fn signal(&self, key: String, process: &Arc<Process>) {
+        let (route, number) = {
+            let mut book = self.book();
+            let signal = Signal { key: key.clone(), began: process.started, told: None, used_at: None };
+            book.signals.sent.push(signal);
+            (book.route, book.signals.sent.len() - 1)
+        };
+        // The sender is in the same service, whose queue it uses.
+        let _app = route.app(process, &self.book, Bug::None);
+        let (inbox, to) = (Inbox::new(process.store()), ("shop", key).into_key().unwrap());
+        let told = process.run(inbox.signal(&to, SIGNAL, &number)).await.and_then(Result::ok);
+        let mut book = self.book();
+        book.log(format!("    signal {number} to {to}: {told:?}"));
+        book.seen.extend(told.map(|told| format!("signal {}", told.name())));
+        let now = book.now();
+        book.signals.sent[number].told = told.map(|told| (told, now));
+    }
+
+    /// An event whose signal is confirmed has a timer that is due, and what is done has left no value.
+    pub(super) async fn audit_signals(&self, events: &BTreeMap<String, usize>, records: &str) {
+        if self.book().route.timers.is_none_or(|timers| !timers.has_signals) {
+            return;
+        }
+        let waiting = Inbox::new(Arc::new(self.process(None)).store()).waiting().await.unwrap();
+        let mut book = self.book();
+        for waiting in waiting.iter().filter(|waiting| waiting.reason == WaitReason::Signal) {
+            let (event, now) = (events[&waiting.request.id], book.now());
+            let mut tasks = book.tasks.iter().chain(&book.lost_tasks);
+            // Any event with its key may finish the work.
+            let has_key = |event: usize| book.accounts[event].keys.contains(waiting.key.text());
+            let is_due = tasks.any(|task| has_key(task.event) && task.at <= now);
+            let account = &book.accounts[event];
+            // Under a key of its own, it doesn't get the signals to the key that it is listed with.
+            if !is_due && account.restarted_at.is_none() && book.signals.has_confirmed(waiting.key.text()) {
+                book.violate(Invariant::HasTimer, event, "is not woken by its signal");
+            }
+            book.seen.insert("listed signal".to_owned());
+        }
+        for (value, key) in book.used_values() {
+            let is_reset = !book.signals.branches.contains_key(&key);
+            if records.contains(&value) && !is_reset {
+                book.violate(
+                    Invariant::Erased,
+                    0,
+                    &format!("or another is done, and {key} still has {value}"),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once as event } from "node:events";
+import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import express from "express";
+import { NotGuarded, once, signal, steps, Waiting } from "pushonce";
+import { FakeProxy } from "pushonce/testing";
+import { listen } from "./fixture.mjs";
+
+async function freePort() {
+  const free = await listen();
+  const { port } = free.address();
+  await event(free.close(), "close");
+  return port;
+}
+
+test("a signal without a value is no timeout", async () => {
+  for (const [value, expected] of [[undefined, true], [false, false], [{ cents: 1 }, { cents: 1 }]]) {
+    const fake = new FakeProxy();
+    await assert.rejects(steps(fake.deliver()).waitFor("paid", { days: 3 }), Waiting);
+    fake.signal("paid", value);
+    assert.deepEqual(await steps(fake.deliver()).waitFor("paid", { days: 3 }), expected);
+  }
+});
+
+test("the next delivery lets a wait time out", async () => {
+  const fake = new FakeProxy();
+  await assert.rejects(steps(fake.deliver()).waitFor("paid"), /a wait must be/);
+  await assert.rejects(steps(fake.deliver()).waitFor("paid", { days: 3 }), Waiting);
+  assert.equal(await steps(fake.deliver()).waitFor("paid", { days: 3 }), null);
+  assert.throws(() => fake.signal("paid"), /late/);
+});
+
+test("a key has strings and integers", async () => {
+  const fake = new FakeProxy();
+  const step = steps(fake.deliver());
+  assert.equal(await step.signal("trials", ["acme", 42, 7n], "paid"), "sent");
+  assert.deepEqual(fake.signalled, [{ consumer: "trials", key: ["acme", "42", "7"], name: "paid", value: null }]);
+  for (const key of [undefined, null, 1.5, 2 ** 53, [], ["acme", undefined], {}]) {
+    await assert.rejects(step.cancel("trials", key), /a key must be/);
+  }
+});
+
+test("sleepUntil takes the times of events", async () => {
+  for (const write of [(ms) => ms, (ms) => Math.floor(ms / 1000), (ms) => String(ms / 1000), (ms) => new Date(ms).toISOString()]) {
+    await steps(new FakeProxy().deliver()).sleepUntil("due", write(Date.now() - 3_600_000));
+    await assert.rejects(steps(new FakeProxy().deliver()).sleepUntil("due", write(Date.now() + 3_600_000)), Waiting);
+  }
+  for (const time of ["2030-01-01T12:00:00", "2030-01-01", "tomorrow", 60, null, undefined]) {
+    await assert.rejects(steps(new FakeProxy().deliver()).sleepUntil("due", time), /time zone/);
+  }
+});
+
+test("a page and a handler signal and cancel through the proxy", async (t) => {
+  await assert.rejects(signal("c", 1, "paid"), NotGuarded);
+  const [results, service, port, local] = [{}, await listen(), await freePort(), await freePort()];
+  const handler = once(async ({ step, data: { id } }) => {
+    if (id === "sender") results.sender = [await step.signal("c", 2, "paid"), await step.cancel("c", 3)];
+    else if (id === "race") await Promise.race([step.waitFor("yes", { days: 1 }), step.waitFor("no", { days: 1 })]);
+    else results[id] = await step.waitFor("paid", { days: 3 });
+  });
+  service.on("request", express().set("env", "test").post("/", handler));
+  process.env.PUSHONCE_LOCAL = `127.0.0.1:${local}`;
+  const args = `proxy --to http://127.0.0.1:${service.address().port} --store memory: --consumer c --key /id --timers`;
+  const env = { ...process.env, PORT: port, PUSHONCE_BIND: "127.0.0.1" };
+  const proxy = spawn("node_modules/.bin/pushonce", args.split(" "), { env, stdio: ["ignore", "ignore", "inherit"] });
+  t.after(() => [proxy.kill("SIGKILL"), service.close()]);
+  const [url, limit] = [`http://127.0.0.1:${port}`, { signal: AbortSignal.timeout(60_000) }];
+  while (!(await fetch(`${url}/livez`).catch(() => false))) await setTimeout(20, null, limit);
+  for (const [id, status] of [[1, 202], [2, 202], [3, 202], ["sender", 200], ["race", 500]]) {
+    assert.equal((await fetch(url, { method: "POST", body: JSON.stringify({ id }) })).status, status, String(id));
+  }
+  assert.deepEqual([await signal("c", 1, "paid", { cents: 7 }), await signal("c", 3, "paid")], ["sent", "late"]);
+  await assert.rejects(signal("typo", 1, "paid"), /no route has the consumer name `typo`/);
+  while (!results[1] || !results[2]) await setTimeout(20, null, limit);
+  assert.deepEqual(results, { 1: { cents: 7 }, 2: true, sender: ["sent", "unfinished"] });
+});

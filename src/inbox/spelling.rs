@@ -1,0 +1,60 @@
+//! Finds the key that a program means by the text that the CLI prints, and tells whether its consumer exists.
+
+use crate::document::read_key;
+use pushonce_core::__private::{MAX_CONSUMERS, startup};
+use pushonce_core::key::{Consumer, Key, parse_parts};
+use pushonce_core::store::{Store, StoreError};
+
+/// The consumers of a store, as far as it can tell.
+pub(crate) struct Consumers {
+    names: Vec<Consumer>,
+    is_complete: bool,
+}
+
+impl Consumers {
+    pub(crate) async fn read(store: &Store) -> Result<Self, StoreError> {
+        let mut names = store.consumers().await?;
+        let is_listed = (1..MAX_CONSUMERS).contains(&names.len());
+        names.extend(startup::consumers_of(store));
+        names.sort();
+        names.dedup();
+        Ok(Self { is_complete: is_listed || (!store.outlives_process() && !names.is_empty()), names })
+    }
+
+    /// Their names, if this is certainly none of them.
+    pub(crate) fn unless_known(&self, consumer: &Consumer) -> Option<Vec<String>> {
+        let is_unknown = self.is_complete && !self.names.contains(consumer);
+        is_unknown.then(|| self.names.iter().map(ToString::to_string).collect())
+    }
+}
+
+/// The reading of the key that has a record. Otherwise all of its readings, the most interpreted last. A key with only
+/// one reading costs no store call.
+pub(crate) async fn resolve(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
+    let mut readings = vec![key.clone()];
+    // A string alone is a key of the consumer `default`.
+    if let Some((consumer, text)) =
+        key.text().split_once(':').filter(|_| *key.consumer() == Consumer::default())
+        && let Ok(named) = Consumer::new(consumer).and_then(|consumer| Key::new(consumer, text))
+    {
+        let Consumers { names, .. } = Consumers::read(store).await?;
+        if !names.contains(key.consumer())
+            && (names.contains(named.consumer()) || has_record(store, &named).await?)
+        {
+            readings.push(named);
+        }
+    }
+    let last = readings.last().unwrap_or(key);
+    let joined = Key::new(last.consumer().clone(), parse_parts(last.text())).ok();
+    readings.extend(joined.filter(|joined| joined != last));
+    for reading in readings.iter().filter(|_| readings.len() > 1) {
+        if has_record(store, reading).await? {
+            return Ok(vec![reading.clone()]);
+        }
+    }
+    Ok(readings)
+}
+
+async fn has_record(store: &Store, key: &Key) -> Result<bool, StoreError> {
+    Ok(read_key(store, key).await?.is_some())
+}

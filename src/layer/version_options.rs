@@ -1,0 +1,48 @@
+//! The options of `IdempotentLayer` for the versions of an entity.
+
+use super::options::IdempotentLayer;
+use crate::key_rule::KeyRule;
+
+impl IdempotentLayer {
+    /// Skips an event that is older than the newest that its [entity](Self::serialize) has begun, and acks it as
+    /// [`Stale`](crate::Outcome::Stale). Use it only if each event has the entity's whole state. It implies
+    /// [`allow_replay`](Self::allow_replay).
+    ///
+    /// `version` finds a number or an RFC 3339 time: `"/created"`, or a rule such as
+    /// [`event_time`](crate::event_time). An event without one, or with a time more than a day ahead, gets 422. Equal
+    /// versions run: see [`Lease::is_tie`](crate::Lease::is_tie). A stale event with finished steps becomes a dead letter,
+    /// unless the route has [`supersede`](Self::supersede).
+    ///
+    /// ```
+    /// use pushonce::{IdempotentLayer, Store};
+    ///
+    /// let layer = IdempotentLayer::new("sync", Store::memory()).serialize("/data/object/id").newest("/created");
+    /// assert!(layer.check().is_ok());
+    /// ```
+    ///
+    /// It fails startup without `serialize`, with a joined rule, and with a sender whose responses are replayed.
+    #[doc(alias("out_of_order", "last_write_wins", "stale"))]
+    pub fn newest(mut self, version: impl Into<KeyRule>) -> Self {
+        self.options.newest = Some(version.into());
+        self.allow_replay()
+    }
+
+    /// Lets a newer event replace an unfinished older one, whatever steps that has finished. The older one is closed as
+    /// [`Stale`](crate::Outcome::Stale), without a dead letter: at once if it waits for a timer, and otherwise at its
+    /// next retry or replay. Of two events with the same version, the one that has begun last counts.
+    ///
+    /// ```
+    /// use pushonce::{IdempotentLayer, Store};
+    ///
+    /// // A booking that is moved gets only its last reminder.
+    /// let layer = IdempotentLayer::new("bookings", Store::memory()).serialize("/id").newest("/version");
+    /// assert!(layer.supersede().timers().check().is_ok());
+    /// ```
+    ///
+    /// It fails startup without [`newest`](Self::newest).
+    #[doc(alias("debounce", "reschedule", "replace"))]
+    pub fn supersede(mut self) -> Self {
+        self.options.supersedes = true;
+        self
+    }
+}

@@ -1,0 +1,376 @@
+//! A handler waits for a signal.
+
+use std::convert::Infallible;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::post;
+use pushonce::inbox::{Cancelled, Inbox, WaitReason};
+use pushonce::signal::{SignalError, Signalled};
+use pushonce::store::{Backend as _, Filter, Force, Page};
+use pushonce::{Ack, IdempotentLayer, IntoKey as _, Key, Lease, Outcome, attribute};
+use pushonce_testing::own::log::Log;
+use pushonce_testing::{ManualTimer, TokioClock};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::layer::fixture::{World, app, mentions, message, push};
+use crate::layer::wakes::{Tasks, started, wake};
+
+const SECOND: Duration = Duration::from_secs(1);
+const DAY: Duration = Duration::from_secs(86_400);
+const WAITING: (u16, &str) = (202, "waiting");
+const RAN: (u16, &str) = (200, "ran");
+
+fn key(text: &str) -> Key {
+    ("orders", text).into_key().unwrap()
+}
+
+struct Shop {
+    world: World,
+    inbox: Inbox,
+    /// What each run has got from its wait.
+    branches: Arc<Mutex<Vec<Option<Value>>>>,
+}
+
+impl Shop {
+    fn new() -> Self {
+        let world = World::on(Arc::new(TokioClock::new()));
+        Self { inbox: Inbox::new(&world.store), world, branches: Arc::default() }
+    }
+
+    /// Its handler fails in its first `failures` runs that pass the wait.
+    fn app(&self, layer: IdempotentLayer, failures: usize) -> Router {
+        let branches = self.branches.clone();
+        let handler = async move |lease: Lease| -> pushonce::Result {
+            let paid = lease.wait_for("paid", 3 * DAY).await?;
+            let mut branches = branches.lock().unwrap();
+            branches.push(paid);
+            if branches.len() <= failures { Err("down".into()) } else { Ok(Ack) }
+        };
+        app(post(handler), layer)
+    }
+
+    fn manual(&self, failures: usize) -> (Router, ManualTimer) {
+        let app = self.app(self.world.layer().timers(), failures);
+        let timer = ManualTimer::new(&app);
+        (app, timer)
+    }
+
+    async fn pay(&self, text: &str, value: &str) -> Signalled {
+        self.inbox.signal(&key(text), "paid", value).await.unwrap()
+    }
+
+    fn branches(&self) -> Value {
+        json!(*self.branches.lock().unwrap())
+    }
+
+    async fn has_stored(&self, value: &str) -> bool {
+        let page = Page { after: None, limit: usize::MAX };
+        let all = self.world.memory.list(&Filter::default(), &page).await.unwrap().found;
+        all.into_iter()
+            .any(|found| String::from_utf8_lossy(&found.stored.unwrap().record.data).contains(value))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_signal_wakes_its_handler_and_its_value_goes_with_the_success() {
+    let ((log, _guard), shop) = (Log::capture(), Shop::new());
+    let app = started(shop.app(shop.world.layer().timers(), 0));
+    assert_eq!(push(&app, "m").await.result(), WAITING);
+    let waiting = shop.inbox.waiting().await.unwrap().remove(0);
+    assert_eq!((waiting.reason, waiting.step.as_deref()), (WaitReason::Signal, Some("paid")));
+    assert_eq!((waiting.due_at - waiting.request.received_at).num_days(), 3);
+
+    assert_eq!(shop.pay("m", "s3cr3t").await, Signalled::Sent);
+    sleep(SECOND / 10).await;
+    assert_eq!((shop.branches(), shop.has_stored("s3cr3t").await), (json!(["s3cr3t"]), false));
+    sleep(6 * DAY).await;
+    assert_eq!(shop.pay("m", "s3cr3t").await, Signalled::AlreadySent);
+    assert_eq!(shop.inbox.signal(&key("m"), "other", "s3cr3t").await.unwrap(), Signalled::Late);
+    assert_eq!((shop.branches(), shop.has_stored("s3cr3t").await), (json!(["s3cr3t"]), false));
+    assert_eq!(mentions(&log, "s3cr3t"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_process_wakes_it_at_the_next_poll() {
+    let shop = Shop::new();
+    push(&started(shop.app(shop.world.layer().timers(), 0)), "m").await;
+    let elsewhere = Inbox::new(shop.world.other_instance().store);
+    assert_eq!(elsewhere.signal(&key("m"), "paid", &()).await.unwrap(), Signalled::Sent);
+    sleep(8 * SECOND).await;
+    assert!(matches!(shop.branches.lock().unwrap()[..], [Some(Value::Null)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_signal_before_the_event_is_found() {
+    let shop = Shop::new();
+    let (app, _timer) = shop.manual(0);
+    assert_eq!(
+        [shop.pay("m", "first").await, shop.pay("m", "second").await],
+        [Signalled::Sent, Signalled::AlreadySent]
+    );
+    sleep(6 * DAY).await;
+    assert_eq!((push(&app, "m").await.result(), shop.branches()), (RAN, json!(["first"])));
+    assert!(!shop.has_stored("first").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_signal_outlasts_a_long_sleep_before_its_wait() {
+    let shop = Shop::new();
+    let handler = async |lease: Lease| -> pushonce::Result {
+        lease.sleep("first", 300 * DAY).await?;
+        lease.wait_for::<()>("paid", DAY).await?.map(|()| Ack).ok_or("it is lost".into())
+    };
+    let app = app(post(handler), shop.world.layer().timers());
+    let timer = ManualTimer::new(&app);
+    shop.pay("m", "any value").await;
+    push(&app, "m").await;
+    for _ in 0..20 {
+        sleep(14 * DAY).await;
+        shop.world.memory.purge_expired(usize::MAX).await.unwrap();
+        let id = shop.inbox.waiting().await.unwrap().pop().map(|waiting| waiting.request.id);
+        let id = id.unwrap_or(shop.inbox.requests_of(&[key("m")]).await.unwrap().remove(0).id);
+        shop.inbox.replay(id).send(app.clone()).await.unwrap();
+    }
+    assert!(timer.skip().await.iter().any(|answer| answer.outcome == Some(Outcome::Ran)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_timeout_a_signal_is_late_and_each_retry_takes_that_branch() {
+    let shop = Shop::new();
+    let (app, timer) = shop.manual(1);
+    push(&app, "m").await;
+    timer.skip().await;
+    assert_eq!(shop.pay("m", "v").await, Signalled::Late);
+    timer.skip().await;
+    assert_eq!((shop.pay("m", "v").await, shop.branches()), (Signalled::Late, json!([null, null])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_key_inherits_no_signal() {
+    let shop = Shop::new();
+    let (app, _timer) = shop.manual(0);
+    for text in ["expired", "reset", "unused"] {
+        shop.pay(text, "old").await;
+    }
+    assert_eq!([push(&app, "expired").await.status, push(&app, "reset").await.status], [200; 2]);
+    let _ = shop.inbox.reset(&key("reset"), Force::No).await.unwrap();
+    assert_eq!(push(&app, "reset").await.result(), WAITING);
+    sleep(8 * DAY).await;
+    for text in ["expired", "unused"] {
+        assert_eq!(
+            (push(&app, text).await.result(), shop.pay(text, "new").await),
+            (WAITING, Signalled::Sent)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_reset_that_drops_the_wait_drops_its_signal() {
+    let shop = Shop::new();
+    let (app, _timer) = shop.manual(usize::MAX);
+    for text in ["kept", "all", "one"] {
+        shop.pay(text, "old").await;
+        assert_eq!(push(&app, text).await.status, 500);
+    }
+    let _ = shop.inbox.reset(&key("kept"), Force::No).await.unwrap();
+    let _ = shop.inbox.restart(&key("all"), Force::No).await.unwrap();
+    let _ = shop.inbox.rerun_step(&key("one"), "paid", Force::No).await.unwrap();
+    for (text, expected) in
+        [("kept", Signalled::AlreadySent), ("all", Signalled::Sent), ("one", Signalled::Sent)]
+    {
+        assert_eq!(shop.pay(text, "new").await, expected, "{text}");
+        push(&app, text).await;
+    }
+    assert_eq!(shop.branches(), json!(["old", "old", "old", "old", "new", "new"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_or_an_erasure_removes_the_value_and_keeps_the_verdict() {
+    let shop = Shop::new();
+    let (app, _timer) = shop.manual(0);
+    for text in ["cancelled", "erased"] {
+        push(&app, text).await;
+    }
+    for text in ["cancelled", "erased", "early"] {
+        shop.pay(text, "s3cr3t").await;
+    }
+    shop.inbox.cancel(&key("cancelled")).await.unwrap();
+    shop.inbox.erase(&[key("erased"), key("early")]).await.unwrap();
+    for text in ["cancelled", "erased"] {
+        assert_eq!(shop.pay(text, "s3cr3t").await, Signalled::AlreadySent);
+    }
+    assert!(!shop.has_stored("s3cr3t").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_signal_that_cannot_count_is_an_error_and_is_not_stored() {
+    let shop = Shop::new();
+    let (app, timer) = shop.manual(0);
+    push(&app, "m").await;
+    let unknown = shop.inbox.signal(&("order", "m").into_key().unwrap(), "paid", &()).await.unwrap_err();
+    assert_eq!(unknown.to_string(), "no route has the consumer name `order`: the store knows orders");
+    assert!(matches!(shop.inbox.signal(&key("m"), "", &()).await, Err(SignalError::Invalid(_))));
+    let large = "x".repeat(32 * 1024);
+    assert!(matches!(shop.inbox.signal(&key("m"), "paid", &large).await, Err(SignalError::TooLarge)));
+    assert_eq!(timer.signal(&key("m"), "paid", &large[2..]).await.unwrap().status, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limits_fit_one_record() {
+    let shop = Shop::new();
+    let handler = async |lease: Lease| -> pushonce::Result {
+        for turn in 0..=200 {
+            lease.wait_for::<()>(format!("timeout/{turn}"), Duration::ZERO).await?;
+        }
+        Ok(Ack)
+    };
+    let app = app(post(handler), shop.world.layer().timers());
+    for turn in 0..=200 {
+        let sent = shop.inbox.signal(&key("m"), &format!("signal/{turn}"), &"x".repeat(161)).await;
+        assert_eq!(sent.is_ok(), turn < 200);
+    }
+    assert!(push(&app, "m").await.status >= 500);
+    let error = shop.inbox.failures().await.unwrap().found.remove(0).error;
+    assert!(error.contains("limited to 200 waits"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_of_another_type_fails_without_being_quoted() {
+    let ((log, _guard), shop) = (Log::capture(), Shop::new());
+    let handler = async |lease: Lease| drop(lease.wait_for::<u64>("paid", DAY).await);
+    shop.pay("m", "s3cr3t").await;
+    assert_eq!(push(&app(post(handler), shop.world.layer().strict().timers()), "m").await.status, 500);
+    let error = shop.inbox.failures().await.unwrap().found.remove(0).error;
+    assert!(
+        error.contains("is no `u64`") && !error.contains("s3cr3t") && mentions(&log, "s3cr3t") == 0,
+        "{error}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_waits_at_once_are_refused() {
+    let shop = Shop::new();
+    let handler = async |lease: Lease| -> pushonce::Result {
+        tokio::select! {
+            yes = lease.wait_for::<()>("yes", DAY) => yes?,
+            no = lease.wait_for::<()>("no", DAY) => no?,
+        };
+        Ok(Ack)
+    };
+    let app = app(post(handler), shop.world.layer().timers());
+    ManualTimer::new(&app);
+    assert_eq!(push(&app, "m").await.status, 500);
+    assert!(shop.inbox.failures().await.unwrap().found[0].error.contains("send one signal"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_without_the_queue_says_so_and_the_deadline_delivers() {
+    let ((log, _guard), shop, tasks) = (Log::capture(), Shop::new(), Arc::new(Tasks::default()));
+    let app = shop.app(shop.world.layer().timers_in(tasks.clone()), 0);
+    push(&app, "m").await;
+    let elsewhere = Inbox::new(shop.world.other_instance().store);
+    assert_eq!(elsewhere.signal(&key("m"), "paid", "v").await.unwrap(), Signalled::Delayed);
+    assert_eq!(mentions(&log, "only at its deadline"), 1);
+    tasks.is_down.store(true, SeqCst);
+    // More tries than a request has secrets.
+    for _ in 0..20 {
+        assert!(matches!(shop.inbox.signal(&key("m"), "paid", "v").await, Err(SignalError::NotWoken(_))));
+    }
+    sleep(3 * DAY).await;
+    assert_eq!((wake(&app, &tasks.take()[0]).await.result(), shop.branches()), (RAN, json!(["v"])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_unused_timeout_of_a_loop_of_signals_is_acked() {
+    let (shop, tasks) = (Shop::new(), Arc::new(Tasks::default()));
+    let handler = async |lease: Lease| -> pushonce::Result {
+        for turn in 0..=20 {
+            lease.wait_for::<()>(format!("turn/{turn}"), DAY).await?;
+        }
+        Ok(Ack)
+    };
+    let app = app(post(handler), shop.world.layer().timers_in(tasks.clone()));
+    push(&app, "m").await;
+    let mut timeouts = tasks.take();
+    for turn in 0..20 {
+        shop.inbox.signal(&key("m"), &format!("turn/{turn}"), &()).await.unwrap();
+        assert_eq!(wake(&app, &tasks.take()[0]).await.result(), WAITING);
+        timeouts.extend(tasks.take());
+    }
+    sleep(DAY).await;
+    for (turn, timeout) in timeouts.iter().enumerate() {
+        let response = wake(&app, timeout).await;
+        assert!(
+            response.status < 300 && (response.outcome() == "ran") == (turn == 20),
+            "{turn}: {response:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_joined_key_is_found_by_its_parts_and_as_the_cli_prints_it() {
+    let shop = Shop::new();
+    let app = shop.app(shop.world.layer().key(attribute("tenant").and(attribute("user"))).timers(), 0);
+    let timer = ManualTimer::new(&app);
+    let spell = |user: u32| match user % 3 {
+        0 => ("orders", "acme", user).into_key(),
+        1 => ("orders", format!("acme | {user}")).into_key(),
+        _ => format!("orders:acme | {user}").into_key(),
+    };
+    let send = async |user: u32| {
+        let attributes = json!({ "tenant": "acme", "user": user.to_string() });
+        message(&app, &json!({ "messageId": user.to_string(), "attributes": attributes })).await.status
+    };
+    for user in 0..3 {
+        let [waiting, early, cancelled, unborn] = [0, 3, 6, 9].map(|offset| user + offset);
+        assert_eq!([send(waiting).await, send(cancelled).await], [202; 2]);
+        assert_eq!(timer.signal(&spell(waiting).unwrap(), "paid", &()).await.unwrap().status, 200);
+        assert!(timer.signal(&spell(early).unwrap(), "paid", &()).await.is_none());
+        assert_eq!(shop.inbox.cancel(&spell(cancelled).unwrap()).await.unwrap(), Cancelled::Unfinished);
+        assert_eq!(shop.inbox.cancel(&spell(unborn).unwrap()).await.unwrap(), Cancelled::NotBegun);
+        assert_eq!([send(early).await, send(unborn).await], [200, 204]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_a_cancel_skips_is_logged() {
+    let ((log, _guard), shop) = (Log::capture(), Shop::new());
+    let layer = || shop.world.layer();
+    for (count, layer) in [layer(), layer().timers(), layer().deferred()].into_iter().enumerate() {
+        let (app, id) = (started(app(post(async || ()), layer)), count.to_string());
+        shop.inbox.cancel(&key(&id)).await.unwrap();
+        push(&app, &id).await;
+        sleep(SECOND).await;
+        assert_eq!(mentions(&log, "its key is cancelled"), count + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sleep_warns_if_its_time_has_moved_or_a_step_races_it() {
+    let ((log, _guard), shop) = (Log::capture(), Shop::new());
+    let handler = async |lease: Lease| -> pushonce::Result {
+        lease.sleep("fixed", 9 * SECOND).await?;
+        lease.sleep_until("moved", lease.now() + 9 * SECOND).await?;
+        Ok(Ack)
+    };
+    push(&started(app(post(handler), shop.world.layer().timers())), "m").await;
+    sleep(60 * SECOND).await;
+    assert_eq!((mentions(&log, "its time is still ahead"), mentions(&log, "beside the sleep")), (1, 0));
+
+    for (count, is_sleep_first) in [true, false].into_iter().enumerate() {
+        let handler = async move |lease: Lease| {
+            let (call, limit) =
+                (lease.step("call", async |_| Ok::<_, Infallible>(())), lease.sleep("limit", DAY));
+            match is_sleep_first {
+                true => drop(tokio::join!(limit, call)),
+                false => drop(tokio::join!(call, limit)),
+            }
+        };
+        push(&app(post(handler), shop.world.layer().strict().timers()), &format!("race {count}")).await;
+        assert_eq!(mentions(&log, "beside the sleep"), count + 1);
+    }
+}

@@ -1,0 +1,122 @@
+//! A newer event replaces an unfinished older one.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::post;
+use pushonce::inbox::{Inbox, ReplayOutcome};
+use pushonce::{Ack, Delivery, IdempotentLayer, Lease, attribute};
+use pushonce_testing::TokioClock;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::layer::fixture::{World, app, message};
+use crate::layer::wakes::started;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+struct Bookings {
+    world: World,
+    inbox: Inbox,
+    mails: Arc<Mutex<Vec<String>>>,
+}
+
+impl Bookings {
+    fn new() -> Self {
+        let world = World::on(Arc::new(TokioClock::new()));
+        Self { inbox: Inbox::new(&world.store), world, mails: Arc::default() }
+    }
+
+    fn layer(&self) -> IdempotentLayer {
+        self.world.layer().serialize(attribute("booking")).newest(attribute("v")).timers()
+    }
+
+    /// An event's id says whether it fails between its steps.
+    fn app(&self, layer: IdempotentLayer) -> Router {
+        let mails = self.mails.clone();
+        let handler = async move |lease: Lease, delivery: Delivery| -> pushonce::Result {
+            let id = delivery.message_id().unwrap();
+            let mail = async |kind| {
+                mails.lock().unwrap().push(format!("{kind} {id}"));
+                Ok::<_, Infallible>(())
+            };
+            lease.step("confirm", |_| mail("confirm")).await?;
+            if id.starts_with("failing") {
+                return Err("down".into());
+            }
+            lease.sleep("due", delivery.attribute("v").unwrap().parse::<u32>()? * HOUR).await?;
+            lease.step("remind", |_| mail("remind")).await?;
+            Ok(Ack)
+        };
+        started(app(post(handler), layer))
+    }
+
+    fn mails(&self) -> String {
+        self.mails.lock().unwrap().join(", ")
+    }
+
+    /// The numbers of waiting and of failed events.
+    async fn counts(&self) -> (usize, usize) {
+        (self.inbox.waiting().await.unwrap().len(), self.inbox.scan(|_| ()).await.unwrap().found.len())
+    }
+}
+
+async fn book(app: &Router, id: &str, version: u32) -> (u16, String) {
+    let attributes = json!({ "booking": "b", "v": version.to_string() });
+    let response = message(app, &json!({ "messageId": id, "attributes": attributes })).await;
+    sleep(Duration::from_secs(1)).await;
+    (response.status, response.outcome().to_owned())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sleeper_is_closed_at_once_by_a_newer_or_an_equal_event() {
+    let bookings = Bookings::new();
+    let app = bookings.app(bookings.layer().supersede());
+    for (id, version) in [("a", 1), ("b", 2), ("c", 2)] {
+        assert_eq!((book(&app, id, version).await.0, bookings.counts().await), (202, (1, 0)), "{id}");
+    }
+    assert_eq!(book(&app, "a", 1).await, (204, "stale".to_owned()));
+    sleep(3 * HOUR).await;
+    assert_eq!(
+        (&*bookings.mails(), bookings.counts().await),
+        ("confirm a, confirm b, confirm c, remind c", (0, 0))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_event_is_closed_by_its_retry_or_its_replay() {
+    let bookings = Bookings::new();
+    let app = bookings.app(bookings.layer().supersede());
+    for (id, version) in [("failing 1", 1), ("failing 2", 2), ("c", 3)] {
+        book(&app, id, version).await;
+    }
+    assert_eq!(book(&app, "failing 1", 1).await, (204, "stale".to_owned()));
+    let id = bookings.inbox.failures().await.unwrap().found.remove(0).request.unwrap().id;
+    assert_eq!(bookings.inbox.replay(id).send(app).await.unwrap().outcome, ReplayOutcome::AlreadyDone);
+    assert_eq!(bookings.counts().await, (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_option_it_is_a_dead_letter_whose_replay_spares_the_newer_event() {
+    let bookings = Bookings::new();
+    let app = bookings.app(bookings.layer());
+    book(&app, "a", 1).await;
+    book(&app, "b", 3).await;
+    sleep(2 * HOUR).await;
+    let letter = bookings.inbox.failures().await.unwrap().found.remove(0);
+    assert!(letter.error.contains("`supersede`"), "{}", letter.error);
+    bookings.inbox.replay(letter.request.unwrap().id).allow_stale().send(app).await.unwrap();
+    sleep(2 * HOUR).await;
+    assert_eq!(
+        (&*bookings.mails(), bookings.counts().await),
+        ("confirm a, confirm b, remind a, remind b", (0, 0))
+    );
+}
+
+#[tokio::test]
+async fn it_needs_versions() {
+    let error = World::new().layer().serialize(attribute("booking")).supersede().check().unwrap_err();
+    assert!(error.to_string().contains("`supersede` needs it"), "{error}");
+}
