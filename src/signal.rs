@@ -33,7 +33,7 @@ pub enum Signalled {
     Sent,
     /// An earlier signal with this name counts, such as the first try of this one.
     AlreadySent,
-    /// The wait has timed out, or the key is done or cancelled. No handler gets it.
+    /// The wait has timed out, or the key is done, cancelled or replaced. No handler gets it.
     Late,
     /// It or an earlier one counts, but this process can't reach the waiter's queue of Cloud Tasks. The handler gets it
     /// at its deadline. This is logged with the remedy.
@@ -86,7 +86,7 @@ impl Inbox {
     /// Sends a signal to the handler of this key, which gets `value` from [`Lease::wait_for`](crate::Lease::wait_for).
     /// It may come before the wait, and up to the route's ttl before the event.
     ///
-    /// The first value of a name counts, so it is safe to repeat. A key is limited to 200 signals, with 32 KiB of JSON
+    /// The first value of a name counts, so it is safe to repeat. A key is limited to 100 signals, with 32 KiB of JSON
     /// together.
     ///
     /// ```
@@ -113,31 +113,33 @@ impl Inbox {
         }
         let value =
             to_raw_value(value).map_err(|_| SignalError::Invalid("the value of a signal must be JSON"))?;
-        Box::pin(async {
-            let key = self.find_addressee(key).await?;
+        let mut signalled = Signalled::Late;
+        for key in Box::pin(self.find_addressees(key)).await? {
             let mailbox = Mailbox::of(self.store(), &key)?;
-            let signalled = match mailbox.post(name, &value).await? {
+            signalled = match Box::pin(mailbox.post(name, &value)).await? {
+                Posted::Late => Signalled::Late,
+                Posted::Full => return Err(SignalError::TooLarge),
+                _ if !Box::pin(self.wake(&key, name, &mailbox)).await? => Signalled::Delayed,
                 Posted::New => Signalled::Sent,
                 Posted::Repeated => Signalled::AlreadySent,
-                Posted::Late => return Ok(Signalled::Late),
-                Posted::Full => return Err(SignalError::TooLarge),
             };
-            Ok(if self.wake(&key, name, &mailbox).await? { signalled } else { Signalled::Delayed })
-        })
-        .await
+        }
+        Ok(signalled)
     }
 
-    /// The key that this spelling stands for. It fails if the store has neither its record nor its consumer.
+    /// The key that this spelling stands for. Before its event, that may be a plain or a joined one. It fails if the
+    /// store has neither its record nor its consumer.
     #[doc(hidden)]
-    pub async fn find_addressee(&self, key: &Key) -> Result<Key, SignalError> {
-        let (store, key) =
-            (self.store(), resolve(self.store(), key).await?.pop().unwrap_or_else(|| key.clone()));
+    pub async fn find_addressees(&self, key: &Key) -> Result<Vec<Key>, SignalError> {
+        let (store, mut keys) = (self.store(), resolve(self.store(), key).await?);
+        let key = keys.last().unwrap_or(key).clone();
+        keys.retain(|other| other.consumer() == key.consumer());
         if has_route(store, key.consumer()) || read_key(store, &key).await?.is_some() {
-            return Ok(key);
+            return Ok(keys);
         }
         match Consumers::read(store).await?.unless_known(key.consumer()) {
             Some(known) => Err(SignalError::UnknownConsumer { name: key.consumer().to_string(), known }),
-            None => Ok(key),
+            None => Ok(keys),
         }
     }
 

@@ -40,15 +40,19 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     {
         return Ok(false);
     }
-    delete_done(record).await.map(|_| true)
+    delete_leftover(record).await.map(|_| true)
+}
+
+/// Deletes a request that has outlived its key's success. Only it leads to any signals that the success has left.
+pub(crate) async fn delete_leftover(record: &RequestRecord) -> Result<bool, StoreError> {
+    if let Some(key) = record.work_key() {
+        Mailbox::of(&record.at.store, &key)?.sweep().await?;
+    }
+    delete_done(record).await
 }
 
 /// Returns false if the event has changed.
 pub(crate) async fn delete_done(record: &RequestRecord) -> Result<bool, StoreError> {
-    // First, because after a crash only the request leads to the mailbox.
-    if let Some(key) = record.work_key().filter(|_| record.signal.is_some()) {
-        Mailbox::of(&record.at.store, &key)?.sweep().await?;
-    }
     let is_deleted = record.delete().await?;
     if is_deleted && record.is_in(Space::Letters) {
         Marker::of_letter(&record.id).delete(&record.at.store).await?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chrono::{DateTime, Utc};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
-use super::close::{delete_done, read_work_key};
+use super::close::{delete_leftover, read_work_key};
 use super::failure::OpenFailure;
 use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable};
 use super::state::{EventState, assess};
@@ -112,7 +112,7 @@ async fn read_case(
             let _ = Box::pin(request.finish_erasing()).await;
         } else if request.is_from_route() && assess(stored.as_ref(), Some(request)).state == EventState::Done
         {
-            let _ = Box::pin(delete_done(request)).await;
+            let _ = Box::pin(delete_leftover(request)).await;
         }
     }
     let request = request.as_ref();

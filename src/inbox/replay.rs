@@ -295,7 +295,7 @@ impl Replay {
             Some("ran" | "unguarded" | "uncertain") => (ReplayOutcome::Succeeded, None),
             Some("continued") => (ReplayOutcome::Succeeded, Some("its next slice is published".to_owned())),
             Some("waiting") => (ReplayOutcome::Succeeded, Some("it waits for its timer now".to_owned())),
-            Some("stale") if self.read().await?.is_none() => {
+            Some("stale") if self.read().await?.is_none_or(|(record, _)| !record.is_open()) => {
                 (ReplayOutcome::AlreadyDone, Some("a newer event has replaced it".to_owned()))
             }
             Some("stale") => refused(STALE),

@@ -2,7 +2,7 @@
 
 use crate::document::read_key;
 use pushonce_core::__private::{MAX_CONSUMERS, startup};
-use pushonce_core::key::{Consumer, Key, parse_parts};
+use pushonce_core::key::{Consumer, Key, parse_parts, split};
 use pushonce_core::store::{Store, StoreError};
 
 /// The consumers of a store, as far as it can tell.
@@ -46,7 +46,7 @@ pub(crate) async fn resolve(store: &Store, key: &Key) -> Result<Vec<Key>, StoreE
     }
     let last = readings.last().unwrap_or(key);
     let joined = Key::new(last.consumer().clone(), parse_parts(last.text())).ok();
-    readings.extend(joined.filter(|joined| joined != last));
+    readings.extend(joined.filter(|joined| joined != last && split(last.text()).is_none()));
     for reading in readings.iter().filter(|_| readings.len() > 1) {
         if has_record(store, reading).await? {
             return Ok(vec![reading.clone()]);

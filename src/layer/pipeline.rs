@@ -13,7 +13,7 @@ use http_body::Body;
 use serde::de::IgnoredAny;
 use tracing::{Instrument as _, Span};
 
-use super::admit::entity::wake_replaced;
+use super::admit::entity::end_replaced;
 use super::admit::finish::{self, Fate};
 use super::admit::gate::Gate;
 use super::admit::keeper::Keeper;
@@ -279,7 +279,7 @@ impl Pipeline {
         };
         if let Some(replaced) = lease.as_ref().and_then(Lease::replaced_request).filter(|_| config.supersedes)
         {
-            Box::pin(wake_replaced(config, replaced)).await;
+            Box::pin(end_replaced(config, replaced)).await;
         }
         match path.zip(event.key()) {
             Some((path, key)) if lease.is_some() => path_collision::note_run(key, path),

@@ -28,8 +28,9 @@ impl IdempotentLayer {
     }
 
     /// Lets a newer event replace an unfinished older one, whatever steps that has finished. The older one is closed as
-    /// [`Stale`](crate::Outcome::Stale), without a dead letter: at once if it waits for a timer, and otherwise at its
-    /// next retry or replay. Of two events with the same version, the one that has begun last counts.
+    /// [`Stale`](crate::Outcome::Stale), without a dead letter: at once if it is stored, and otherwise at its next
+    /// retry. Only one that its handler has rejected stays. Of two events with the same version, the one that has begun
+    /// last counts.
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};

@@ -1,7 +1,8 @@
 //! `pushonce signal`.
 
 use clap::Args;
-use pushonce::inbox::Inbox;
+use pushonce::Key;
+use pushonce::inbox::{Inbox, WaitReason};
 use pushonce::signal::{DELAYED, Signalled};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -53,20 +54,29 @@ impl Signal {
             Signalled::AlreadySent => {
                 format!("{shown} has the signal `{name}` already, and its first value counts")
             }
-            Signalled::Late => {
-                format!("The signal is late: {shown} is done, or its wait for `{name}` has timed out")
-            }
+            Signalled::Late => format!(
+                "The signal is late: {shown} is done, cancelled or replaced, or its wait for `{name}` has timed out"
+            ),
             Signalled::Delayed => format!("Sent `{name}` to {shown}, but {DELAYED}"),
-            _ if inbox.key_state(&key).await?.is_none() => {
-                format!(
-                    "Sent `{name}` to {shown}, which has no run yet. If you expected one, check its spelling"
-                )
-            }
-            _ => format!("Sent `{name}` to {shown}"),
+            _ => format!("Sent `{name}` to {shown}{}", self.explain(&inbox, &key).await?),
         };
         let report = json!({
             "consumer": key.consumer().as_str(), "key": key.text(), "name": self.name, "result": signalled.name(),
         });
         render(self.store.json, &report, || format!("{text}.\n"), signalled == Signalled::Late)
+    }
+
+    /// Why no handler may run now.
+    async fn explain(&self, inbox: &Inbox, key: &Key) -> Result<String, BoxError> {
+        let waiting = inbox.waiting_for(key).await?.filter(|waiting| waiting.reason == WaitReason::Signal);
+        let awaited = waiting.and_then(|waiting| waiting.step).filter(|awaited| *awaited != self.name);
+        Ok(match (inbox.key_state(key).await?, awaited) {
+            (None, _) => ", which has no run yet. If you expected one, check its spelling".to_owned(),
+            (_, Some(awaited)) => format!(", which waits for `{}` now", escape(&awaited)),
+            (Some(state), _) if state.needs_attention() => {
+                format!(", which is {}, and gets it only in a retry or a replay", state.name())
+            }
+            _ => String::new(),
+        })
     }
 }

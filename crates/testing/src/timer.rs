@@ -62,10 +62,10 @@ impl ManualTimer {
     pub async fn signal(&self, key: &Key, name: &str, value: &(impl Serialize + ?Sized)) -> Option<Answer> {
         let store = self.0.store_of(key.consumer());
         let inbox = Inbox::new(store.unwrap_or_else(|| fail_test("the app has no route with timers")));
-        let key = Box::pin(inbox.find_addressee(key)).await.unwrap_or_else(|error| fail_test(error));
-        match inbox.signal(&key, name, value).await {
+        let found = Box::pin(inbox.find_addressees(key)).await.unwrap_or_else(|error| fail_test(error));
+        match inbox.signal(key, name, value).await {
             Ok(Signalled::Late) => fail_test(format_args!("the signal `{name}` to {key} is late")),
-            Ok(_) => read_all(Box::pin(self.0.fire_due(&key)).await).await.pop(),
+            Ok(_) => read_all(Box::pin(self.0.fire_due(found.first()?)).await).await.pop(),
             Err(error) => fail_test(error),
         }
     }

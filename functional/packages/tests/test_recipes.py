@@ -79,7 +79,7 @@ def test_a_job_ends_by_its_callback_or_by_polling(app):
         push(app, "/renders", id=video)
     assert app.client.post("/callback", json={"video": 1, "url": "called"}).text == "sent"
     wait_until(lambda: app.events("effects") == ["called"])
-    for _ in range(3):
+    for _ in range(2):
         skip_wait(app)
     wait_until(lambda: app.events("effects") == ["called", "polled"])
     assert app.client.post("/callback", json={"video": 2, "url": "called"}).text == "late"

@@ -73,7 +73,8 @@ export interface Steps extends Step {
   /** As `sleep`, until a time. The first call's time counts. */
   sleepUntil(name: string, time: Time): Promise<void>;
   /**
-   * Waits for the signal `name` to this key, as `sleep` does. One that has come earlier is found.
+   * Waits for the signal `name` to this key, as `sleep` does. One that has come earlier is found. After a timeout, the
+   * handler may wait for it again.
    *
    * @returns The signal's unchecked JSON, or true if it has none. Null after the timeout. Every later run gets the same.
    */

@@ -28,6 +28,8 @@ export class FakeProxy {
   retryAfter: number | undefined;
   readonly #slept = new Set<string>();
   readonly #signals = new Map<string, string>();
+  readonly #timeouts = new Map<string, number>();
+  readonly #replayedTimeouts = new Map<string, number>();
   readonly #sent = new Set<string>();
   readonly #asking = new Set<string>();
   readonly #outer = new Map<string, string | undefined>();
@@ -61,6 +63,8 @@ export class FakeProxy {
     const history = this.#hasCrashed ? "unknown" : this.#attempt ? "failed" : "fresh";
     const attempt = ++this.#attempt;
     if (this.sleeping) this.#slept.add(this.sleeping);
+    if (this.sleeping && !this.#signals.has(this.sleeping)) increment(this.#timeouts, this.sleeping);
+    this.#replayedTimeouts.clear();
     this.sleeping = this.retryAfter = undefined;
     this.#asking.clear();
     this.#hasCrashed = false;
@@ -82,7 +86,7 @@ export class FakeProxy {
   /** Sends a signal, which the next `deliver` finds. Throws if the wait has timed out. */
   signal(name: string, value: unknown = null): void {
     if (this.#signals.has(name)) return;
-    if (this.#slept.has(name)) throw new Error(`the signal \`${name}\` is late`);
+    if (this.#timeouts.has(name) && this.sleeping !== name) throw new Error(`the signal \`${name}\` is late`);
     this.#signals.set(name, JSON.stringify({ value }));
   }
 
@@ -146,12 +150,28 @@ export class FakeProxy {
   #sleep(name: string, { outer, seconds, until }: { outer?: string; seconds?: number; until?: string }, awaitsSignal: boolean): Reply {
     if (outer) return { status: 409, body: "a sleep can't be inside another step" };
     if (this.#returned.has(name)) return { status: 409, body: "this run has already used its name" };
+    if (awaitsSignal) return this.#wait(name, seconds ?? Date.parse(until ?? "") - Date.now());
     this.#returned.add(name);
-    const signal = awaitsSignal ? this.#signals.get(name) : undefined;
-    if (signal) return { status: 200, body: signal };
     if (this.#slept.has(name) || (seconds ?? Date.parse(until ?? "") - Date.now()) <= 0) return NO_CONTENT;
     this.sleeping = name;
     return ASLEEP;
+  }
+
+  #wait(name: string, left: number): Reply {
+    if (this.#replayedTimeouts.get(name) === this.#timeouts.get(name)) {
+      const signal = this.#signals.get(name);
+      if (signal) {
+        this.#returned.add(name);
+        return { status: 200, body: signal };
+      }
+      if (left > 0) {
+        this.sleeping = name;
+        return ASLEEP;
+      }
+      increment(this.#timeouts, name);
+    }
+    increment(this.#replayedTimeouts, name);
+    return NO_CONTENT;
   }
 
   #begin(name: string, atMostOnce: boolean): Reply {
@@ -166,4 +186,8 @@ export class FakeProxy {
     this.ran.push(name);
     return { status: 201, body: JSON.stringify({ id: this.effectId(name), strict: this.#isStrict }) };
   }
+}
+
+function increment(counts: Map<string, number>, name: string): void {
+  counts.set(name, (counts.get(name) ?? 0) + 1);
 }

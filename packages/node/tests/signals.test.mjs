@@ -32,6 +32,15 @@ test("the next delivery lets a wait time out", async () => {
   assert.throws(() => fake.signal("paid"), /late/);
 });
 
+test("a handler can wait again after a timeout", async () => {
+  const fake = new FakeProxy();
+  const run = async (step = steps(fake.deliver())) => [await step.waitFor("paid", { days: 1 }), await step.waitFor("paid", { days: 1 })];
+  await assert.rejects(run(), Waiting);
+  await assert.rejects(run(), Waiting);
+  fake.signal("paid", 7);
+  assert.deepEqual([await run(), await run()], [[null, 7], [null, 7]]);
+});
+
 test("a key has strings and integers", async () => {
   const fake = new FakeProxy();
   const step = steps(fake.deliver());

@@ -200,7 +200,7 @@ class Steps:
         """Waits for the signal `name` to this key, as `sleep` does. One that has come earlier is found.
 
         Args:
-            name: Unique among the message's steps.
+            name: No step's name. After a timeout, the handler may wait for it again.
             timeout: Seconds or a `timedelta`, counted from the first call.
             returns: The type to rebuild from the signal's JSON.
 

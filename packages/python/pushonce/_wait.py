@@ -46,7 +46,10 @@ def wait_for(transport: Transport, name: str, timeout: Wait, returns: Any) -> An
             value = decode(json.loads(body)["value"])
         except Exception as error:
             # A validation error would quote the value.
-            raise StepFailed(f"{name}: the signal's value doesn't match `returns` ({type(error).__name__})") from None
+            raise StepFailed(
+                f"{name}: the signal's value doesn't match `returns` ({type(error).__name__}). Deploy a type that reads "
+                "it. Or drop it with `pushonce keys reset KEY --step NAME --force`, signal again, and replay the key"
+            ) from None
     return True if value is None else value
 
 

@@ -2,6 +2,7 @@
 
 import json
 from base64 import b64encode
+from collections import Counter
 from datetime import datetime
 from functools import partial
 from hashlib import sha256
@@ -43,6 +44,8 @@ class FakeProxy:
         """The seconds after which the last run has asked for a retry."""
         self._slept: set[str] = set()
         self._signals: dict[str, bytes] = {}
+        self._timeouts: Counter[str] = Counter()
+        self._replayed_timeouts: Counter[str] = Counter()
         self._asking: set[str] = set()
         self._outer: dict[str, str | None] = {}
         self._data = data if isinstance(data, bytes | None) else encode(data)
@@ -68,6 +71,8 @@ class FakeProxy:
             history = "unknown" if self._has_crashed else "failed" if self._attempt else "fresh"
             self._attempt += 1
             self._slept.update([self.sleeping] if self.sleeping else [])
+            self._timeouts.update([self.sleeping] if self.sleeping and self.sleeping not in self._signals else [])
+            self._replayed_timeouts.clear()
             self.sleeping = self.retry_after = None
             self._asking.clear()
             self._has_crashed = False
@@ -88,7 +93,7 @@ class FakeProxy:
     def signal(self, name: str, value: object = None) -> None:
         """Sends a signal, which the next `deliver` finds. Raises `ValueError` if the wait has timed out."""
         with self._lock:
-            if name in self._slept and name not in self._signals:
+            if self._timeouts[name] and self.sleeping != name and name not in self._signals:
                 raise ValueError(f"the signal `{name}` is late")
             self._signals.setdefault(name, encode(value))
 
@@ -162,14 +167,26 @@ class FakeProxy:
         if is_sleep and not self.sleeping and self.retry_after is None:
             if name in self._returned:
                 return 409, b"this run has already used its name"
+            if query == "wait":
+                return self._wait(name, request["seconds"])
             self._returned.add(name)
-            if query == "wait" and name in self._signals:
-                return 200, b'{"value": %b}' % self._signals[name]
             until = datetime.fromisoformat(request["until"]).timestamp() if "until" in request else None
             if name in self._slept or (request["seconds"] if until is None else until - time()) <= 0:
                 return 204, b""
             self.sleeping = name
         return 425, b"the run waits"
+
+    def _wait(self, name: str, seconds: float) -> tuple[int, bytes]:
+        if self._replayed_timeouts[name] == self._timeouts[name]:
+            if name in self._signals:
+                self._returned.add(name)
+                return 200, b'{"value": %b}' % self._signals[name]
+            if seconds > 0:
+                self.sleeping = name
+                return 425, b"the run waits"
+            self._timeouts[name] += 1
+        self._replayed_timeouts[name] += 1
+        return 204, b""
 
     def _begin(self, name: str, at_most_once: bool) -> tuple[int, bytes]:
         if name in self._open:

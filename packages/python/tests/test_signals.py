@@ -35,6 +35,20 @@ def test_the_next_delivery_lets_a_wait_time_out():
         fake.signal("paid")
 
 
+def test_a_handler_can_wait_again_after_a_timeout():
+    fake = FakeProxy()
+
+    def run():
+        step = Steps(fake.deliver())
+        return [step.wait_for("paid", 60) for _ in range(2)]
+
+    for _ in range(2):
+        with pytest.raises(Waiting):
+            run()
+    fake.signal("paid", 7)
+    assert run() == run() == [None, 7]
+
+
 def test_a_value_has_its_type_and_is_never_quoted():
     fake = FakeProxy()
     fake.signal("paid", Payment(7))

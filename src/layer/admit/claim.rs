@@ -60,7 +60,7 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
                 name: event_name(&name),
                 ttl: config.settings.ttl,
                 allows_stale,
-                request: (config.supersedes && config.queue().is_some()).then(|| keeper.id(event)),
+                request: config.supersedes.then(|| keeper.id(event)),
             })
         }),
     }

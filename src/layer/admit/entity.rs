@@ -7,8 +7,10 @@ use tokio::time::timeout;
 
 use super::claim;
 use super::keeper::Keeper;
-use crate::inbox::close::read_work_key;
-use crate::inbox::storage::records::Space;
+use crate::inbox::close::{discard, read_work_key};
+use crate::inbox::state::{EventState, assess};
+use crate::inbox::storage::letter::Source;
+use crate::inbox::storage::records::{RequestRecord, Space};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::rejection::Rejection;
@@ -18,8 +20,8 @@ use pushonce_core::lease::{AttemptOutcome, RunError};
 use pushonce_core::store::Record;
 use pushonce_core::task::Caller;
 
-/// How long a response waits for the wake of a replaced event.
-const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a response waits for the end of a replaced event.
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An extension by which the proxy says that the handler is in another process, which can outlive this one.
 #[derive(Debug, Clone, Copy)]
@@ -46,14 +48,14 @@ pub(super) async fn admit(
     let Some(stale) = acquired.stale().cloned() else { return Ok(Some(acquired)) };
     let (key, supersedes) = (acquired.record(), keeper.config.supersedes);
     match stale {
-        Stale::Tie if supersedes => close_replaced(acquired, head, event).await,
+        Stale::Tie if supersedes => dismiss_replaced(acquired, head, event).await,
         Stale::Tie | Stale::OtherSteps { .. } => return Ok(Some(acquired)),
         Stale::Incomparable { .. } => acquired.give_back().await,
         // The key's steps and failures are those of another event.
         Stale::Older { .. } if options.versioned.is_some_and(|own| own.other_steps(key).is_some()) => {
             acquired.give_back().await;
         }
-        Stale::Older { .. } if supersedes => close_replaced(acquired, head, event).await,
+        Stale::Older { .. } if supersedes => dismiss_replaced(acquired, head, event).await,
         Stale::Older { .. }
             if key.has_effects()
                 || may_have_outlived_its_lease(head, key)
@@ -67,7 +69,7 @@ pub(super) async fn admit(
     Err(reject(Box::new(stale)))
 }
 
-async fn close_replaced(acquired: Acquired, head: &Parts, event: &Event) {
+async fn dismiss_replaced(acquired: Acquired, head: &Parts, event: &Event) {
     if may_have_outlived_its_lease(head, acquired.record()) {
         tracing::warn!(
             key = event.key().map(ToString::to_string),
@@ -78,24 +80,37 @@ async fn close_replaced(acquired: Acquired, head: &Parts, event: &Event) {
     acquired.dismiss().await;
 }
 
-/// Wakes the event that a newer one has replaced, so that it closes now. Otherwise its own timer does that.
-pub(in crate::layer) async fn wake_replaced(config: &Config, id: &str) {
-    let wake = async {
-        let (Some(queue), Some(request)) = (config.queue(), Space::Requests.read(&config.store, id).await?)
-        else {
+/// Closes the stored event that a newer one has replaced. If this fails, its timer, its retry or a replay does that.
+pub(in crate::layer) async fn end_replaced(config: &Config, id: &str) {
+    let end = async {
+        // Routes that share a scope share their entities.
+        let is_own = |found: &RequestRecord| found.consumer.as_deref() == Some(config.consumer.as_str());
+        let Some(request) = Space::Requests.read(&config.store, id).await?.filter(is_own) else {
             return Ok(());
         };
-        // Routes that share a scope share their entities.
-        let is_own = request.is_pending() && request.consumer.as_deref() == Some(config.consumer.as_str());
-        match read_work_key(&request).await?.and_then(|key| key.record.parked()) {
-            Some(parked) if is_own && parked.waiter == request.waiter() => {
-                hasten(&request, parked.timer, queue, |_| false, WAKE_TIMEOUT).await
-            }
-            _ => Ok(()),
+        let key = read_work_key(&request).await?;
+        let parked =
+            key.as_ref().and_then(|key| key.record.parked()).filter(|own| own.waiter == request.waiter());
+        if let Some((parked, queue)) = parked.zip(config.queue()).filter(|_| request.is_pending()) {
+            return hasten(&request, parked.timer, queue, |_| false, END_TIMEOUT).await;
         }
+        // What a handler has rejected needs a person, and only a run completes a task.
+        let has_failed = match assess(key.as_ref(), Some(&request)).state {
+            EventState::Failing => key.is_some_and(|key| key.may_run_for().is_none()),
+            state => state == EventState::DeadLettered && request.source == Source::Failures,
+        };
+        if has_failed && config.follow.is_none() {
+            let _ = discard(config.store.clone(), id.to_owned()).await?;
+            tracing::info!(
+                event = "stale",
+                id,
+                "a failed event is closed, because a newer one has replaced it"
+            );
+        }
+        Ok(())
     };
-    if !matches!(timeout(WAKE_TIMEOUT, wake).await, Ok(Ok(()))) {
-        tracing::info!(id, "a replaced event is listed as waiting until its timer closes it");
+    if !matches!(timeout(END_TIMEOUT, end).await, Ok(Ok(()))) {
+        tracing::info!(id, "a replaced event stays listed until its timer, its retry or a replay closes it");
     }
 }
 

@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 use super::alias::Alias;
 use super::keeper::{Keeper, KnownMarker, as_millis};
 use super::load::find_earlier;
-use crate::inbox::close::{delete_done, sweep};
+use crate::inbox::close::{delete_done, delete_leftover, discard, sweep};
 use crate::inbox::state::{Rerun, rerun};
 use crate::inbox::storage::letter::{DeadLetterState, Source};
 use crate::inbox::storage::marker::Marker;
@@ -86,18 +86,18 @@ pub(in crate::layer) async fn finish(
     let limit = if keeper.is_restored { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
     let (has_lease, has_history) = (lease.is_some(), has_history(lease));
     let completed = lease.and_then(Lease::take_completed);
-    // Otherwise the deletion of its request sweeps the mailbox.
-    let must_sweep =
-        lease.is_some_and(Lease::has_signals) && keeper.open_record().is_none_or(|own| own.signal.is_none());
+    let has_signals =
+        lease.is_some_and(Lease::has_signals) || keeper.open_record().is_some_and(|own| own.signal.is_some());
     let update = async move {
         let (keeper, event) = (&mut keeper, &*event);
         let is_done = matches!(fate, Fate::Succeeded | Fate::Incomplete) || event.is_done;
-        if let Some(key) = event.key().filter(|_| must_sweep && is_done) {
-            let swept = Box::pin(async { Mailbox::of(&keeper.config.store, key)?.sweep().await });
-            swept.await.unwrap_or_else(|error| warn_outdated(Some(key), &error));
-        }
         let updated = match fate {
             _ if is_done && !complete(alias).await => Ok(()),
+            Fate::Succeeded | Fate::Incomplete
+                if has_signals && !Box::pin(sweep_signals(keeper, event)).await =>
+            {
+                Ok(())
+            }
             Fate::Succeeded => Box::pin(delete_succeeded(keeper, event, has_history, completed)).await,
             Fate::Incomplete => Box::pin(list_incomplete(keeper, event)).await,
             Fate::Stale => Box::pin(delete_stale(keeper, event)).await,
@@ -142,6 +142,13 @@ fn warn_outdated(key: Option<&Key>, error: &StoreError) {
     );
 }
 
+/// If this fails, the request stays, so that a listing or a wake finds the signals by it.
+async fn sweep_signals(keeper: &Keeper, event: &Event) -> bool {
+    let Some(key) = event.key() else { return true };
+    let swept = async { Mailbox::of(&keeper.config.store, key)?.sweep().await };
+    swept.await.inspect_err(|error| warn_outdated(Some(key), error)).unwrap_or_default()
+}
+
 async fn list_incomplete(keeper: &mut Keeper, event: &Event) -> Result<(), StoreError> {
     let deleted = Box::pin(delete_succeeded(keeper, event, false, None)).await;
     if let Some(key) = event.key() {
@@ -150,12 +157,19 @@ async fn list_incomplete(keeper: &mut Keeper, event: &Event) -> Result<(), Store
     deleted
 }
 
-/// A dead letter stays, because it waits for an operator.
+/// A dead letter stays, because it waits for an operator. Under `supersede`, the operator's replay closes it.
 async fn delete_stale(keeper: &mut Keeper, event: &Event) -> Result<(), StoreError> {
     if keeper.record.is_none() {
         find_earlier(keeper, event, None).await?;
     }
-    if let Some(own) = keeper.record.as_deref().filter(|own| own.is_pending())
+    let Some(own) = keeper.open_record() else { return Ok(()) };
+    if let Some(key) = event.key().filter(|_| own.signal.is_some()) {
+        Mailbox::of(&keeper.config.store, key)?.close().await?;
+    }
+    if own.is_given_up() && keeper.is_restored && keeper.config.supersedes {
+        return discard(keeper.config.store.clone(), own.id.clone()).await.map(drop);
+    }
+    if own.is_pending()
         && !delete_done(own).await?
         && let Some(latest) = RequestRecord::read(own.at.clone()).await?.filter(|latest| latest.is_pending())
     {
@@ -231,8 +245,9 @@ fn compare_payloads(keeper: &Keeper, event: &Event, closed: &StoredRequest) {
 async fn update(keeper: &mut Keeper, event: &Event, fate: Fate, has_lease: bool) -> Result<(), StoreError> {
     let config = keeper.config.clone();
     match (fate, keeper.open_record()) {
+        (Fate::Duplicate, Some(own)) if keeper.is_new => delete_done(own).await.map(drop),
         // A replay may have found it done under today's key, which its record doesn't name.
-        (Fate::Duplicate, Some(own)) if keeper.is_new || event.is_done => delete_done(own).await.map(drop),
+        (Fate::Duplicate, Some(own)) if event.is_done => delete_leftover(own).await.map(drop),
         (Fate::Duplicate, Some(own)) => match sweep(own).await? {
             true => Ok(()),
             false => own.update(|stored, _| stored.meta.busy_until_age_ms = None).await.map(drop),

@@ -149,9 +149,16 @@ pub(in crate::layer) async fn schedule(
         && lease.is_signalled(&awaited.name).await?
     {
         let now_us = keeper.now_us();
-        (prepared.at_us, prepared.wait.due_us) = (now_us, now_us);
+        let overdue_us = now_us.saturating_add(prepared.wait.overdue_us - prepared.at_us);
+        (prepared.at_us, prepared.wait.due_us, prepared.wait.overdue_us) = (now_us, now_us, overdue_us);
         keeper
-            .update_open(&|stored| stored.meta.wait.iter_mut().for_each(|wait| wait.due_us = now_us))
+            .update_open(&|stored| {
+                stored
+                    .meta
+                    .wait
+                    .iter_mut()
+                    .for_each(|wait| (wait.due_us, wait.overdue_us) = (now_us, overdue_us));
+            })
             .await?;
     }
     create_timer(keeper, prepared, CREATE_TIMEOUT).await

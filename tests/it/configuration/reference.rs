@@ -66,7 +66,7 @@ fn the_documented_sizing_is_the_default() {
 #[test]
 fn the_page_lists_exactly_the_setters_of_the_layer() {
     let code = ["options", "timer_options", "version_options"]
-        .map(|file| source(&format!("src/layer/{file}.rs")))
+        .map(|file| source(format!("src/layer/{file}.rs")))
         .concat();
     let functions = code.split("pub fn ").skip(1).filter_map(|rest| rest.split(['(', '<']).next());
     let setters = functions.filter(|name| !["new", "without_env", "check", "timers_in"].contains(name));

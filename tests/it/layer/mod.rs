@@ -31,6 +31,7 @@ mod results;
 mod serialize;
 mod services;
 mod signals;
+mod sleep_warnings;
 mod slices;
 mod supersede;
 mod timers;

@@ -1,6 +1,5 @@
 //! A handler waits for a signal.
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -223,32 +222,85 @@ async fn a_signal_that_cannot_count_is_an_error_and_is_not_stored() {
 async fn the_limits_fit_one_record() {
     let shop = Shop::new();
     let handler = async |lease: Lease| -> pushonce::Result {
-        for turn in 0..=200 {
-            lease.wait_for::<()>(format!("timeout/{turn}"), Duration::ZERO).await?;
+        for turn in 0..=100 {
+            lease.wait_for::<()>(format!("timeout/{turn:040}"), Duration::ZERO).await?;
         }
         Ok(Ack)
     };
     let app = app(post(handler), shop.world.layer().timers());
-    for turn in 0..=200 {
-        let sent = shop.inbox.signal(&key("m"), &format!("signal/{turn}"), &"x".repeat(161)).await;
-        assert_eq!(sent.is_ok(), turn < 200);
+    for turn in 0..=100 {
+        let sent = shop.inbox.signal(&key("m"), &format!("signal/{turn:041}"), &"x".repeat(325)).await;
+        assert_eq!(sent.is_ok(), turn < 100);
     }
     assert!(push(&app, "m").await.status >= 500);
     let error = shop.inbox.failures().await.unwrap().found.remove(0).error;
-    assert!(error.contains("limited to 200 waits"), "{error}");
+    assert!(error.contains("limited to 100 names"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_value_of_another_type_fails_without_being_quoted() {
+async fn a_value_of_another_type_fails_with_a_remedy_and_is_not_quoted() {
     let ((log, _guard), shop) = (Log::capture(), Shop::new());
     let handler = async |lease: Lease| drop(lease.wait_for::<u64>("paid", DAY).await);
-    shop.pay("m", "s3cr3t").await;
-    assert_eq!(push(&app(post(handler), shop.world.layer().strict().timers()), "m").await.status, 500);
-    let error = shop.inbox.failures().await.unwrap().found.remove(0).error;
+    let app = app(post(handler), shop.world.layer().strict().timers());
+    let timer = ManualTimer::new(&app);
+    push(&app, "m").await;
+    timer.signal(&key("m"), "paid", "s3cr3t").await;
+    let failure = shop.inbox.failures().await.unwrap().found.remove(0);
     assert!(
-        error.contains("is no `u64`") && !error.contains("s3cr3t") && mentions(&log, "s3cr3t") == 0,
-        "{error}"
+        failure.error.contains("is no `u64`") && failure.error.contains("--step paid --force"),
+        "{failure:?}"
     );
+    assert!(!failure.error.contains("s3cr3t") && mentions(&log, "s3cr3t") == 0);
+
+    let _ = shop.inbox.rerun_step(&key("m"), "paid", Force::Yes).await.unwrap();
+    assert_eq!(shop.inbox.signal(&key("m"), "paid", &7).await.unwrap(), Signalled::Sent);
+    shop.inbox.replay(failure.request.unwrap().id).send(app).await.unwrap();
+    assert_eq!(shop.inbox.key_state(&key("m")).await.unwrap(), Some(pushonce::inbox::EventState::Done));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_can_wait_again_after_a_timeout() {
+    let shop = Shop::new();
+    let handler = async |lease: Lease| -> pushonce::Result<String> {
+        let mut nudges = 0;
+        while lease.wait_for::<()>("paid", DAY).await?.is_none() {
+            nudges += 1;
+        }
+        assert!(lease.wait_for::<()>("paid", DAY).await.is_err(), "it is received only once");
+        lease.accept_failure("paid");
+        Ok(nudges.to_string())
+    };
+    let app = app(post(handler), shop.world.layer().strict().timers());
+    let timer = ManualTimer::new(&app);
+    push(&app, "m").await;
+    for _ in 0..150 {
+        assert_eq!(timer.skip().await[0].outcome, Some(Outcome::Waiting));
+    }
+    assert_eq!(timer.signal(&key("m"), "paid", &()).await.unwrap().body, "150");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_early_signal_survives_another_one_and_a_key_that_looks_joined() {
+    let shop = Shop::new();
+    let app = shop.app(shop.world.layer().ttl(30 * DAY).timers(), 0);
+    shop.pay("Acme | Ltd", "v").await;
+    sleep(8 * DAY).await;
+    shop.inbox.signal(&key("Acme | Ltd"), "other", &()).await.unwrap();
+    assert_eq!(push(&app, "Acme | Ltd").await.result(), RAN);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_signal_to_a_replaced_event_is_late() {
+    let shop = Shop::new();
+    let layer = shop.world.layer().serialize(attribute("id")).newest(attribute("v")).supersede().timers();
+    let app = started(shop.app(layer, 0));
+    shop.inbox.signal(&key("1"), "other", "s3cr3t").await.unwrap();
+    for version in ["1", "2"] {
+        message(&app, &json!({ "messageId": version, "attributes": { "id": "b", "v": version } })).await;
+    }
+    sleep(SECOND).await;
+    assert_eq!([shop.pay("1", "v").await, shop.pay("2", "v").await], [Signalled::Late, Signalled::Sent]);
+    assert!(!shop.has_stored("s3cr3t").await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,44 +385,5 @@ async fn a_joined_key_is_found_by_its_parts_and_as_the_cli_prints_it() {
         assert_eq!(shop.inbox.cancel(&spell(cancelled).unwrap()).await.unwrap(), Cancelled::Unfinished);
         assert_eq!(shop.inbox.cancel(&spell(unborn).unwrap()).await.unwrap(), Cancelled::NotBegun);
         assert_eq!([send(early).await, send(unborn).await], [200, 204]);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_event_that_a_cancel_skips_is_logged() {
-    let ((log, _guard), shop) = (Log::capture(), Shop::new());
-    let layer = || shop.world.layer();
-    for (count, layer) in [layer(), layer().timers(), layer().deferred()].into_iter().enumerate() {
-        let (app, id) = (started(app(post(async || ()), layer)), count.to_string());
-        shop.inbox.cancel(&key(&id)).await.unwrap();
-        push(&app, &id).await;
-        sleep(SECOND).await;
-        assert_eq!(mentions(&log, "its key is cancelled"), count + 1);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sleep_warns_if_its_time_has_moved_or_a_step_races_it() {
-    let ((log, _guard), shop) = (Log::capture(), Shop::new());
-    let handler = async |lease: Lease| -> pushonce::Result {
-        lease.sleep("fixed", 9 * SECOND).await?;
-        lease.sleep_until("moved", lease.now() + 9 * SECOND).await?;
-        Ok(Ack)
-    };
-    push(&started(app(post(handler), shop.world.layer().timers())), "m").await;
-    sleep(60 * SECOND).await;
-    assert_eq!((mentions(&log, "its time is still ahead"), mentions(&log, "beside the sleep")), (1, 0));
-
-    for (count, is_sleep_first) in [true, false].into_iter().enumerate() {
-        let handler = async move |lease: Lease| {
-            let (call, limit) =
-                (lease.step("call", async |_| Ok::<_, Infallible>(())), lease.sleep("limit", DAY));
-            match is_sleep_first {
-                true => drop(tokio::join!(limit, call)),
-                false => drop(tokio::join!(call, limit)),
-            }
-        };
-        push(&app(post(handler), shop.world.layer().strict().timers()), &format!("race {count}")).await;
-        assert_eq!(mentions(&log, "beside the sleep"), count + 1);
     }
 }

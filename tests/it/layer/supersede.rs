@@ -59,7 +59,7 @@ impl Bookings {
 
     /// The numbers of waiting and of failed events.
     async fn counts(&self) -> (usize, usize) {
-        (self.inbox.waiting().await.unwrap().len(), self.inbox.scan(|_| ()).await.unwrap().found.len())
+        (self.inbox.waiting().await.unwrap().len(), self.inbox.failures().await.unwrap().found.len())
     }
 }
 
@@ -86,16 +86,41 @@ async fn a_sleeper_is_closed_at_once_by_a_newer_or_an_equal_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_event_is_closed_by_its_retry_or_its_replay() {
-    let bookings = Bookings::new();
-    let app = bookings.app(bookings.layer().supersede());
-    for (id, version) in [("failing 1", 1), ("failing 2", 2), ("c", 3)] {
-        book(&app, id, version).await;
+async fn a_failed_event_is_closed_at_once_even_after_max_failures() {
+    for max_failures in [1, 5] {
+        let bookings = Bookings::new();
+        let app = bookings.app(bookings.layer().supersede().max_failures(max_failures));
+        for (id, version, counts) in [("failing 1", 1, (0, 1)), ("failing 2", 2, (0, 1)), ("c", 3, (1, 0))] {
+            book(&app, id, version).await;
+            assert_eq!(bookings.counts().await, counts, "{id}");
+        }
+        assert_eq!((book(&app, "failing 1", 1).await.0, bookings.counts().await), (204, (1, 0)));
     }
-    assert_eq!(book(&app, "failing 1", 1).await, (204, "stale".to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_stored_requests_a_failed_event_is_closed_by_its_retry() {
+    let bookings = Bookings::new();
+    let app = bookings
+        .app(bookings.world.layer().serialize(attribute("booking")).newest(attribute("v")).supersede());
+    book(&app, "failing 1", 1).await;
+    book(&app, "failing 2", 2).await;
+    assert_eq!(
+        (book(&app, "failing 1", 1).await, bookings.counts().await),
+        ((204, "stale".to_owned()), (0, 1))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_closes_the_dead_letters_from_before_the_option() {
+    let bookings = Bookings::new();
+    let before = bookings.app(bookings.layer());
+    book(&before, "a", 1).await;
+    book(&before, "b", 3).await;
+    sleep(2 * HOUR).await;
     let id = bookings.inbox.failures().await.unwrap().found.remove(0).request.unwrap().id;
-    assert_eq!(bookings.inbox.replay(id).send(app).await.unwrap().outcome, ReplayOutcome::AlreadyDone);
-    assert_eq!(bookings.counts().await, (1, 0));
+    let replayed = bookings.inbox.replay(id).send(bookings.app(bookings.layer().supersede())).await.unwrap();
+    assert_eq!((replayed.outcome, bookings.counts().await), (ReplayOutcome::AlreadyDone, (1, 0)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,6 +8,7 @@ mod find;
 mod list;
 mod purge;
 mod report;
+mod signals;
 
 use clap::{Args, Subcommand};
 use pushonce::inbox::Inbox;
@@ -16,6 +17,7 @@ use pushonce::{IntoKey as _, Key, Store};
 use serde_json::json;
 
 use self::report::KeyReport;
+use self::signals::SignalReport;
 use crate::key_text::{display, entity_readings, full_readings, readings, spell_out};
 use crate::list::Limit;
 use crate::output::{escape, format_duration, render};
@@ -51,6 +53,7 @@ With --json, `get` prints one document (null if the key has no record), and `lis
   version         only for an entity of `newest`: the newest that it has begun
   due_at          only for a key that waits for a timer
   signal          from `get`, only for a key that waits for one: its name
+  signals         from `get`, only if it has been sent some: name, sent_at
   is_cancelled    only for a key that an operator has made done
   failure         from `get`: null, or what `list --state failed` prints for this key
 `list --state failed` prints consumer, key, display, step, error, runs, since, last_at, is_running, and
@@ -175,6 +178,7 @@ impl Keys {
         if found.record.parked().is_some() {
             report = report.with_wait(Inbox::new(&store).waiting_for(key).await?);
         }
+        report.signals = SignalReport::all(&store, key).await?;
         if args.values {
             report = report.with_values(&found, steps);
         }
@@ -184,6 +188,9 @@ impl Keys {
     async fn unknown(&self, store: &Store, key: &Key) -> Result<Output, BoxError> {
         let mut text = format!("There is no record of {}.\n", escape(&key.to_string()));
         if !self.store.json {
+            for signal in SignalReport::all(store, key).await? {
+                text += &format!("It has the signal {}.\n", escape(&signal.description()));
+            }
             text += &list::other_consumers(store, key.consumer().as_str()).await.unwrap_or_default();
         }
         render(self.store.json, &json!(null), || text, true)

@@ -12,6 +12,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::attempt::AttemptReport;
+use super::signals::SignalReport;
 use crate::failures::failure::Failure;
 use crate::key_text::display;
 use crate::list::Row;
@@ -46,6 +47,8 @@ pub(super) struct KeyReport {
     due_at: Option<DateTime<Utc>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     signal: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) signals: Vec<SignalReport>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cancelled: bool,
     /// Only `get` looks for the dead letter.
@@ -138,6 +141,7 @@ impl KeyReport {
             version: record.newest_version(),
             due_at,
             signal: None,
+            signals: Vec::new(),
             is_cancelled: record.is_cancelled(),
             failure: None,
             other_failures: Vec::new(),
@@ -167,6 +171,7 @@ impl KeyReport {
         };
         let receipt = self.receipt.as_ref();
         let steps = self.steps.iter().map(|step| ("step", Some(step.description())));
+        let steps = steps.chain(self.signals.iter().map(|signal| ("signal", Some(signal.description()))));
         let details = [
             ("consumer", text(&self.consumer)),
             ("key", text(&self.key)),

@@ -1,4 +1,5 @@
-//! The mailbox of a key: one record, in which each name is written once, by a signal or by its waiter's timeout.
+//! The mailbox of a key: one record, in which each name is written once, by a signal or by its waiter's timeout. A
+//! waiter that waits again removes its timeout, after the key has recorded that.
 //!
 //! Each change reads the mailbox, then the key, and writes on the mailbox's version. A success is followed by a sweep,
 //! so a change that has seen the key unfinished can't land after that.
@@ -24,7 +25,11 @@ use crate::verbs::DEFAULT_TTL;
 /// The most bytes of JSON in the signals of one key.
 pub const SIGNALS_LIMIT: usize = 32 * 1024;
 /// The most signals of one key, and the most timeouts. With [`SIGNALS_LIMIT`] they fit one record.
-pub const MAX_SIGNALS: usize = 200;
+pub const MAX_SIGNALS: usize = 100;
+/// A longer name is stored as a hash.
+const MAX_NAME_BYTES: usize = 48;
+/// Marks work that is replaced by a newer event. No signal has this name.
+const REPLACED: &str = "";
 /// Longer than the longest sleep, because a sleep before the wait doesn't renew the record.
 const OPEN_TTL: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
@@ -60,9 +65,17 @@ struct Slot {
     /// `None` for a signal whose value is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     end: Option<WaitEnd>,
+    /// For a timeout: how many waits under this name came before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    round: Option<u32>,
 }
 
-/// By a short hash of each name.
+impl Slot {
+    fn is_timeout(&self) -> bool {
+        matches!(self.end, Some(WaitEnd::Timeout))
+    }
+}
+
 type Slots = BTreeMap<String, Slot>;
 
 /// The slots to write with their ttl, and the result.
@@ -84,7 +97,7 @@ impl Mailbox {
     }
 
     pub async fn post(&self, name: &str, value: &RawValue) -> Result<Posted, StoreError> {
-        let (name, now) = (event_name(name), self.now_us());
+        let (name, now) = (slot_name(name), self.now_us());
         // Two signals race, and the handler succeeds with the other one between this one's two reads. So `Late` is
         // decided from a mailbox that was read after the key was done.
         let mut was_done = false;
@@ -106,11 +119,11 @@ impl Mailbox {
     /// How the wait of the run with this fence has ended. If it `times_out`, that is written unless a signal came first.
     pub(super) async fn receive(
         &self,
-        name: &str,
+        (name, round): (&str, u32),
         fence: u64,
         times_out: bool,
     ) -> Result<Option<WaitEnd>, StoreError> {
-        let (name, now) = (event_name(name), self.now_us());
+        let (name, now) = (slot_name(name), self.now_us());
         if !times_out && !decode(read(&self.at).await?.as_ref())?.contains_key(&name) {
             return Ok(None);
         }
@@ -119,52 +132,72 @@ impl Mailbox {
             let key = key.ok_or_else(|| StoreError::unavailable("this run no longer has its key"))?;
             let from_us = KeyHistory::of(&key.record).start_us();
             let mut slots = open_since(slots, from_us);
+            let is_reopened = slots.get(&name).is_some_and(|slot| slot.is_timeout() && slot.round < Some(round));
+            if is_reopened {
+                slots.remove(&name);
+            }
             match slots.get(&name) {
                 Some(slot) => Ok((None, slot.end.clone())),
-                None if !times_out => Ok((None, None)),
+                None if !times_out => Ok((is_reopened.then_some((slots, OPEN_TTL)), None)),
                 None if slots.len() - values(&slots).count() >= MAX_SIGNALS => Err(StoreError::refused(
-                    format!("a key is limited to {MAX_SIGNALS} waits that time out: poll with sleeps"),
+                    format!("a key is limited to {MAX_SIGNALS} names that time out: wait again under the same name"),
                 )),
                 None => {
-                    slots.insert(name.clone(), Slot { at_us: now.max(from_us), end: Some(WaitEnd::Timeout) });
-                    Ok((Some((slots, OPEN_TTL)), Some(WaitEnd::Timeout)))
+                    let end = Some(WaitEnd::Timeout);
+                    slots.insert(name.clone(), Slot { at_us: now.max(from_us), end: end.clone(), round: Some(round) });
+                    Ok((Some((slots, OPEN_TTL)), end))
                 }
             }
         });
         received.await
     }
 
-    /// Removes the values if the key is done.
-    pub async fn sweep(&self) -> Result<(), StoreError> {
-        self.remove_values(|key| key.is_some_and(is_done)).await
+    /// The name and the time of each signal that is stored, for an operator.
+    pub async fn list(&self) -> Result<Vec<(String, u64)>, StoreError> {
+        let slots = decode(read(&self.at).await?.as_ref())?.into_iter();
+        Ok(slots.filter(|(_, slot)| !slot.is_timeout()).map(|(name, slot)| (name, slot.at_us)).collect())
+    }
+
+    /// Removes the values if the key is done. Returns false if there are some, and it is not.
+    pub async fn sweep(&self) -> Result<bool, StoreError> {
+        if read(&self.at).await?.is_none() {
+            return Ok(true);
+        }
+        let swept = self.change(|slots, key| {
+            let is_done = key.is_some_and(is_done);
+            Ok((without_values(slots, key).filter(|_| is_done), is_done))
+        });
+        swept.await
     }
 
     /// Removes the values in any case.
     pub async fn erase(&self) -> Result<(), StoreError> {
-        self.remove_values(|_| true).await
+        self.change(|slots, key| Ok((without_values(slots, key), ()))).await
     }
 
-    /// Frees this name or all of them, for work that starts over.
-    pub async fn forget(&self, name: Option<&str>) -> Result<(), StoreError> {
+    /// Removes the values and makes later signals late, for work that a newer event has replaced.
+    pub async fn close(&self) -> Result<(), StoreError> {
+        let marker = Slot { at_us: self.now_us(), end: Some(WaitEnd::Timeout), round: None };
+        let closed = self.change(|mut slots, key| {
+            slots.insert(REPLACED.to_owned(), marker.clone());
+            let mut next = without_values(slots, key);
+            next.iter_mut().for_each(|(slots, _)| drop(slots.insert(REPLACED.to_owned(), marker.clone())));
+            Ok((next.filter(|_| key.is_some_and(|key| key.record.state == State::Released)), ()))
+        });
+        closed.await
+    }
+
+    /// Frees the name of this step or all names, for work that starts over.
+    pub async fn forget(&self, step: Option<&str>) -> Result<(), StoreError> {
+        let names =
+            step.map(|step| [step, step.rsplit_once('#').map_or(step, |(name, _)| name)].map(slot_name));
         let forgotten = self.change(|mut slots, _| {
             let count = slots.len();
-            slots.retain(|own, _| name.is_some_and(|name| event_name(name) != *own));
+            slots.retain(|own, _| names.as_ref().is_some_and(|names| !names.contains(own)));
             let ttl = if slots.is_empty() { DEFAULT_TTL } else { OPEN_TTL };
             Ok(((slots.len() < count).then_some((slots, ttl)), ()))
         });
         forgotten.await
-    }
-
-    /// A timeout leaves nothing, because any new signal to a done key is late.
-    async fn remove_values(&self, applies: impl Fn(Option<&Stored>) -> bool) -> Result<(), StoreError> {
-        let removed = self.change(|mut slots, key| {
-            if !applies(key) || slots.values().all(|slot| slot.end.is_none()) {
-                return Ok((None, ()));
-            }
-            slots.retain(|_, slot| !matches!(slot.end.take(), Some(WaitEnd::Timeout)));
-            Ok((Some((slots, key.map_or(DEFAULT_TTL, |key| key.record.ttl))), ()))
-        });
-        removed.await
     }
 
     async fn change<T>(
@@ -202,8 +235,11 @@ impl Mailbox {
 }
 
 fn post(slots: Slots, key: Option<&Stored>, name: &str, value: &RawValue, now: u64) -> Change<Posted> {
-    if key.is_some_and(is_done) {
-        let has_counted = slots.get(name).is_some_and(|slot| !matches!(slot.end, Some(WaitEnd::Timeout)));
+    let is_replaced = |key: &Stored| {
+        slots.contains_key(REPLACED) && key.record.state == State::Released && !key.is_past_ttl()
+    };
+    if key.is_some_and(|key| is_done(key) || is_replaced(key)) {
+        let has_counted = slots.get(name).is_some_and(|slot| !slot.is_timeout());
         return (None, if has_counted { Posted::Repeated } else { Posted::Late });
     }
     let work = key.filter(|key| !key.is_past_ttl());
@@ -216,8 +252,8 @@ fn post(slots: Slots, key: Option<&Stored>, name: &str, value: &RawValue, now: u
     let at_us = now.max(from_us);
     // A replay may still resume work that is past its ttl, so its timeouts stand, and its other names stay.
     let is_resumable = key.is_some_and(|key| work.is_none() && !key.has_succeeded());
-    let mut slots = open_since(slots, if is_resumable { 0 } else { from_us });
-    let stands = |slot: &&mut Slot| slot.at_us >= from_us || matches!(slot.end, Some(WaitEnd::Timeout));
+    let mut slots = open_since(slots, if is_resumable || key.is_none() { 0 } else { from_us });
+    let stands = |slot: &&mut Slot| slot.at_us >= from_us || (is_resumable && slot.is_timeout());
     match slots.get_mut(name).filter(stands) {
         Some(Slot { end: Some(WaitEnd::Timeout), .. }) => (None, Posted::Late),
         Some(_) if work.is_some() => (None, Posted::Repeated),
@@ -227,7 +263,10 @@ fn post(slots: Slots, key: Option<&Stored>, name: &str, value: &RawValue, now: u
             (Some((slots, OPEN_TTL)), Posted::Repeated)
         }
         None => {
-            slots.insert(name.to_owned(), Slot { at_us, end: Some(WaitEnd::Signal(value.to_owned())) });
+            slots.insert(
+                name.to_owned(),
+                Slot { at_us, end: Some(WaitEnd::Signal(value.to_owned())), round: None },
+            );
             let bytes: usize = values(&slots).map(str::len).sum();
             match bytes <= SIGNALS_LIMIT && values(&slots).count() <= MAX_SIGNALS {
                 true => (Some((slots, OPEN_TTL)), Posted::New),
@@ -235,6 +274,19 @@ fn post(slots: Slots, key: Option<&Stored>, name: &str, value: &RawValue, now: u
             }
         }
     }
+}
+
+/// `None` if nothing changes. A timeout leaves nothing, because any new signal to a done key is late.
+fn without_values(mut slots: Slots, key: Option<&Stored>) -> Option<(Slots, Duration)> {
+    slots.values().find(|slot| slot.end.is_some())?;
+    slots.retain(|_, slot| !matches!(slot.end.take(), Some(WaitEnd::Timeout)));
+    Some((slots, key.map_or(DEFAULT_TTL, |key| key.record.ttl)))
+}
+
+fn slot_name(name: &str) -> String {
+    let is_plain =
+        name.len() <= MAX_NAME_BYTES && !name.contains(|c: char| c.is_control() || "\"\\".contains(c));
+    if is_plain { name.to_owned() } else { format!("#{}", event_name(name)) }
 }
 
 fn is_done(key: &Stored) -> bool {

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::book::{Book, Invariant};
 use super::process::Process;
-use super::signals::SIGNAL;
+use super::signals::wait_for_signal;
 use super::timers::{RETRY_DELAY, Timers, Trouble};
 use crate::simulation::rng::Rng;
 
@@ -274,7 +274,7 @@ impl Route {
                 if let (Some(lease), "mail", Some(sleep)) = (lease, step, sleep) {
                     book.lock().unwrap().note_sleep(&run);
                     let value = match has_signals {
-                        true => lease.wait_for(SIGNAL, sleep).await?,
+                        true => wait_for_signal(lease, sleep).await?,
                         false => lease.sleep("trial", sleep).await.map(|()| None)?,
                     };
                     let mut book = book.lock().unwrap();

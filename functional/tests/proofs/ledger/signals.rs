@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::IntoKey as _;
 use pushonce::inbox::{Inbox, WaitReason};
 use pushonce::signal::Signalled;
+use pushonce::{IntoKey as _, Lease, StepError};
 
 use super::book::{Book, Invariant, Run, SLACK};
 use super::process::Process;
@@ -15,7 +15,15 @@ use super::world::{Action, World};
 
 /// The seeds from here on have signals, and `supersede` if they have versions.
 pub(super) const FIRST_SIGNALLING_SEED: u64 = 3_000_000;
-pub(super) const SIGNAL: &str = "paid";
+const SIGNAL: &str = "paid";
+
+/// After a timeout of an hour, it waits once more.
+pub(super) async fn wait_for_signal(lease: &Lease, timeout: Duration) -> Result<Option<usize>, StepError> {
+    match lease.wait_for(SIGNAL, timeout).await? {
+        None if timeout.as_secs() == 3600 => lease.wait_for(SIGNAL, timeout).await,
+        value => Ok(value),
+    }
+}
 
 /// One try of a sender. Its value is its number.
 #[derive(Debug)]

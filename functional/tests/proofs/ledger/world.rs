@@ -175,6 +175,10 @@ impl World {
 
     fn deploy(&self) {
         let (rule, mut book) = (self.draw(Route::draw_rule), self.book());
+        // A signal names a key, so it doesn't follow its event to another rule's.
+        if book.route.timers.is_some_and(|timers| timers.has_signals) {
+            return;
+        }
         // These rules would make two tenants' events one.
         if matches!(rule, Rule::EventId | Rule::Order)
             && book.accounts.iter().any(|account| account.event.tenant != "acme")

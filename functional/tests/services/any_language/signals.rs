@@ -91,6 +91,7 @@ async fn a_signal_or_the_timeout_ends_a_wait(site: &Site) {
     }
     let (_, key) = asked.json(&["keys", "get", "trials:by-cli"]).await;
     assert_eq!(key["signal"], "paid");
+    assert!(asked.run(&["signal", "trials:by-cli", "payed"]).await.out.contains("waits for `paid`"));
     let (code, sent) = asked.json(&["signal", "trials:by-cli", "paid", r#"{"cents": 7}"#]).await;
     assert_eq!((code, &sent["result"]), (0, &json!("sent")));
     let values = [json!(0), json!(1), json!(2), json!(3)];
@@ -105,6 +106,7 @@ async fn a_signal_or_the_timeout_ends_a_wait(site: &Site) {
         let (code, sent) = asked.json(&["signal", id, "paid"]).await;
         assert_eq!((code, sent["result"].as_str().unwrap()), expected);
     }
+    assert_eq!(asked.json(&["keys", "get", "trials:early"]).await.1["signals"][0]["name"], "paid");
     let mistyped = asked.run(&["signal", "trial:early", "paid"]).await;
     assert!(mistyped.code == 2 && mistyped.err.contains("the store knows trials"), "{}", mistyped.err);
 }

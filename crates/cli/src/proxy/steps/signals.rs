@@ -68,7 +68,10 @@ impl Message {
     async fn send(&self, inbox: &Inbox) -> Result<String, SignalError> {
         let result = match &self.signal {
             Some((name, value)) => inbox.signal(&self.key, name, value).await?.name(),
-            None => describe(inbox.cancel(&inbox.find_addressee(&self.key).await?).await?).0,
+            None => {
+                inbox.find_addressees(&self.key).await?;
+                describe(inbox.cancel(&self.key).await?).0
+            }
         };
         Ok(result.to_owned())
     }

@@ -35,7 +35,7 @@ impl Lease {
         self.0.begun.as_ref().is_some_and(|begun| begun.newest.is_shared)
     }
 
-    /// The stored request of the event that this one has replaced, which may still wait.
+    /// The stored request of the event that this one has replaced, if that is still open.
     #[doc(hidden)]
     pub fn replaced_request(&self) -> Option<&str> {
         self.0.begun.as_ref()?.replaced.as_deref()

@@ -33,7 +33,7 @@ pub struct Versioned {
     pub allows_stale: bool,
     /// Whether each copy of the event has this version. A publish time differs if the event is published twice.
     pub is_stable: bool,
-    /// The id of its stored request, if the next event of its entity should end its wait.
+    /// The id of its stored request, if the next event of its entity should close it.
     pub request: Option<String>,
 }
 

@@ -19,6 +19,8 @@ impl Lease {
     /// a [step](Self::step). A signal that has come earlier is found, and every later run gets the same result. Use `()`
     /// for `T` if the value doesn't matter.
     ///
+    /// After a timeout the signal is late, until the handler waits for the same name again, as in a loop that polls.
+    ///
     /// ```
     /// # use std::time::Duration;
     /// # async fn mail(template: &str, id: String) -> std::io::Result<()> { Ok(()) }
@@ -32,7 +34,7 @@ impl Lease {
     /// ```
     ///
     /// # Errors
-    /// As [`sleep`](Self::sleep), and if the value is no `T`. It is also misuse beside another wait or sleep, as in a
+    /// As [`sleep`](Self::sleep), if the value is no `T`, and if the handler has received this signal before. It is also misuse beside another wait or sleep, as in a
     /// `select!`: send one signal, whose value says what has happened.
     #[doc(alias("wait_for_event", "wait_for_signal", "recv", "signal"))]
     pub async fn wait_for<T: DeserializeOwned>(
@@ -43,8 +45,10 @@ impl Lease {
         let name = name.into();
         match self.begin_wait(&name, timeout).await? {
             Some(WaitEnd::Signal(value)) => {
-                let decoded = decode(&value)
-                    .map_err(|why| StepError::Failed { name: name.clone(), source: why.into() });
+                let step =
+                    step_name(&name, self.steps().sleeps.timeouts.get(&name).copied().unwrap_or_default());
+                let decoded =
+                    decode(&value, &step).map_err(|why| StepError::Failed { name: step, source: why.into() });
                 self.note_if_failed(&name, decoded).map(Some)
             }
             Some(WaitEnd::Timeout) => Ok(None),
@@ -61,18 +65,25 @@ impl Lease {
     async fn record_wait(&self, name: &str, timeout: Duration) -> Result<Option<WaitEnd>, StepError> {
         // Longer than the limit, without overflowing.
         let until = self.now() + timeout.min(MAX_WAIT * 2);
-        let _open = self.open_sleep(name, until, true)?;
-        let (Deadline { sleep_until, ended_by }, is_skipped) = self.record_deadline(name, until).await?;
+        let round = self.steps().sleeps.timeouts.get(name).copied().unwrap_or_default();
+        let step = &step_name(name, round);
+        let _open = self.open_sleep(step, until, true)?;
+        let Deadline { sleep_until, mut ended_by } = self.record_deadline(step, until).await?;
         self.steps().sleeps.has_signals = true;
-        if ended_by.is_some() {
-            return Ok(ended_by);
+        if ended_by.is_none() {
+            let until_us = micros(sleep_until.into());
+            let times_out = self.take_skip(name) || until_us <= micros(self.now());
+            let received = self.receive((name, round), times_out).await;
+            ended_by = received.map_err(|source| StepError::Store { name: step.clone(), source })?;
+            match ended_by.clone() {
+                None => self.fall_asleep(Sleeper { name: name.to_owned(), until_us, awaits_signal: true }),
+                ended_by => {
+                    self.record_step(self.checkpoint(step, &Deadline { sleep_until, ended_by })).await?;
+                }
+            }
         }
-        let until_us = micros(sleep_until.into());
-        let received = self.receive(name, is_skipped || until_us <= micros(self.now())).await;
-        let ended_by = received.map_err(|source| StepError::Store { name: name.to_owned(), source })?;
-        match ended_by.clone() {
-            None => self.fall_asleep(Sleeper { name: name.to_owned(), until_us, awaits_signal: true }),
-            ended_by => self.record_step(self.checkpoint(name, &Deadline { sleep_until, ended_by })).await?,
+        if matches!(ended_by, Some(WaitEnd::Timeout)) {
+            self.steps().sleeps.timeouts.insert(name.to_owned(), round + 1);
         }
         Ok(ended_by)
     }
@@ -80,7 +91,7 @@ impl Lease {
     /// Whether the wait under this name has ended by now.
     #[doc(hidden)]
     pub async fn is_signalled(&self, name: &str) -> Result<bool, StoreError> {
-        Ok(self.receive(name, false).await?.is_some())
+        Ok(self.receive((name, 0), false).await?.is_some())
     }
 
     /// Whether the handler has reached a wait, so that its key may have a mailbox.
@@ -89,20 +100,25 @@ impl Lease {
         self.0.steps.get().is_some() && self.steps().sleeps.has_signals
     }
 
-    async fn receive(&self, name: &str, times_out: bool) -> Result<Option<WaitEnd>, StoreError> {
-        Mailbox::of(&self.0.entry.store, self.key())?.receive(name, self.fence(), times_out).await
+    async fn receive(&self, wait: (&str, u32), times_out: bool) -> Result<Option<WaitEnd>, StoreError> {
+        Mailbox::of(&self.0.entry.store, self.key())?.receive(wait, self.fence(), times_out).await
     }
 }
 
+/// `round` counts the earlier waits for this signal, which have timed out.
+fn step_name(signal: &str, round: u32) -> String {
+    if round == 0 { signal.to_owned() } else { format!("{signal}#{}", round + 1) }
+}
+
 /// The error doesn't quote the value.
-fn decode<T: DeserializeOwned>(value: &RawValue) -> Result<T, String> {
+fn decode<T: DeserializeOwned>(value: &RawValue, step: &str) -> Result<T, String> {
     let ignored =
         |error| if size_of::<T>() == 0 { serde_json::from_str("null").or(Err(error)) } else { Err(error) };
     serde_json::from_str(value.get()).or_else(ignored).map_err(|error| {
         let detail = Some(error.to_string()).filter(|detail| detail.starts_with("missing field"));
         format!(
-            "its signal's value is no `{}`{}. Deploy a type that reads it, or drop it with `pushonce keys reset --step` and \
-             send another",
+            "its signal's value is no `{}`{}. Deploy a type that reads it. Or drop it with `pushonce keys reset KEY --step \
+             {step} --force`, signal again, and replay the key",
             std::any::type_name::<T>(),
             detail.map(|detail| format!(": {detail}")).unwrap_or_default()
         )

@@ -1,6 +1,6 @@
 //! A step that records a deadline, and ends the run if that is still ahead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::pending;
 use std::time::{Duration, SystemTime};
@@ -29,8 +29,7 @@ const NOT_ALLOWED: &str = "only a route with timers can sleep: add `.timers()` t
 const INSIDE_STEP: &str =
     "a sleep ends the run, so it can't be inside another step: put it between two steps";
 const REUSED_NAME: &str = "the handler has already used its name: in a loop, give each sleep its own";
-const REUSED_SIGNAL: &str = "the handler has already used its name, and a signal is received or times out only once: \
-    wait once, and poll with sleeps before or after that";
+const REUSED_SIGNAL: &str = "the handler has already used its name, and a signal is received only once: give the next one another name";
 const TOO_LONG: &str = "a sleep is limited to 366 days";
 const BESIDE_WAIT: &str = "a wait for a signal can't run beside another wait or a sleep: await them in turn, or send one \
     signal whose value says what has happened";
@@ -71,6 +70,8 @@ pub(super) struct Sleeps {
     open: Vec<(String, bool)>,
     has_warned: bool,
     pub(super) has_signals: bool,
+    /// How many waits for each signal have timed out.
+    pub(super) timeouts: BTreeMap<String, u32>,
 }
 
 impl Lease {
@@ -150,7 +151,8 @@ impl Lease {
 
     async fn record_sleep(&self, name: &str, until: SystemTime, is_fixed: bool) -> Result<bool, StepError> {
         let _open = self.open_sleep(name, until, false)?;
-        let (Deadline { sleep_until, .. }, is_skipped) = self.record_deadline(name, until).await?;
+        let Deadline { sleep_until, .. } = self.record_deadline(name, until).await?;
+        let is_skipped = self.take_skip(name);
         let (deadline, now) = (SystemTime::from(sleep_until), self.now());
         if is_skipped {
             // Recorded, so that a retry doesn't sleep again.
@@ -206,23 +208,23 @@ impl Lease {
             return Err(StepError::Failed { name: name.to_owned(), source: self.misused(name, why).into() });
         }
         steps.sleeps.open.push((name.to_owned(), awaits_signal));
-        for step in steps.unfinished.in_flight() {
+        for step in steps.unfinished.in_flight(|name| steps.running.contains_key(name)) {
             self.warn_of_race(&mut steps, &step);
         }
         Ok(defer(move || self.steps().sleeps.open.retain(|(open, _)| open != name)))
     }
 
-    /// The first call's deadline, and whether an operator has cut the sleep short.
-    pub(super) async fn record_deadline(
-        &self,
-        name: &str,
-        until: SystemTime,
-    ) -> Result<(Deadline, bool), StepError> {
+    /// Returns the first call's deadline.
+    pub(super) async fn record_deadline(&self, name: &str, until: SystemTime) -> Result<Deadline, StepError> {
         let first = Deadline { sleep_until: until.max(SystemTime::UNIX_EPOCH).into(), ended_by: None };
         let deadline = self.run_step(name, async |_| Ok::<_, Infallible>(first)).await?;
-        let sleeps = &mut self.steps().sleeps;
-        sleeps.names.insert(name.to_owned());
-        Ok((deadline, sleeps.skipped.as_deref() == Some(name)))
+        self.steps().sleeps.names.insert(name.to_owned());
+        Ok(deadline)
+    }
+
+    /// Whether an operator has cut this sleep short. That holds once.
+    pub(super) fn take_skip(&self, name: &str) -> bool {
+        self.steps().sleeps.skipped.take_if(|skipped| skipped == name).is_some()
     }
 
     /// Warns once if this step is asked for beside a sleep.

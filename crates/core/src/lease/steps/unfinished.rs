@@ -42,9 +42,10 @@ impl Unfinished {
         self.begun.insert(name.to_owned(), None).flatten().is_some()
     }
 
-    /// The steps that have begun, and have not returned.
-    pub(super) fn in_flight(&self) -> Vec<String> {
-        self.begun.iter().filter(|(_, error)| error.is_none()).map(|(name, _)| name.clone()).collect()
+    /// The steps that have begun, and have neither returned nor been dropped during their work.
+    pub(super) fn in_flight(&self, is_running: impl Fn(&str) -> bool) -> Vec<String> {
+        let open = self.begun.iter().filter(|(_, error)| error.is_none()).map(|(name, _)| name);
+        open.filter(|name| is_running(name) || !self.started.contains(*name)).cloned().collect()
     }
 
     pub(super) fn is_accepted(&self, name: &str) -> bool {

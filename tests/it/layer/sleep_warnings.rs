@@ -1,0 +1,56 @@
+//! What is logged if a cancel or a sleep doesn't do what its handler may expect.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::routing::post;
+use pushonce::inbox::Inbox;
+use pushonce::{Ack, IntoKey as _, Lease};
+use pushonce_testing::TokioClock;
+use pushonce_testing::own::log::Log;
+use tokio::time::sleep;
+
+use crate::layer::fixture::{World, app, mentions, push};
+use crate::layer::wakes::started;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_a_cancel_skips_is_logged() {
+    let ((log, _guard), world) = (Log::capture(), World::on(Arc::new(TokioClock::new())));
+    let layer = || world.layer();
+    for (count, layer) in [layer(), layer().timers(), layer().deferred()].into_iter().enumerate() {
+        let (app, id) = (started(app(post(async || ()), layer)), count.to_string());
+        Inbox::new(&world.store).cancel(&("orders", &id).into_key().unwrap()).await.unwrap();
+        push(&app, &id).await;
+        sleep(SECOND).await;
+        assert_eq!(mentions(&log, "its key is cancelled"), count + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sleep_warns_if_its_time_has_moved_or_a_step_races_it() {
+    let ((log, _guard), world) = (Log::capture(), World::on(Arc::new(TokioClock::new())));
+    let handler = async |lease: Lease| -> pushonce::Result {
+        lease.sleep("fixed", 9 * SECOND).await?;
+        lease.sleep_until("moved", lease.now() + 9 * SECOND).await?;
+        Ok(Ack)
+    };
+    push(&started(app(post(handler), world.layer().timers())), "m").await;
+    sleep(60 * SECOND).await;
+    assert_eq!((mentions(&log, "its time is still ahead"), mentions(&log, "beside the sleep")), (1, 0));
+
+    for (count, is_sleep_first) in [true, false].into_iter().enumerate() {
+        let handler = async move |lease: Lease| {
+            let (call, limit) =
+                (lease.step("call", async |_| Ok::<_, Infallible>(())), lease.sleep("limit", 60 * SECOND));
+            match is_sleep_first {
+                true => drop(tokio::join!(limit, call)),
+                false => drop(tokio::join!(call, limit)),
+            }
+        };
+        push(&app(post(handler), world.layer().strict().timers()), &format!("race {count}")).await;
+        assert_eq!(mentions(&log, "beside the sleep"), count + 1);
+    }
+}
