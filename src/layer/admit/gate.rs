@@ -337,6 +337,10 @@ impl Gate<'_> {
                 (todays.key, todays.record)
             }
             (Target::Own, stored, todays) => {
+                // Before the mark too, or a crash after that would hide the event from a cancel, but not from its timer.
+                if let Some(own) = self.keeper.open_record() {
+                    Restarts::add(own).await?;
+                }
                 let named = self.keeper.open_record().and_then(|own| own.named_key());
                 if let Some(named) = named.or(todays.or(stored).map(|candidate| candidate.key)) {
                     self.keeper.rebind(&named, Binding::Own).await?;

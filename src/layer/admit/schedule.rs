@@ -151,15 +151,12 @@ pub(in crate::layer) async fn schedule(
         let now_us = keeper.now_us();
         let overdue_us = now_us.saturating_add(prepared.wait.overdue_us - prepared.at_us);
         (prepared.at_us, prepared.wait.due_us, prepared.wait.overdue_us) = (now_us, now_us, overdue_us);
-        keeper
-            .update_open(&|stored| {
-                stored
-                    .meta
-                    .wait
-                    .iter_mut()
-                    .for_each(|wait| (wait.due_us, wait.overdue_us) = (now_us, overdue_us));
-            })
-            .await?;
+        let make_due = |stored: &mut StoredRequest| {
+            if let Some(wait) = &mut stored.meta.wait {
+                (wait.due_us, wait.overdue_us) = (now_us, overdue_us);
+            }
+        };
+        keeper.update_open(&make_due).await?;
     }
     create_timer(keeper, prepared, CREATE_TIMEOUT).await
 }

@@ -231,16 +231,21 @@ impl Book {
         // Under its id, a redriven message is a duplicate of an original that has succeeded since.
         let original = account.event.attributes["pushonce-redriven-from"].as_str();
         let original = original.filter(|id| route.rule == Rule::EventId && self.successes.contains_key(*id));
+        // Its earlier copies had a key of their own.
+        account.may_miss_request |=
+            account.copies > 1 && original.is_some_and(|id| !account.keys.contains(id));
         account.keys.extend(original.map(str::to_owned));
     }
 
     pub(super) fn note_reset(&mut self, key: &str, drops_steps: bool) {
+        self.signals.note_reset(key);
         if drops_steps {
             self.signals.begin_work(key, self.clock.monotonic());
         }
         for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {
             (account.discarded_at, account.deduplicated, account.waits.retry_at) = (None, None, None);
             account.settled_at = account.settled_at.max(account.done_at);
+            account.has_effect &= !drops_steps;
             if account.done_at.take().is_some() || drops_steps {
                 account.recorded.clear();
                 account.resumable.clear();
@@ -252,7 +257,10 @@ impl Book {
     /// neither, or may have a request of its own.
     pub(super) fn note_replay(&mut self, event: usize, stored_key: Option<&str>, from_start: bool) {
         let (now, account) = (self.now(), &mut self.accounts[event]);
-        let known = [stored_key.map(str::to_owned), self.route.key(&account.event)];
+        // A redriven copy that has taken its original's key is not looked for under its own.
+        let has_moved =
+            stored_key.is_some() && account.event.attributes["pushonce-redriven-from"].as_str() == stored_key;
+        let known = [stored_key.map(str::to_owned), self.route.key(&account.event).filter(|_| !has_moved)];
         let is_hidden =
             account.may_miss_request && account.last_key.is_some() && !known.contains(&account.last_key);
         // Even if a start from the beginning is interrupted, the event may have moved to a key without its steps.

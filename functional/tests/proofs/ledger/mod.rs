@@ -155,9 +155,10 @@ fn search(first: u64, expected: &[&str]) {
 fn rare_histories_hold() {
     let plain =
         [661, 1865, 1971, 2668, 2809, 2983, 3208, 3360, 3392, 4616, 5258, 5933, 6372, 7936, 8033, 8603, 9722];
-    let with_timers = [523, 2379, 2937, 4015, 4038, 7281, 8091, 8483, 9962].map(|seed| FIRST_SEED + seed);
+    let with_timers =
+        [523, 2379, 2937, 4015, 4038, 4356, 7281, 8091, 8483, 9962].map(|seed| FIRST_SEED + seed);
     let with_erasure =
-        [901, 1198, 1987, 4074, 4122, 5988, 7509, 8347, 8726].map(|seed| FIRST_ERASING_SEED + seed);
+        [901, 1198, 1987, 4074, 4122, 4510, 5988, 7509, 8347, 8726].map(|seed| FIRST_ERASING_SEED + seed);
     for seed in plain.into_iter().chain(with_timers).chain(with_erasure) {
         assert_eq!(play(seed, None).violations, [], "PUSHONCE_SEED={seed}");
     }

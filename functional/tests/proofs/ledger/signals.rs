@@ -34,6 +34,8 @@ pub(super) struct Signal {
     told: Option<(Signalled, Duration)>,
     /// When a run that had got it has succeeded.
     used_at: Option<Duration>,
+    /// After a crash before the sweep, a reset keeps a listing from removing its value.
+    was_reset: bool,
 }
 
 /// What the book knows about signals.
@@ -50,6 +52,11 @@ impl Signals {
     pub(super) fn begin_work(&mut self, key: &str, now: Duration) {
         self.began.insert(key.to_owned(), now);
         self.branches.remove(key);
+    }
+
+    pub(super) fn note_reset(&mut self, key: &str) {
+        let used = self.sent.iter_mut().filter(|signal| signal.key == key && signal.used_at.is_some());
+        used.for_each(|signal| signal.was_reset = true);
     }
 
     pub(super) fn note_success(&mut self, key: &str, now: Duration) {
@@ -95,7 +102,7 @@ impl Book {
     fn used_values(&self) -> Vec<(String, String)> {
         let sent = self.signals.sent.iter().enumerate();
         let is_recent = |at: Duration| self.now() < at + SLACK;
-        let used = sent.filter(|(_, signal)| signal.used_at.is_some_and(is_recent));
+        let used = sent.filter(|(_, signal)| signal.used_at.is_some_and(is_recent) && !signal.was_reset);
         used.map(|(number, signal)| (format!(r#""signal":{number}}}"#), signal.key.clone())).collect()
     }
 }
@@ -115,7 +122,13 @@ impl World {
     pub(super) async fn signal(&self, key: String, process: &Arc<Process>) {
         let (route, number) = {
             let mut book = self.book();
-            let signal = Signal { key: key.clone(), began: process.started, told: None, used_at: None };
+            let signal = Signal {
+                key: key.clone(),
+                began: process.started,
+                told: None,
+                used_at: None,
+                was_reset: false,
+            };
             book.signals.sent.push(signal);
             (book.route, book.signals.sent.len() - 1)
         };
@@ -151,8 +164,7 @@ impl World {
             book.seen.insert("listed signal".to_owned());
         }
         for (value, key) in book.used_values() {
-            let is_reset = !book.signals.branches.contains_key(&key);
-            if records.contains(&value) && !is_reset {
+            if records.contains(&value) {
                 book.violate(
                     Invariant::Erased,
                     0,
