@@ -231,9 +231,6 @@ impl Book {
         // Under its id, a redriven message is a duplicate of an original that has succeeded since.
         let original = account.event.attributes["pushonce-redriven-from"].as_str();
         let original = original.filter(|id| route.rule == Rule::EventId && self.successes.contains_key(*id));
-        // Its earlier copies had a key of their own.
-        account.may_miss_request |=
-            account.copies > 1 && original.is_some_and(|id| !account.keys.contains(id));
         account.keys.extend(original.map(str::to_owned));
     }
 
@@ -261,8 +258,9 @@ impl Book {
         let has_moved =
             stored_key.is_some() && account.event.attributes["pushonce-redriven-from"].as_str() == stored_key;
         let known = [stored_key.map(str::to_owned), self.route.key(&account.event).filter(|_| !has_moved)];
-        let is_hidden =
-            account.may_miss_request && account.last_key.is_some() && !known.contains(&account.last_key);
+        let is_hidden = (account.may_miss_request || has_moved)
+            && account.last_key.is_some()
+            && !known.contains(&account.last_key);
         // Even if a start from the beginning is interrupted, the event may have moved to a key without its steps.
         if from_start || is_hidden {
             account.recorded.clear();
