@@ -118,6 +118,11 @@ impl Inbox {
             let mailbox = Mailbox::of(self.store(), &key)?;
             signalled = match Box::pin(mailbox.post(name, &value)).await? {
                 Posted::Late => Signalled::Late,
+                Posted::TimedOut => {
+                    tracing::warn!(event = "signal-late", %key, signal = name,
+                        "a signal is dropped, because its wait has timed out: if the handler waits for it again, send it again then");
+                    Signalled::Late
+                }
                 Posted::Full => return Err(SignalError::TooLarge),
                 _ if !Box::pin(self.wake(&key, name, &mailbox)).await? => Signalled::Delayed,
                 Posted::New => Signalled::Sent,

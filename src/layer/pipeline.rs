@@ -279,7 +279,7 @@ impl Pipeline {
         };
         if let Some(replaced) = lease.as_ref().and_then(Lease::replaced_request).filter(|_| config.supersedes)
         {
-            Box::pin(end_replaced(config, replaced)).await;
+            Box::pin(end_replaced(config, replaced, lease.as_ref().is_some_and(Lease::is_tie))).await;
         }
         match path.zip(event.key()) {
             Some((path, key)) if lease.is_some() => path_collision::note_run(key, path),

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use pushonce::Key;
-use pushonce::inbox::{Inbox, WaitReason};
+use pushonce::inbox::{EventState, Inbox, WaitReason};
 use pushonce::signal::{DELAYED, Signalled};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -54,9 +54,15 @@ impl Signal {
             Signalled::AlreadySent => {
                 format!("{shown} has the signal `{name}` already, and its first value counts")
             }
-            Signalled::Late => format!(
-                "The signal is late: {shown} is done, cancelled or replaced, or its wait for `{name}` has timed out"
-            ),
+            Signalled::Late => match inbox.key_state(&key).await? {
+                None | Some(EventState::Done) => format!("The signal is late: {shown} is done or cancelled"),
+                Some(EventState::Closed) => format!("The signal is late: {shown} is replaced or discarded"),
+                Some(state) => format!(
+                    "The signal is late: the wait for `{name}` has timed out, and {shown} is {}. If its handler waits for \
+                     it again, send it again then",
+                    state.name()
+                ),
+            },
             Signalled::Delayed => format!("Sent `{name}` to {shown}, but {DELAYED}"),
             _ => format!("Sent `{name}` to {shown}{}", self.explain(&inbox, &key).await?),
         };

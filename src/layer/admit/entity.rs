@@ -81,7 +81,7 @@ async fn dismiss_replaced(acquired: Acquired, head: &Parts, event: &Event) {
 }
 
 /// Closes the stored event that a newer one has replaced. If this fails, its timer, its retry or a replay does that.
-pub(in crate::layer) async fn end_replaced(config: &Config, id: &str) {
+pub(in crate::layer) async fn end_replaced(config: &Config, id: &str, is_tie: bool) {
     let end = async {
         // Routes that share a scope share their entities.
         let is_own = |found: &RequestRecord| found.consumer.as_deref() == Some(config.consumer.as_str());
@@ -99,7 +99,8 @@ pub(in crate::layer) async fn end_replaced(config: &Config, id: &str) {
             EventState::Failing => key.is_some_and(|key| key.may_run_for().is_none()),
             state => state == EventState::DeadLettered && request.source == Source::Failures,
         };
-        if has_failed && config.follow.is_none() {
+        // After a tie, the failed event may be the later one.
+        if has_failed && !is_tie && config.follow.is_none() {
             let _ = discard(config.store.clone(), id.to_owned()).await?;
             tracing::info!(
                 event = "stale",

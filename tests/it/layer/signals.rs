@@ -139,11 +139,11 @@ async fn a_signal_outlasts_a_long_sleep_before_its_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn after_a_timeout_a_signal_is_late_and_each_retry_takes_that_branch() {
-    let shop = Shop::new();
+    let ((log, _guard), shop) = (Log::capture(), Shop::new());
     let (app, timer) = shop.manual(1);
     push(&app, "m").await;
     timer.skip().await;
-    assert_eq!(shop.pay("m", "v").await, Signalled::Late);
+    assert_eq!((shop.pay("m", "v").await, mentions(&log, "a signal is dropped")), (Signalled::Late, 1));
     timer.skip().await;
     assert_eq!((shop.pay("m", "v").await, shop.branches()), (Signalled::Late, json!([null, null])));
 }

@@ -99,6 +99,15 @@ async fn a_failed_event_is_closed_at_once_even_after_max_failures() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_tie_closes_no_dead_letter() {
+    let bookings = Bookings::new();
+    let app = bookings.app(bookings.layer().supersede().max_failures(1));
+    book(&app, "failing", 1).await;
+    book(&app, "b", 1).await;
+    assert_eq!(bookings.counts().await, (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_stored_requests_a_failed_event_is_closed_by_its_retry() {
     let bookings = Bookings::new();
     let app = bookings

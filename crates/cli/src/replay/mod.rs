@@ -66,7 +66,7 @@ pub(crate) struct Replay {
     /// Also replays events that are stale under `newest`, which can overwrite newer state
     #[arg(long)]
     allow_stale: bool,
-    /// Also ends the sleep that an event is in, or lets its wait for a signal time out
+    /// Also ends the sleep that an event is in, or lets its wait for a signal time out; a second call ends the next one
     #[arg(long, conflicts_with = "all")]
     now: bool,
     /// Only prints what would happen

@@ -55,6 +55,8 @@ pub enum Posted {
     New,
     Repeated,
     Late,
+    /// Late, and the work goes on.
+    TimedOut,
     /// It would exceed a limit.
     Full,
 }
@@ -255,7 +257,7 @@ fn post(slots: Slots, key: Option<&Stored>, name: &str, value: &RawValue, now: u
     let mut slots = open_since(slots, if is_resumable || key.is_none() { 0 } else { from_us });
     let stands = |slot: &&mut Slot| slot.at_us >= from_us || (is_resumable && slot.is_timeout());
     match slots.get_mut(name).filter(stands) {
-        Some(Slot { end: Some(WaitEnd::Timeout), .. }) => (None, Posted::Late),
+        Some(Slot { end: Some(WaitEnd::Timeout), .. }) => (None, Posted::TimedOut),
         Some(_) if work.is_some() => (None, Posted::Repeated),
         // Its event may come up to a ttl after this call.
         Some(slot) => {
