@@ -40,6 +40,10 @@ pub struct OpenFailure {
 }
 
 impl OpenFailure {
+    pub(super) fn request_id(&self) -> Option<&str> {
+        self.request.as_ref().map(|request| &*request.id)
+    }
+
     /// `None` if nothing needs attention.
     pub(super) fn of(
         key: Option<Key>,

@@ -61,7 +61,10 @@ pub(super) async fn failures(
         }
     }
     listed.found.extend(by_key.into_iter().flat_map(|(key, cases)| failures_of_key(key, cases)));
-    listed.found.sort_by_key(|failure| std::cmp::Reverse(failure.last_at));
+    // Pages are examined in any order, which must not show.
+    listed.found.sort_by(|one, other| {
+        (other.last_at, &one.key, one.request_id()).cmp(&(one.last_at, &other.key, other.request_id()))
+    });
     Ok(listed)
 }
 

@@ -1,5 +1,8 @@
 //! `Inbox`: what an operator can do.
 
+use std::cmp::Reverse;
+use std::collections::HashSet;
+
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
 
@@ -80,16 +83,21 @@ impl Inbox {
     #[doc(hidden)]
     pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
         let requests = self.named_by(key, Vec::new()).await?;
+        let ids: Vec<_> = requests.iter().map(|request| request.id.clone()).collect();
         let sources = Sources { requests, markers: vec![Marker::of_key(key)], ..Sources::default() };
-        Ok(listing::failures(&self.store, stream::iter([Ok(sources)]), false).await?.found)
+        let mut found = listing::failures(&self.store, stream::iter([Ok(sources)]), false).await?.found;
+        found.sort_by_key(|failure| {
+            (Reverse(failure.last_at), ids.iter().take_while(|id| failure.request_id() != Some(id)).count())
+        });
+        Ok(found)
     }
 
     /// The requests of a key that its record names, or that have one of these ids.
     async fn named_by(&self, key: &Key, mut ids: Vec<String>) -> Result<Vec<RequestRecord>, StoreError> {
         let stored = read_key(&self.store, key).await?;
         ids.extend(stored.iter().flat_map(|stored| KeyHistory::of(&stored.record).into_requests()));
-        ids.sort();
-        ids.dedup();
+        let mut seen = HashSet::new();
+        ids.retain(|id| seen.insert(id.clone()));
         let found = try_join_all(ids.iter().map(|id| Space::Requests.read(&self.store, id))).await?;
         Ok(found.into_iter().flatten().filter(|found| found.named_key().as_ref() == Some(key)).collect())
     }

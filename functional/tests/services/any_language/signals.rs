@@ -199,8 +199,9 @@ async fn each_wait_ends_on_one_branch_despite_kills() {
             2 => {
                 deliver(1).await;
                 tokio::time::sleep(Duration::from_millis(850 + id as u64 % 300)).await;
-                if id % 100 == 2 {
-                    branch_of(&branches, &id.to_string()).await;
+                // On a busy store, the timer of a killed instance waits up to a minute for the next poll.
+                while id % 100 == 2 && !branches.lock().unwrap().contains_key(&id.to_string()) {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 pay(id).await;
             }

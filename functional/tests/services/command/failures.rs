@@ -82,8 +82,8 @@ async fn a_scan_finds_crashes_and_records_without_a_marker() {
     lock(("orders", "older"), &asked.store).run(async { Err::<(), _>("no".into()) }).await.unwrap_err();
     assert!(asked.run(&["failures"]).await.out.contains("--scan also finds"));
     let lines = asked.lines(&["keys", "list", "--state", "failed", "--scan", "--progress"]).await;
-    assert_eq!(lines[..3], [1000, 2000, 2502].map(|count| json!({ "scanned": count })));
-    assert_eq!(column(&lines[3..], "kind"), ["failing", "stuck"]);
+    assert_eq!(lines[..6], [500, 1000, 1500, 2000, 2500, 2502].map(|count| json!({ "scanned": count })));
+    assert_eq!(column(&lines[6..], "kind"), ["failing", "stuck"]);
     assert_eq!(asked.json(&["keys", "get", "orders:crashed"]).await.1["attempts"][0]["outcome"], "crashed");
 }
 
