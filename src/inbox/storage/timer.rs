@@ -164,6 +164,12 @@ impl TimerRecord {
     /// Whether its event is closed, listed or has another timer.
     pub(crate) async fn has_ended(&self) -> Result<bool, StoreError> {
         match Space::Requests.read(&self.at.store, self.request_id()).await? {
+            // The timer for its new path is due at the same time, and its run may have the key, which then names no timer.
+            Some(request)
+                if request.http.as_ref().is_some_and(|http| http.target_path() != self.document.path) =>
+            {
+                Ok(true)
+            }
             Some(request) if request.is_pending() => is_replaced(&request, self.id()).await,
             _ => Ok(true),
         }
