@@ -34,7 +34,7 @@ pub const Ack: Ack = Ack { result: None };
 
 impl Ack {
     /// Keeps a small result with the key, such as a receipt's number. A duplicate inside your own code gets it, a
-    /// submitted task shows it, and `pushonce keys get --values` prints it.
+    /// submitted task shows it, and `pushonce show --values` prints it.
     ///
     /// It is limited to 32 KiB as JSON. If it is larger or can't be serialized, the key is done without a result, and an
     /// error is logged. After `lease.commit(tx)` it is too late: call

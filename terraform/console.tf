@@ -177,3 +177,10 @@ check "console_replays" {
     error_message = "With ingress = internal, the console's replays reach the service only through a VPC. Set network to a subnet with Private Google Access, or remove the console's writers."
   }
 }
+
+check "console_sign_in" {
+  assert {
+    condition     = !local.has_console || coalesce(data.google_project.this.org_id, data.google_project.this.folder_id, "none") != "none"
+    error_message = "The project has no organization, so IAP has no OAuth client, and the console returns 502 until you give it one. See \"The console\" in the module's README. Once you have, ignore this warning."
+  }
+}

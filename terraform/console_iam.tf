@@ -10,7 +10,8 @@ locals {
 resource "google_iap_web_cloud_run_service_iam_member" "console" {
   for_each = local.console_members
 
-  project                = var.project
+  # The number, as gcloud sends it. Grants under the id are reported to have no effect (terraform-provider-google#23092).
+  project                = local.project_number
   location               = var.region
   cloud_run_service_name = google_cloud_run_service.console[0].name
   role                   = "roles/iap.httpsResourceAccessor"

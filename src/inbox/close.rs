@@ -4,7 +4,7 @@ use super::state::{EventState, assess, needs_operator};
 use super::storage::letter::{DeadLetterEntry, DeadLetterState};
 use super::storage::marker::Marker;
 use super::storage::records::{self, RequestRecord, Space};
-use super::storage::request::{Closure, StoredRequest};
+use super::storage::request::{ClosedAs, Closure, StoredRequest};
 use crate::document::{self, Document as _, read_key};
 use pushonce_core::__private::Mailbox;
 use pushonce_core::lease::{Amend, Entry, First};
@@ -62,6 +62,15 @@ pub(crate) async fn delete_done(record: &RequestRecord) -> Result<bool, StoreErr
 
 /// Replaces the event with a tombstone.
 pub(crate) async fn discard(store: Store, id: String) -> Result<Discarded, StoreError> {
+    discard_as(store, id, None).await
+}
+
+/// The same for an event that a newer one has replaced.
+pub(crate) async fn discard_stale(store: Store, id: String) -> Result<Discarded, StoreError> {
+    discard_as(store, id, Some(ClosedAs::Stale)).await
+}
+
+async fn discard_as(store: Store, id: String, closed_as: Option<ClosedAs>) -> Result<Discarded, StoreError> {
     let Some(found) = records::find(&store, &id).await? else { return Ok(Discarded::Unknown) };
     let key = read_work_key(&found).await?;
     let state = assess(key.as_ref(), Some(&found)).state;
@@ -77,7 +86,7 @@ pub(crate) async fn discard(store: Store, id: String) -> Result<Discarded, Store
         let closure =
             if is_final && found.is_in(Space::Requests) { Closure::Discarded } else { Closure::Withdrawn };
         let mut tombstone = request.close(closure);
-        tombstone.discarded_at = Some(document::time(stamp.now));
+        (tombstone.discarded_at, tombstone.closed_as) = (Some(document::time(stamp.now)), closed_as);
         Ok(Amend::Write(tombstone.updated_record(stored, stamp)?, ()))
     });
     let record = RequestRecord::of(found.at.clone(), discarded.await?.latest)?;
@@ -102,11 +111,14 @@ pub(crate) async fn discard(store: Store, id: String) -> Result<Discarded, Store
 
 /// Leaves a tombstone that acks a late copy, even under another key rule.
 pub(super) async fn erase_event(found: &RequestRecord) -> Result<(), StoreError> {
+    let is_cancelled =
+        found.is_open() && read_work_key(found).await?.is_none_or(|key| key.record.is_cancelled());
     let erased = found.at.amend(First::Unread, |current, stamp| {
         // The cancelled key has made it done, so a delivery or a listing may have deleted it just now.
         let live = StoredRequest::find(current).ok().flatten();
         let (stored, request) = live.unwrap_or_else(|| (&found.stored, found.request.clone()));
         let mut tombstone = request.close(if found.is_done() { Closure::Done } else { Closure::Discarded });
+        tombstone.closed_as = tombstone.closed_as.or(is_cancelled.then_some(ClosedAs::Cancelled));
         tombstone.erase_head(&found.request);
         tombstone.discarded_at = Some(document::time(stamp.now));
         Ok(Amend::Write(tombstone.updated_record(stored, stamp)?, ()))

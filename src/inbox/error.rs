@@ -53,10 +53,10 @@ pub enum RedriveError {
     },
     /// The key's record doesn't say which message was rejected. Either the last run crashed before it
     /// recorded that, or its push had no message id. Nothing was published. If no handler is running under
-    /// the key, reset it with [`Store::reset`](crate::Store::reset) or `pushonce keys reset`, then redrive
+    /// the key, reset it with [`Store::reset`](crate::Store::reset) or `pushonce reset`, then redrive
     /// again.
     #[error(
-        "the record of `{key}` does not say that this message was rejected: if no handler is running under it, reset it with `pushonce keys reset`, then redrive again"
+        "the record of `{key}` does not say that this message was rejected: if no handler is running under it, reset it with `pushonce reset`, then redrive again"
     )]
     Unproven {
         /// The key.
@@ -83,7 +83,7 @@ pub enum RedriveError {
     /// An at-most-once run of the key has begun and has no success, so the message would be skipped. Nothing was
     /// published.
     #[error(
-        "`{key}` is at-most-once, and its run has no success: check downstream, then use `pushonce keys reset` first"
+        "`{key}` is at-most-once, and its run has no success: check downstream, then use `pushonce reset` first"
     )]
     Lost {
         /// The key.

@@ -2,7 +2,8 @@
 
 use chrono::{DateTime, Utc};
 
-use super::state::{EventState, Rerun, assess};
+use super::state::{EventState, Rerun, assess, pending_wait};
+use super::status::{EventStatus, status};
 use super::storage::letter::{DeadLetterEntry, Source};
 use super::storage::records::RequestRecord;
 use crate::document::time;
@@ -12,12 +13,16 @@ use pushonce_core::lease::{AttemptOutcome, Status};
 use pushonce_core::store::Stored;
 
 const OVERDUE: &str = "its timer is overdue or missing: check the queue and the route, then replay it";
+const STALE: &str = "stale: a newer event of its entity has begun since it failed, so discard it";
 
 /// An event that needs attention, or a failed key without a stored request.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct OpenFailure {
-    /// A state for which [`needs_attention`](EventState::needs_attention) is true.
+    /// A status that [needs attention](EventStatus::needs_attention), or [`Stale`](EventStatus::Stale) if a newer event has
+    /// replaced it since it failed.
+    pub status: EventStatus,
+    #[doc(hidden)]
     pub state: EventState,
     /// Its key, if it has one.
     pub key: Option<Key>,
@@ -31,6 +36,8 @@ pub struct OpenFailure {
     pub since: Option<DateTime<Utc>>,
     /// When it last ran.
     pub last_at: Option<DateTime<Utc>>,
+    /// When its timer retries it.
+    pub retry_at: Option<DateTime<Utc>>,
     /// Whether a run has its key now.
     pub is_running: bool,
     /// Whether its key's history is gone or belongs to other work, so that a replay must start over.
@@ -52,6 +59,9 @@ impl OpenFailure {
     ) -> Option<Self> {
         let assessed = Some(assess(stored, request)).filter(|assessed| assessed.state.needs_attention())?;
         let (state, event) = (assessed.state, request.map(|request| &request.request));
+        let event_status = status(stored, request)?;
+        let retry_at =
+            request.and_then(|request| pending_wait(stored, request)).map(|wait| time(wait.due_us));
         let stored = stored.filter(|_| !matches!(assessed.rerun, Rerun::Fresh | Rerun::Superseded));
         let (record, status) = (stored.map(|stored| &stored.record), stored.map(Status::of));
         let is_parked = record.is_some_and(|record| record.parked().is_some());
@@ -79,6 +89,7 @@ impl OpenFailure {
         let is_listed = matches!(state, EventState::DeadLettered | EventState::Incomplete);
         let outcome = last.as_ref().map(|last| last.outcome);
         let error = (is_overdue.then(|| OVERDUE.to_owned()))
+            .or((event_status == EventStatus::Stale).then(|| STALE.to_owned()))
             .or(last.as_ref().filter(|_| !is_behind).and_then(|last| last.error.clone()))
             .or(own_error.filter(|_| status != Some(Status::Lapsed)))
             .or(event.filter(|_| is_listed).and_then(|event| event.reason.clone()))
@@ -90,8 +101,10 @@ impl OpenFailure {
         let is_from_route = request.is_some_and(RequestRecord::is_from_route);
         let arrival = received.filter(|_| is_from_route && state != EventState::DeadLettered);
         Some(Self {
+            status: event_status,
             state,
             key,
+            retry_at,
             step: last.and_then(|last| last.step).filter(|_| !is_behind),
             error,
             runs,

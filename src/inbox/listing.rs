@@ -7,6 +7,7 @@ use chrono::{DateTime, Utc};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use super::close::{delete_leftover, read_work_key};
+use super::events::Collector;
 use super::failure::OpenFailure;
 use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable};
 use super::state::{EventState, assess};
@@ -14,6 +15,7 @@ use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterState;
 use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
+use super::summary::{Summary, check_if_failing};
 use crate::document::{read_key, time};
 use pushonce_core::key::Key;
 use pushonce_core::store::{Store, StoreError, Stored};
@@ -39,14 +41,29 @@ struct Case {
     is_in_backlog: bool,
 }
 
-/// With `sweeps`, it also deletes the requests that are done, as far as the store lets it.
+/// What the pages of a listing share.
+#[derive(Default)]
+pub(super) struct Lister {
+    /// Whether it also deletes the requests that are done, as far as the store lets it.
+    sweeps: bool,
+    /// It gets the stored events that are no failures.
+    others: Option<Arc<Collector>>,
+    backlogs: Backlogs,
+}
+
+impl Lister {
+    pub(super) fn new(sweeps: bool, others: Option<Arc<Collector>>) -> Self {
+        Self { sweeps, others, ..Self::default() }
+    }
+}
+
 pub(super) async fn failures(
     store: &Store,
     pages: impl Stream<Item = Result<Sources, StoreError>> + Send,
-    sweeps: bool,
+    lister: Lister,
 ) -> Result<Failures, StoreError> {
-    let backlogs = Arc::new(Backlogs::default());
-    let mut pages = sources::examine(pages, |page| read_page(store.clone(), page, backlogs.clone(), sweeps));
+    let lister = Arc::new(lister);
+    let mut pages = sources::examine(pages, |page| read_page(store.clone(), page, lister.clone()));
     let (mut listed, mut by_key) = (Failures::default(), BTreeMap::<Key, Vec<Case>>::new());
     while let Some(cases) = pages.try_next().await? {
         for case in cases {
@@ -72,11 +89,10 @@ pub(super) async fn failures(
 async fn read_page(
     store: Store,
     Sources { requests, markers, unreadable, .. }: Sources,
-    backlogs: Arc<Backlogs>,
-    sweeps: bool,
+    lister: Arc<Lister>,
 ) -> Result<Vec<Result<(Option<Key>, Case), StoreError>>, StoreError> {
     let sources = requests.into_iter().map(Ok).chain(markers.into_iter().map(Err));
-    let cases = stream::iter(sources).map(|source| read_case(&store, source, &backlogs, sweeps));
+    let cases = stream::iter(sources).map(|source| read_case(&store, source, &lister));
     let mut cases: Vec<_> = cases.buffer_unordered(CONCURRENT_READS).boxed().collect().await;
     cases.retain(|case| {
         !matches!(case, Ok((_, Case { failure: None, marked: None, settled_at: None, is_in_backlog: false })))
@@ -89,8 +105,7 @@ async fn read_page(
 async fn read_case(
     store: &Store,
     source: Result<RequestRecord, Marker>,
-    backlogs: &Backlogs,
-    sweeps: bool,
+    Lister { sweeps, others, backlogs }: &Lister,
 ) -> Result<(Option<Key>, Case), StoreError> {
     let (mut request, key) = match source {
         Ok(request) => (Some(request), None),
@@ -110,7 +125,7 @@ async fn read_case(
         (_, Some(key)) => read_key(store, key).await?,
         _ => None,
     };
-    if let Some(request) = request.as_ref().filter(|_| sweeps) {
+    if let Some(request) = request.as_ref().filter(|_| *sweeps) {
         if is_tombstone {
             let _ = Box::pin(request.finish_erasing()).await;
         } else if request.is_from_route() && assess(stored.as_ref(), Some(request)).state == EventState::Done
@@ -118,8 +133,16 @@ async fn read_case(
             let _ = Box::pin(delete_leftover(request)).await;
         }
     }
+    if let Some(request) = &mut request {
+        check_if_failing(stored.as_ref(), request).await?;
+    }
     let request = request.as_ref();
     let failure = request.and_then(|_| OpenFailure::of(key.clone(), stored.as_ref(), request));
+    if let Some(others) = others.as_ref().filter(|_| request.is_some() && failure.is_none())
+        && let Some(event) = Summary::of(key.clone(), stored.as_ref(), request)
+    {
+        others.add(event);
+    }
     let case = Case {
         is_in_backlog: failure.is_none() && request.is_some_and(|request| request.is_in_backlog),
         failure: failure.map(Box::new),

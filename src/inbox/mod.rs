@@ -22,6 +22,7 @@ mod cancel;
 pub(crate) mod close;
 mod erase;
 pub(crate) mod error;
+mod events;
 mod failure;
 mod listing;
 mod operator;
@@ -31,18 +32,26 @@ mod search;
 mod sources;
 pub(crate) mod spelling;
 pub(crate) mod state;
+mod status;
 pub(crate) mod storage;
+mod summary;
 pub(crate) mod topic;
 mod waiting;
 
 pub use self::cancel::Cancelled;
 pub use self::erase::Erased;
+#[doc(hidden)]
+pub use self::events::{Events, KeyEvents, Query};
 pub use self::failure::OpenFailure;
 pub use self::listing::Failures;
 pub use self::operator::Inbox;
 pub use self::replay::{Replay, ReplayError, ReplayOutcome, Replayed};
 #[doc(hidden)]
 pub use self::search::Unfinished;
+#[doc(hidden)]
 pub use self::state::EventState;
+pub use self::status::EventStatus;
 pub use self::storage::wait::WaitReason;
+#[doc(hidden)]
+pub use self::summary::{Summary, format_time};
 pub use self::waiting::Waiting;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
@@ -10,13 +11,15 @@ use super::cancel::{Cancelled, cancel};
 use super::close::{self, Discarded, read_work_key, sweep};
 use super::erase::{Erased, erase_all};
 use super::error::DiscardError;
+use super::events::{Collector, KeyEvents};
 use super::failure::OpenFailure;
-use super::listing::{self, Failures};
+use super::listing::{self, Failures, Lister};
 use super::reopen;
 use super::replay::Replay;
 use super::search::{Unfinished, search};
 use super::sources::{self, Sources};
 use super::state::{EventState, assess};
+use super::status::EventStatus;
 use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterEntry;
 use super::storage::lock::with_lock;
@@ -70,13 +73,28 @@ impl Inbox {
     /// Lists every stored request that needs attention, and the failed keys that have none. It deletes the requests that
     /// it finds done, if it may write.
     pub async fn failures(&self) -> Result<Failures, StoreError> {
-        listing::failures(&self.store, sources::indexed(&self.store), self.sweeps).await
+        self.list(None::<fn(u64)>, None).await
     }
 
     /// Like [`failures`](Self::failures), but reads every record, and so also finds crashed runs without a stored
     /// request. `on_page` gets the number of records read so far.
     pub async fn scan(&self, on_page: impl FnMut(u64) + Send) -> Result<Failures, StoreError> {
-        listing::failures(&self.store, sources::scanned(&self.store, on_page), self.sweeps).await
+        self.list(Some(on_page), None).await
+    }
+
+    /// It scans if it has `on_page`.
+    pub(super) async fn list(
+        &self,
+        on_page: Option<impl FnMut(u64) + Send>,
+        others: Option<Arc<Collector>>,
+    ) -> Result<Failures, StoreError> {
+        let (store, lister) = (&self.store, Lister::new(self.sweeps, others));
+        match on_page {
+            Some(on_page) => {
+                Box::pin(listing::failures(store, sources::scanned(store, on_page), lister)).await
+            }
+            None => Box::pin(listing::failures(store, sources::indexed(store), lister)).await,
+        }
     }
 
     /// The failures that a key's record names, without a listing. It may miss events that never claimed the key.
@@ -85,7 +103,8 @@ impl Inbox {
         let requests = self.named_by(key, Vec::new()).await?;
         let ids: Vec<_> = requests.iter().map(|request| request.id.clone()).collect();
         let sources = Sources { requests, markers: vec![Marker::of_key(key)], ..Sources::default() };
-        let mut found = listing::failures(&self.store, stream::iter([Ok(sources)]), false).await?.found;
+        let mut found =
+            listing::failures(&self.store, stream::iter([Ok(sources)]), Lister::default()).await?.found;
         found.sort_by_key(|failure| {
             (Reverse(failure.last_at), ids.iter().take_while(|id| failure.request_id() != Some(id)).count())
         });
@@ -93,7 +112,11 @@ impl Inbox {
     }
 
     /// The requests of a key that its record names, or that have one of these ids.
-    async fn named_by(&self, key: &Key, mut ids: Vec<String>) -> Result<Vec<RequestRecord>, StoreError> {
+    pub(super) async fn named_by(
+        &self,
+        key: &Key,
+        mut ids: Vec<String>,
+    ) -> Result<Vec<RequestRecord>, StoreError> {
         let stored = read_key(&self.store, key).await?;
         ids.extend(stored.iter().flat_map(|stored| KeyHistory::of(&stored.record).into_requests()));
         let mut seen = HashSet::new();
@@ -142,14 +165,27 @@ impl Inbox {
         Ok(letters)
     }
 
-    /// The state of the event with this id. `None` if it isn't stored, as once it is done and deleted.
+    /// The status of the stored event with this id. `None` if it isn't stored, as once it is done.
+    pub async fn status(&self, id: &str) -> Result<Option<EventStatus>, StoreError> {
+        Ok(self.event(id).await?.map(|event| event.status))
+    }
+
+    /// The status of a key: that of its most urgent stored event, or else of its last run. `None` if the store has
+    /// neither. Unless the key is done or names an open event, this reads every stored request.
+    pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
+        Ok(self.events_of(key, KeyEvents::is_undecided).await?.summary().map(|event| event.status))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.3", note = "use `status`")]
     pub async fn state(&self, id: &str) -> Result<Option<EventState>, StoreError> {
         let Some(mut found) = records::find(&self.store, id).await? else { return Ok(None) };
         Backlogs::default().check(&mut found).await?;
         Ok(Some(assess(read_work_key(&found).await?.as_ref(), Some(&found)).state))
     }
 
-    /// The state of a key's last run, whatever its requests.
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.3", note = "use `key_status`")]
     pub async fn key_state(&self, key: &Key) -> Result<Option<EventState>, StoreError> {
         Ok(read_key(&self.store, key).await?.map(|stored| assess(Some(&stored), None).state))
     }

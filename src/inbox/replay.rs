@@ -13,11 +13,13 @@ use tower_service::Service;
 
 use super::close::read_work_key;
 use super::failure::OpenFailure;
-use super::state::{Rerun, assess};
+use super::state::{Rerun, assess, pending_wait};
 use super::storage::grant;
 use super::storage::http::{HttpRequest, Supplied, to_text};
 use super::storage::records::{self, RequestRecord};
 use super::storage::request::Overrides;
+use super::storage::wait::WaitReason;
+use super::summary::Summary;
 use crate::delivery::GRANT_HEADER;
 use pushonce_core::key::Key;
 use pushonce_core::outcome::HEADER;
@@ -36,7 +38,7 @@ const INTERNAL_INGRESS: &str =
     ". Cloud Run also returns 404 if the service's ingress is internal: then replay from inside its network";
 const STALE: &str = "it is stale, because another event of its entity has begun since: discard it, or use --allow-stale, \
     which can overwrite newer state";
-pub(crate) const LOST: &str = "it is at-most-once, and its run has begun: use `pushonce keys reset` first";
+pub(crate) const LOST: &str = "it is at-most-once, and its run has begun: use `pushonce reset` first";
 
 /// A prepared replay. [`send`](Self::send) runs it.
 ///
@@ -79,6 +81,8 @@ pub enum ReplayOutcome {
     Failed,
     /// The handler did not run.
     Refused,
+    /// It is in a sleep or a wait, which only [`Replay::now`] ends.
+    Waiting,
 }
 
 impl ReplayOutcome {
@@ -90,6 +94,7 @@ impl ReplayOutcome {
             Self::WouldReplay => "would-replay",
             Self::Failed => "failed",
             Self::Refused => "refused",
+            Self::Waiting => "waiting",
         }
     }
 }
@@ -164,17 +169,26 @@ impl Replay {
         self
     }
 
-    /// Returns what would happen, as far as the store can tell: only the route knows today's key rule.
+    /// Returns what would happen, as far as the store can tell: only the route knows today's key rule,
+    /// and whether its handler succeeds.
     ///
     /// # Errors
     /// [`StoreError`]. Try again.
     pub async fn dry_run(self) -> Result<Replayed, StoreError> {
-        let Some((record, stored)) = self.read().await? else { return Ok(self.report(None, unknown())) };
+        let Some((mut record, stored)) = self.read().await? else { return Ok(self.report(None, unknown())) };
+        record.check_version().await?;
         let rerun = assess(stored.as_ref(), Some(&record)).rerun;
         let conclusion = match (self.check(&record, stored.as_ref()), rerun) {
             (Err(conclusion), _) => conclusion,
             (_, Rerun::Done) => (ReplayOutcome::AlreadyDone, None),
             (_, Rerun::Gone | Rerun::Superseded) if !self.overrides.from_start => refused(HISTORY_GONE),
+            _ if record.is_overtaken && !self.overrides.allows_stale => {
+                match record.version.as_ref().is_some_and(|version| version.supersedes) {
+                    true => replaced(),
+                    false => refused(STALE),
+                }
+            }
+            _ if self.sleeps_on(&record, stored.as_ref()) => still_waiting(&record, stored.as_ref()),
             (Ok(http), _) => {
                 let resumes = matches!(rerun, Rerun::Resume | Rerun::Held { .. });
                 let steps = match record.work_key().zip(stored).filter(|_| resumes) {
@@ -246,7 +260,7 @@ impl Replay {
     ) -> Result<&'r HttpRequest, Conclusion> {
         match record.http.as_deref() {
             _ if !record.is_open() => Err(refused(format!("its dead letter was {}", record.state))),
-            None => Err(refused("it came through a topic: use `pushonce dead-letters redrive`")),
+            None => Err(refused("it came through a topic: use `pushonce redrive`")),
             Some(request) if request.has_hidden_parameter() && !request.signs_path && self.path.is_none() => {
                 Err(refused(format!(
                     "a parameter of its path {} is not stored: give the whole path with --path",
@@ -294,10 +308,15 @@ impl Replay {
         Ok(Some(match head.headers.get(HEADER).and_then(|outcome| outcome.to_str().ok()) {
             Some("ran" | "unguarded" | "uncertain") => (ReplayOutcome::Succeeded, None),
             Some("continued") => (ReplayOutcome::Succeeded, Some("its next slice is published".to_owned())),
-            Some("waiting") => (ReplayOutcome::Succeeded, Some("it waits for its timer now".to_owned())),
-            Some("stale") if self.read().await?.is_none_or(|(record, _)| !record.is_open()) => {
-                (ReplayOutcome::AlreadyDone, Some("a newer event has replaced it".to_owned()))
-            }
+            Some("waiting") => match self.read().await? {
+                Some((after, key))
+                    if self.sleeps_on(record, stored) && step_of(&after) == step_of(record) =>
+                {
+                    still_waiting(&after, key.as_ref())
+                }
+                _ => (ReplayOutcome::Succeeded, Some("it waits for its timer now".to_owned())),
+            },
+            Some("stale") if self.read().await?.is_none_or(|(record, _)| !record.is_open()) => replaced(),
             Some("stale") => refused(STALE),
             // Another replay may have been rejected just now.
             Some("duplicate") => self
@@ -326,6 +345,13 @@ impl Replay {
         }))
     }
 
+    /// Whether it is in a sleep or a wait that this replay neither ends nor moves.
+    fn sleeps_on(&self, record: &RequestRecord, stored: Option<&Stored>) -> bool {
+        let is_asleep = pending_wait(stored, record)
+            .is_some_and(|wait| wait.reason == WaitReason::Sleep && record.now_us() < wait.due_us);
+        is_asleep && !self.overrides.skips_wait && !self.overrides.has_moved
+    }
+
     async fn last_error(&self) -> Result<Option<String>, StoreError> {
         let found = self.read().await?;
         Ok(found
@@ -344,6 +370,19 @@ impl Replay {
         let omitted = omitted.filter(|field| !is_supplied(field)).cloned().collect();
         Replayed { outcome, detail, key: record.and_then(|record| record.named_key()), omitted }
     }
+}
+
+fn step_of(record: &RequestRecord) -> Option<&str> {
+    record.meta.wait.as_ref()?.step.as_deref()
+}
+
+fn still_waiting(record: &RequestRecord, stored: Option<&Stored>) -> Conclusion {
+    let detail = Summary::of(None, stored, Some(record)).map(|event| event.detail).unwrap_or_default();
+    (ReplayOutcome::Waiting, Some(format!("{detail}. To end that, use --now")))
+}
+
+fn replaced() -> Conclusion {
+    (ReplayOutcome::AlreadyDone, Some("a newer event has replaced it".to_owned()))
 }
 
 fn unknown() -> Conclusion {

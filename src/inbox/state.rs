@@ -11,7 +11,7 @@ use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Record, State, Verb};
 
-/// Where an event stands.
+/// Where an event stands, as far as its next run is concerned. People get its [`EventStatus`](super::EventStatus).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum EventState {

@@ -234,8 +234,8 @@ fn legacy_event_id(data: &[u8]) -> Option<&'static str> {
 /// A live record that doesn't say whose it is. This error is for the log, not for the caller.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the record of `{0}` names no caller or tenant, so it may be another's: look at it with `pushonce keys get`. \
-     It blocks this key until its ttl is over, or until `pushonce keys reset --drop-steps` drops its result or steps"
+    "the record of `{0}` names no caller or tenant, so it may be another's: look at it with `pushonce show`. \
+     It blocks this key until its ttl is over, or until `pushonce reset --drop-steps` drops its result or steps"
 )]
 pub(super) struct UnownedKey(pub(super) Key);
 

@@ -74,7 +74,7 @@ pub(super) fn start(target: &Target) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, NOT_ON_CLOUD_RUN));
     }
     if !lanes.is_empty() {
-        // `pushonce waiting` looks for timers under the consumers that the store lists.
+        // `pushonce list --status waiting` looks for timers under the consumers that the store lists.
         startup::register_consumers();
     }
     for lane in lanes.into_iter().filter(|_| disabled() != Ok(true)) {

@@ -81,6 +81,10 @@ run "the_console_runs_behind_iap" {
     error_message = "IAP lets in readers and writers, with one grant each"
   }
   assert {
+    condition     = alltrue([for grant in google_iap_web_cloud_run_service_iam_member.console : grant.project == "123456789012"])
+    error_message = "IAP's grants name the project by its number"
+  }
+  assert {
     condition = [
       for grant in concat(google_cloud_run_v2_service_iam_member.iap_invoker, google_cloud_run_v2_service_iam_member.console_invoker) :
       "${grant.member} has ${grant.role} on ${grant.name}"
@@ -211,4 +215,18 @@ run "the_console_cannot_be_public" {
     console = { image = "images/pushonce", readers = ["allAuthenticatedUsers"] }
   }
   expect_failures = [var.console]
+}
+
+run "a_project_without_an_organization_is_warned" {
+  command = plan
+  override_data {
+    target = data.google_project.this
+    values = {
+      number    = "123456789012"
+      org_id    = ""
+      folder_id = ""
+    }
+  }
+
+  expect_failures = [check.console_sign_in]
 }

@@ -1,10 +1,12 @@
 //! Keys as people read and paste them: composite keys by their parts, and invisible characters escaped.
 
 use pushonce::__private::entity_key;
-use pushonce::{Consumer, Key};
+use pushonce::{Consumer, Key, Store};
 use pushonce_core::key::{SEPARATOR, join, parse_parts, split};
 
+use crate::BoxError;
 use crate::output::escape;
+use crate::target::first_recorded;
 
 /// `orders:acme | po-123` for the stored `orders:4.acme|6.po-123`.
 pub(crate) fn display(consumer: &str, text: &str) -> String {
@@ -42,8 +44,14 @@ pub(crate) fn readings(consumer: &Consumer, text: &str) -> Vec<Key> {
     texts.into_iter().filter_map(|text| Key::new(consumer.clone(), text).ok()).collect()
 }
 
-/// The same for an entity. `owner` is its consumer, or the scope of its rule, which is then a part of the text too.
-pub(crate) fn entity_readings(owner: &str, text: &str) -> Vec<Key> {
+/// The entity that `CONSUMER:ENTITY` names.
+pub(crate) async fn entity_named(store: &Store, text: &str) -> Result<Key, BoxError> {
+    let (owner, text) = text.split_once(':').ok_or("expected the entity as CONSUMER:ENTITY")?;
+    Ok(first_recorded(store, entity_readings(owner, text)).await?.ok_or("the entity is blank")?)
+}
+
+/// The keys that this text may stand for as an entity. `owner` is its consumer, or the scope of its rule, which is then a part of the text too.
+fn entity_readings(owner: &str, text: &str) -> Vec<Key> {
     // As the log shows it.
     let reserved = Consumer::reserved("serialize");
     if owner == reserved.as_str() {
@@ -57,7 +65,7 @@ pub(crate) fn entity_readings(owner: &str, text: &str) -> Vec<Key> {
     texts.filter_map(|text| entity_key(owner, &text).ok()).collect()
 }
 
-/// The same for `consumer:text`.
+/// The keys that `consumer:text` may stand for.
 pub(crate) fn full_readings(shown: &str) -> Vec<Key> {
     let parts = shown.trim_start().split_once(':');
     parts

@@ -1,141 +1,145 @@
-//! Prints lists page by page, as a table or as one JSON object per line.
+//! `pushonce list`.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
-use std::ops::ControlFlow;
 
+use chrono::{DateTime, Utc};
 use clap::Args;
-use indicatif::ProgressBar;
-use pushonce::store::{Page, StoreError};
+use pushonce::Store;
+use pushonce::inbox::{EventStatus, Events, Inbox, Summary};
+use pushonce::store::Page;
+use pushonce_core::key::spaces::Space;
+use pushonce_submit::Tasks;
 use serde::Serialize;
+use serde_json::json;
 
-use crate::output::{chain, escape, line, unless_closed};
-use crate::progress;
-use crate::store::retry;
-use crate::table::PagedTable;
+use crate::event_row::{EventRow, FIELDS};
+use crate::filter::Filter;
+use crate::lookup::sample_size;
+use crate::output::{line, time};
+use crate::rows::{Limit, print_many};
+use crate::store::StoreArgs;
+use crate::target::refuse_unknown_consumer;
 use crate::{BoxError, Output};
 
-/// How many records the store reads for a page.
-const MAX_PAGE_SIZE: usize = 500;
-/// The smallest page. The filter may match only a few of its records.
-const MIN_PAGE_SIZE: usize = 50;
-
-#[derive(Debug, Args)]
-pub(crate) struct Limit {
-    /// Maximum count
-    #[arg(long, value_name = "N")]
-    limit: Option<usize>,
-}
-
-impl Limit {
-    pub(crate) fn get(&self) -> usize {
-        self.limit.unwrap_or(usize::MAX)
-    }
-}
-
-/// One line of a list.
-pub(crate) trait Row: Serialize {
-    /// The names of the columns.
-    const HEAD: &'static [&'static str];
-    fn cells(&self) -> Vec<String>;
-}
-
-/// One page of rows.
-pub(crate) struct Listed<R> {
-    /// An unreadable record is an error of its own, and the others still appear.
-    pub(crate) rows: Vec<Result<R, String>>,
-    pub(crate) next: Option<String>,
-}
-
-impl<R> Listed<R> {
-    /// Converts a page of tasks or dead letters. `what` names one in errors, and `row` may omit it.
-    pub(crate) fn select<T>(
-        page: pushonce_submit::Listed<T>,
-        what: &str,
-        row: impl Fn(T) -> Option<R>,
-    ) -> Self {
-        let describe = |error: StoreError| format!("{what}: {}", chain(&error));
-        let rows = page.found.into_iter().filter_map(|found| found.map(&row).map_err(describe).transpose());
-        Self { rows: rows.collect(), next: page.next }
-    }
-}
-
-/// Prints the rows of all pages.
+/// Lists events by status; by default those that aren't over
 ///
-/// # Errors
-/// The store failed, or a record was unreadable. The second error comes after all other rows.
-pub(crate) async fn list<R: Row>(
-    json: bool,
-    limit: &Limit,
-    mut pages: impl AsyncFnMut(&Page) -> Result<Listed<R>, StoreError>,
-) -> Result<Output, BoxError> {
-    let mut left = limit.get();
-    let mut page = Page { after: None, limit: left.clamp(MIN_PAGE_SIZE, MAX_PAGE_SIZE) };
-    let mut table = PagedTable::new(R::HEAD);
-    let (mut found, mut unreadable) = (0, 0);
-    // Starts after the first page, because most lists are short.
-    let mut progress = None;
-    while left > 0 {
-        let listed = retry(async || pages(&page).await).await?;
-        let mut rows = Vec::new();
-        for row in listed.rows {
-            match row {
-                Ok(row) if rows.len() < left => rows.push(row),
-                Ok(_) => break,
-                Err(what) => {
-                    unreadable += 1;
-                    let say = || writeln!(io::stderr(), "pushonce: {}", escape(&what));
-                    // If stderr fails, there is nowhere to report it.
-                    let _ =
-                        progress.as_ref().map_or_else(say, |progress: &ProgressBar| progress.suspend(say));
-                }
-            }
+/// Failures come first, the newest at the top, then waiting events, the next one at the top. Done and other closed keys
+/// have no index, so only --scan finds all of them in a large store.
+#[derive(Debug, Args)]
+#[command(after_long_help = format!("With --json it prints one object per line:\n  {FIELDS}\n\n{EXIT_CODES}"))]
+pub(crate) struct List {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[command(flatten)]
+    filter: Filter,
+    #[command(flatten)]
+    limit: Limit,
+    /// Ends with `{"totals":..}`, and doesn't limit failures, for the console
+    #[arg(long, hide = true)]
+    totals: bool,
+}
+
+const EXIT_CODES: &str =
+    "Exit codes: 0 success, even if nothing matches; 1 the consumer is unknown; 2 an error.";
+
+#[derive(Debug, Default, Serialize)]
+struct Handler {
+    consumer: Option<String>,
+    counts: BTreeMap<&'static str, usize>,
+    last_success_at: Option<DateTime<Utc>>,
+    reported_at: Option<DateTime<Utc>>,
+    succeeded: u64,
+    failed: u64,
+    duplicates: u64,
+}
+
+impl List {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        if !self.totals {
+            return list(&self.store, &self.filter, self.limit.get()).await;
         }
-        (left, found) = (left - rows.len(), found + rows.len());
-        let text = page_text(json, &mut table, &rows)?;
-        let write = || unless_closed(io::stdout().write_all(text.as_bytes()));
-        if progress.as_ref().map_or_else(write, |progress| progress.suspend(write))? == ControlFlow::Break(())
-        {
-            return Ok(Output::default());
-        }
-        let Some(next) = listed.next else { break };
-        page.after = Some(next);
-        progress.get_or_insert_with(|| progress::start(None, "found")).inc(rows.len() as u64);
-    }
-    drop(progress);
-    match unreadable {
-        0 if found == 0 && !json => Ok(Output { text: "Nothing found.\n".to_owned(), refused: false }),
-        0 => Ok(Output::default()),
-        1 => Err("one record is unreadable".into()),
-        many => Err(format!("{many} records are unreadable").into()),
+        let store = self.store.open()?;
+        let max_records = sample_size(&self.store).max(self.limit.get());
+        let mut events = self.filter.events(&Inbox::new(&store), self.limit.get(), max_records).await?;
+        let mut output = print_many(true, &EventRow::all(std::mem::take(&mut events.found)), "")?;
+        output.text += &totals(&store, events).await?;
+        Ok(output)
     }
 }
 
-/// Prints rows that are already read, or `nothing` if there are none.
-pub(crate) fn print_rows<R: Row>(json: bool, rows: &[R], nothing: &str) -> Result<Output, BoxError> {
-    let text = match rows {
-        [] if !json => nothing.to_owned(),
-        _ => page_text(json, &mut PagedTable::new(R::HEAD), rows)?,
+pub(crate) async fn list(args: &StoreArgs, filter: &Filter, limit: usize) -> Result<Output, BoxError> {
+    let store = args.open()?;
+    let inbox = Inbox::new(&store);
+    if let Some(next) = next_waiting(&inbox, filter, limit).await? {
+        return print_many(args.json, &EventRow::all(next), "");
+    }
+    let Events { found, counts, has_unread_keys, .. } =
+        filter.events(&inbox, limit, sample_size(args)).await?;
+    if found.is_empty()
+        && let Some(refusal) = refuse_unknown_consumer(&store, filter).await?
+    {
+        return Ok(refusal);
+    }
+    let mut rows = EventRow::all(found);
+    rows.truncate(limit);
+    let mut output = print_many(args.json, &rows, "")?;
+    let is_cut = has_unread_keys && rows.len() < limit;
+    let unread = "Not every record was read: --scan may find more.\n";
+    if args.json {
+        write!(io::stderr(), "{}", if is_cut { unread } else { "" })?;
+        return Ok(output);
+    }
+    let mut by_status = BTreeMap::<_, usize>::new();
+    counts.into_iter().for_each(|((_, status), count)| *by_status.entry(status).or_default() += count);
+    let counts: Vec<_> = by_status.iter().map(|(status, count)| format!("{count} {status}")).collect();
+    output.text += &match rows.len() {
+        0 if filter.is_empty() => "No event fails or waits.\n".to_owned(),
+        0 => "No event matches.\n".to_owned(),
+        _ if has_unread_keys => format!("\nAt least {}.\n", counts.join(", ")),
+        _ => format!("\n{}.\n", counts.join(", ")),
     };
-    Ok(Output { text, refused: false })
+    if is_cut {
+        output.text += unread;
+    } else if filter.statuses.is_empty() || filter.statuses.contains(&EventStatus::Stuck) {
+        output.text += &filter.coverage();
+    }
+    Ok(output)
 }
 
-/// Like [`print_rows`], a page at a time, because the text of many rows takes more memory than they do.
-pub(crate) fn print_many<R: Row>(json: bool, rows: &[R], nothing: &str) -> Result<Output, BoxError> {
-    if rows.len() <= MAX_PAGE_SIZE {
-        return print_rows(json, rows, nothing);
+/// The next few waiting events, which a large inbox finds without a listing. `None` if they don't fill the list.
+async fn next_waiting(
+    inbox: &Inbox,
+    filter: &Filter,
+    limit: usize,
+) -> Result<Option<Vec<Summary>>, BoxError> {
+    if filter.statuses != [EventStatus::Waiting] || !filter.details.is_empty() || limit == usize::MAX {
+        return Ok(None);
     }
-    let mut table = PagedTable::new(R::HEAD);
-    for rows in rows.chunks(MAX_PAGE_SIZE) {
-        if unless_closed(io::stdout().write_all(page_text(json, &mut table, rows)?.as_bytes()))?.is_break() {
-            break;
-        }
-    }
-    Ok(Output::default())
+    let next = inbox.next_waiting(filter.consumer.as_deref(), limit, Summary::from).await?;
+    Ok((next.len() == limit && next.iter().all(|event| event.status == EventStatus::Waiting)).then_some(next))
 }
 
-fn page_text<R: Row>(json: bool, table: &mut PagedTable, rows: &[R]) -> Result<String, BoxError> {
-    match json {
-        true => rows.iter().map(line).collect(),
-        false => Ok(table.page(&rows.iter().map(Row::cells).collect::<Vec<_>>())),
+async fn totals(store: &Store, Events { counts, has_unread_keys, .. }: Events) -> Result<String, BoxError> {
+    let (mut activity, known) = tokio::try_join!(store.activity(), store.consumers())?;
+    // Tasks have no index. Those of a quiet or an older service show only in a small store.
+    let has_tasks = activity.remove(Space::Tasks.consumer().as_str()).is_some()
+        || !Tasks::new(store).list(&Page::default()).await?.found.is_empty();
+    let mut handlers: BTreeMap<_, _> =
+        known.iter().map(|consumer| (Some(consumer.to_string()), Handler::default())).collect();
+    for (consumer, recent) in activity {
+        let handler = handlers.entry(Some(consumer)).or_default();
+        (handler.last_success_at, handler.reported_at) =
+            (recent.last_success_us.and_then(time), time(recent.reported_us));
+        (handler.succeeded, handler.failed, handler.duplicates) =
+            (recent.succeeded, recent.failed, recent.duplicates);
     }
+    for ((consumer, status), count) in counts {
+        handlers.entry(consumer).or_default().counts.insert(status.name(), count);
+    }
+    let handlers: Vec<_> =
+        handlers.into_iter().map(|(consumer, handler)| Handler { consumer, ..handler }).collect();
+    line(
+        &json!({ "totals": { "handlers": handlers, "has_tasks": has_tasks, "has_unread_keys": has_unread_keys } }),
+    )
 }

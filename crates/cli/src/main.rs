@@ -1,9 +1,9 @@
-//! `pushonce`, the CLI for operators, and the proxy for services in any language. It shows and changes the keys,
-//! tasks and dead letters of any store.
+//! `pushonce`, the CLI for operators, and the proxy for services in any language. It shows and changes the events,
+//! keys and tasks of any store.
 //!
 //! ```text
 //! $ export PUSHONCE_STORE=postgres://app:secret@host/orders
-//! $ pushonce keys get orders po-1
+//! $ pushonce show orders:po-1
 //! ```
 //!
 //! It needs the same permissions on the store as the service, and can't see a store in memory. Results go to stdout,
@@ -11,6 +11,7 @@
 //!
 //! Each subcommand is a module with its arguments and a `run`.
 
+mod change;
 mod check;
 mod check_report;
 mod compat;
@@ -18,22 +19,30 @@ mod console;
 mod dead_letters;
 mod doctor;
 mod duration;
+mod event_row;
 mod failures;
+mod filter;
 mod headers;
+mod help;
 mod key_text;
 mod keys;
 mod list;
+mod lookup;
 mod new;
 mod output;
 mod progress;
 mod proxy;
+mod purge;
 mod push;
 mod replay;
+mod rows;
 mod scan;
 mod schema;
+mod show;
 mod signal;
 mod store;
 mod table;
+mod target;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -43,7 +52,7 @@ use std::error::Error;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 /// With the commit, where `build.rs` could find it.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("PUSHONCE_COMMIT"));
@@ -52,9 +61,9 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("PUSHONCE_COMMIT")
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Manages the keys, tasks and dead letters of pushonce, and deduplicates requests for services in any language.
+/// Shows and changes the events in a store of pushonce, and deduplicates requests for services in any language.
 ///
-/// Exit codes: 0 success; 1 a failed check, or something is held or not found; 2 an error (invalid arguments, unreadable input, a failing
+/// Exit codes: 0 success; 1 a failed check, or something is refused or not found; 2 an error (invalid arguments, unreadable input, a failing
 /// store).
 #[derive(Debug, Parser)]
 #[command(name = "pushonce", version = VERSION, about, max_term_width = 100)]
@@ -65,24 +74,35 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Check(check::Check),
+    New(new::New),
+    Push(push::Push),
+    Run(proxy::run::Run),
+    Proxy(proxy::Proxy),
     Doctor(doctor::Doctor),
     Failures(failures::Failures),
-    Waiting(waiting::Waiting),
-    Signal(signal::Signal),
+    List(list::List),
+    Show(show::Show),
     Replay(replay::Replay),
-    Keys(keys::Keys),
+    Signal(signal::Signal),
+    Cancel(change::cancel::Cancel),
+    Discard(change::discard::Discard),
+    Reset(change::reset::Reset),
+    Erase(change::erase::Erase),
+    Console(console::Console),
+    Check(check::Check),
+    Schema(schema::Schema),
+    Redrive(dead_letters::Redrive),
     Tasks(tasks::Tasks),
-    DeadLetters(dead_letters::DeadLetters),
-    Proxy(proxy::Proxy),
-    Run(proxy::run::Run),
+    Purge(purge::Purge),
     #[cfg(unix)]
     #[command(hide = true)]
     Keeper(proxy::run::keeper::Keeper),
-    Push(push::Push),
-    New(new::New),
-    Schema(schema::Schema),
-    Console(console::Console),
+    #[command(hide = true)]
+    Keys(keys::Keys),
+    #[command(hide = true)]
+    DeadLetters(dead_letters::DeadLetters),
+    #[command(hide = true)]
+    Waiting(waiting::Waiting),
     #[command(hide = true)]
     Uncertain(compat::uncertain::Uncertain),
 }
@@ -97,10 +117,19 @@ struct Output {
 type BoxError = Box<dyn Error + Send + Sync>;
 
 fn main() -> ExitCode {
-    let result = match Cli::parse().command {
+    let cli = Cli::from_arg_matches(&help::with_groups(Cli::command()).get_matches());
+    let result = match cli.unwrap_or_else(|error| error.exit()).command {
         Command::Check(check) => check.run(),
         Command::Doctor(doctor) => store::run(doctor.run()),
         Command::Failures(failures) => store::run(failures.run()),
+        Command::List(list) => store::run(list.run()),
+        Command::Show(show) => store::run(show.run()),
+        Command::Cancel(cancel) => store::run(cancel.run()),
+        Command::Discard(discard) => store::run(discard.run()),
+        Command::Reset(reset) => store::run(reset.run()),
+        Command::Erase(erase) => store::run(erase.run()),
+        Command::Redrive(redrive) => store::run(redrive.run()),
+        Command::Purge(purge) => store::run(purge.run()),
         Command::Waiting(waiting) => store::run(waiting.run()),
         Command::Signal(signal) => store::run(signal.run()),
         Command::Replay(replay) => store::run(replay.run()),

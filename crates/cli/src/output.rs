@@ -91,7 +91,7 @@ pub(crate) fn time(micros: u64) -> Option<DateTime<Utc>> {
 
 /// A human-readable time, to the second.
 pub(crate) fn format_time(time: Option<DateTime<Utc>>) -> String {
-    time.map_or_else(|| "?".to_owned(), |time| time.format("%Y-%m-%d %H:%M:%S UTC").to_string())
+    time.map_or_else(|| "?".to_owned(), pushonce::inbox::format_time)
 }
 
 /// A human-readable duration, in one unit.

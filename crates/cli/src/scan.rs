@@ -13,7 +13,7 @@ use crate::{BoxError, progress};
 
 const PAGE_SIZE: usize = 1000;
 
-#[derive(Debug, Default, PartialEq, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Scan {
     /// Reads every record instead of the index of failures; Datastore, Firestore and buckets bill each read
     #[arg(long)]

@@ -2,15 +2,16 @@
 
 use clap::Args;
 use pushonce::Key;
-use pushonce::inbox::{EventState, Inbox, WaitReason};
+use pushonce::inbox::{EventStatus, Inbox};
 use pushonce::signal::{DELAYED, Signalled};
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::event_row::awaited_signal;
 use crate::key_text::{display, full_readings};
-use crate::keys::first_recorded;
 use crate::output::{escape, render};
 use crate::store::StoreArgs;
+use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
 /// Sends a signal to the handler of a key
@@ -22,8 +23,8 @@ use crate::{BoxError, Output};
 pub(crate) struct Signal {
     #[command(flatten)]
     store: StoreArgs,
-    /// The key, as CONSUMER:KEY
-    key: String,
+    #[arg(value_name = "TARGET", help = target::ABOUT)]
+    target: String,
     /// The name that the handler waits for
     name: String,
     /// The signal's value
@@ -45,8 +46,11 @@ impl Signal {
         let value: &RawValue = serde_json::from_str(&self.value)
             .map_err(|_| r#"the value is not JSON: a string needs its own quotes, as in '"yes"'"#)?;
         let store = self.store.open()?;
-        let key = first_recorded(&store, full_readings(&self.key)).await?;
-        let key = key.ok_or("expected the key as CONSUMER:KEY")?;
+        let key = match Box::pin(Target::resolve(&self.store, &store, &self.target)).await?.into_key() {
+            Ok(key) => key,
+            // The store may not list its consumers yet, and `Inbox::signal` knows whether it does.
+            Err((name, why)) => full_readings(&self.target).pop().ok_or(format!("{name}: {why}"))?,
+        };
         let inbox = Inbox::new(&store);
         let signalled = inbox.signal(&key, &self.name, value).await?;
         let (name, shown) = (escape(&self.name), display(key.consumer().as_str(), key.text()));
@@ -54,13 +58,14 @@ impl Signal {
             Signalled::AlreadySent => {
                 format!("{shown} has the signal `{name}` already, and its first value counts")
             }
-            Signalled::Late => match inbox.key_state(&key).await? {
-                None | Some(EventState::Done) => format!("The signal is late: {shown} is done or cancelled"),
-                Some(EventState::Closed) => format!("The signal is late: {shown} is replaced or discarded"),
-                Some(state) => format!(
-                    "The signal is late: the wait for `{name}` has timed out, and {shown} is {}. If its handler waits for \
-                     it again, send it again then",
-                    state.name()
+            Signalled::Late => match inbox.key_status(&key).await? {
+                None => format!("The signal is late: {shown} has ended"),
+                Some(status) if status > EventStatus::Waiting => {
+                    format!("The signal is late: {shown} is {status}")
+                }
+                Some(status) => format!(
+                    "The signal is late: the wait for `{name}` has timed out, and {shown} is {status}. If its handler waits \
+                     for it again, send it again then"
                 ),
             },
             Signalled::Delayed => format!("Sent `{name}` to {shown}, but {DELAYED}"),
@@ -74,13 +79,13 @@ impl Signal {
 
     /// Why no handler may run now.
     async fn explain(&self, inbox: &Inbox, key: &Key) -> Result<String, BoxError> {
-        let waiting = inbox.waiting_for(key).await?.filter(|waiting| waiting.reason == WaitReason::Signal);
-        let awaited = waiting.and_then(|waiting| waiting.step).filter(|awaited| *awaited != self.name);
-        Ok(match (inbox.key_state(key).await?, awaited) {
+        let found = inbox.events_of(key, |_| false).await?;
+        let awaited = found.summary().and_then(awaited_signal).filter(|awaited| *awaited != self.name);
+        Ok(match (found.summary().map(|event| event.status), awaited) {
             (None, _) => ", which has no run yet. If you expected one, check its spelling".to_owned(),
-            (_, Some(awaited)) => format!(", which waits for `{}` now", escape(&awaited)),
-            (Some(state), _) if state.needs_attention() => {
-                format!(", which is {}, and gets it only in a retry or a replay", state.name())
+            (_, Some(awaited)) => format!(", which waits for `{}` now", escape(awaited)),
+            (Some(status), _) if status.needs_attention() => {
+                format!(", which is {status}, and gets it only in a retry or a replay")
             }
             _ => String::new(),
         })

@@ -208,7 +208,7 @@ pub(crate) async fn retry<T>(mut call: impl AsyncFnMut() -> Result<T, StoreError
 pub(crate) fn run(command: impl Future<Output = Result<Output, BoxError>>) -> Result<Output, BoxError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = runtime.block_on(async {
-        let result = command.await;
+        let result = Box::pin(command).await;
         // Unfinished writes, such as a release, continue in the background.
         let _ = pushonce::drain(DRAIN_TIMEOUT).await;
         result

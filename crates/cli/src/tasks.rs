@@ -5,8 +5,8 @@ use pushonce_submit::{Cancelled, Task, TaskId, Tasks as SubmittedTasks};
 
 use serde_json::json;
 
-use crate::list::{Limit, Listed, Row, list};
 use crate::output::{format_time, render};
+use crate::rows::{Limit, Listed, Row, list};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output, table};
 

@@ -4,7 +4,7 @@ use std::{env, fs};
 
 use clap::{Arg, Command, CommandFactory as _};
 
-use crate::Cli;
+use crate::{Cli, help};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
 const REGENERATE: &str = "PUSHONCE_WRITE_DOCS=1 cargo test --workspace --all-features --bin pushonce";
@@ -16,6 +16,15 @@ fn the_cli_reference_is_current() {
         fs::write(PAGE, &page).unwrap();
     }
     assert!(fs::read_to_string(PAGE).unwrap() == page, "docs/cli.md is stale: run `{REGENERATE}`");
+}
+
+#[test]
+fn the_help_fits_a_terminal_and_has_every_command() {
+    let page = help::with_groups(Cli::command()).render_long_help().to_string();
+    assert!(page.lines().count() <= 24 && page.lines().all(|line| line.len() <= 80), "{page}");
+    let named: Vec<_> =
+        help::GROUPS.iter().flat_map(|(_, names)| *names).chain(&help::RARE).copied().collect();
+    assert_eq!(subcommands(&Cli::command()).map(Command::get_name).collect::<Vec<_>>(), named);
 }
 
 fn render_page(cli: &Command) -> String {
@@ -47,7 +56,9 @@ fn render_command(command: &Command, parent: &str) -> String {
     let arguments = match name.as_str() {
         "pushonce run" => render_run(command),
         "pushonce proxy" => render_proxy(command),
-        "pushonce replay" | "pushonce keys list" => render_after("failures", command),
+        "pushonce list" | "pushonce replay" | "pushonce cancel" | "pushonce discard" => {
+            render_after("failures", command)
+        }
         "pushonce console" => render_after("replay", command),
         _ => render_arguments(command, false),
     };

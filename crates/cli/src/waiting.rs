@@ -1,20 +1,18 @@
-//! `pushonce waiting`.
+//! `pushonce waiting`: the hidden command of release 0.1.2, with its JSON.
 
 use chrono::{DateTime, Utc};
 use clap::Args;
 use pushonce::Key;
-use pushonce::inbox::{self, Inbox, WaitReason};
+use pushonce::inbox::{self, EventStatus, Inbox, WaitReason};
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 use crate::key_text::display;
-use crate::list::{Limit, Row, print_many};
 use crate::output::format_time;
+use crate::rows::{Limit, Row, print_many};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output};
 
-/// Lists the events that wait for a timer, the next one first
-///
-/// `signal` sends one its signal, `replay --now` runs it at once, and `keys cancel` cancels it. An overdue one is in `failures` instead.
+/// Deprecated: use `list --status waiting`
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Waiting {
@@ -81,6 +79,9 @@ impl Serialize for Report {
         map.serialize_entry("due_at", &self.due_at)?;
         map.serialize_entry("received_at", &self.received_at)?;
         map.serialize_entry("reason", self.reason.name())?;
+        let status =
+            if self.reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting };
+        map.serialize_entry("event_status", status.name())?;
         map.serialize_entry("step", &self.step)?;
         map.end()
     }

@@ -9,6 +9,7 @@ use super::submission::{Submission, Submitted};
 use super::{SubmitError, Task, TaskId, TaskState, Tasks, task_record};
 use crate::document::{self, Document as _};
 use pushonce_core::chain::{chain, chain_about};
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Consumer, Key, KeyInLogs};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
@@ -40,6 +41,7 @@ impl Submission {
 
 async fn submit_and_log(submission: Submission) -> Result<Submitted, SubmitError> {
     let sent = submit(&submission).await;
+    submission.settings.store.note_use(&Space::Tasks.consumer());
     if let Err(error) = &sent {
         log(error, submission.key.as_deref());
     }

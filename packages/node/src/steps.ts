@@ -283,7 +283,7 @@ async function runStep(transport: Transport, name: string, work: Work<unknown>, 
     await send("PUT", "unserializable", value.reason);
     throw new StepFailed(
       `${name}: the step has run and won't run again, but its value can't be stored: ${value.reason}. ` +
-        "Return only what later steps need, then use `pushonce keys reset --skip-step`",
+        "Return only what later steps need, then use `pushonce reset --skip-step`",
     );
   }
   await send("PUT", "", value.json);

@@ -105,7 +105,7 @@ class StepCall:
             self._send("PUT", "unserializable", truncate(str(value)).encode())
             raise StepFailed(
                 f"{self._name}: the step has run and won't run again, but its value can't be stored: {value}. Return "
-                "only what later steps need, then use `pushonce keys reset --skip-step`"
+                "only what later steps need, then use `pushonce reset --skip-step`"
             )
         self._send("PUT", "", value)
         self._stored = value

@@ -48,7 +48,7 @@ def wait_for(transport: Transport, name: str, timeout: Wait, returns: Any) -> An
             # A validation error would quote the value.
             raise StepFailed(
                 f"{name}: the signal's value doesn't match `returns` ({type(error).__name__}). Deploy a type that reads "
-                "it. Or drop it with `pushonce keys reset KEY --step NAME --force`, signal again, and replay the key"
+                "it. Or drop it with `pushonce reset KEY --step NAME --force`, signal again, and replay the key"
             ) from None
     return True if value is None else value
 

@@ -15,4 +15,5 @@ pub(crate) mod request;
 pub(crate) mod restarts;
 pub(crate) mod timer;
 pub(crate) mod upsert;
+pub(crate) mod version;
 pub(crate) mod wait;

@@ -95,6 +95,8 @@ pub(crate) struct RequestRecord {
     pub(crate) request: StoredRequest,
     /// Whether its wake is late only because older ones are still running. Only `Backlogs::check` finds that out.
     pub(crate) is_in_backlog: bool,
+    /// Set by [`check_version`](Self::check_version).
+    pub(crate) is_overtaken: bool,
 }
 
 impl std::ops::Deref for RequestRecord {
@@ -108,7 +110,13 @@ impl std::ops::Deref for RequestRecord {
 impl RequestRecord {
     pub(crate) fn of(at: Entry, stored: Option<Stored>) -> Result<Option<Self>, StoreError> {
         let request = StoredRequest::unexpired(stored.as_ref())?;
-        Ok(stored.zip(request).map(|(stored, request)| Self { at, stored, request, is_in_backlog: false }))
+        Ok(stored.zip(request).map(|(stored, request)| Self {
+            at,
+            stored,
+            request,
+            is_in_backlog: false,
+            is_overtaken: false,
+        }))
     }
 
     pub(crate) async fn read(at: Entry) -> Result<Option<Self>, StoreError> {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::http::Format;
 use super::letter::{DeadLetterEntry, DeadLetterState, Source};
+use super::version::StoredVersion;
 use super::wait::{Awaited, Wait, WaitReason};
 use crate::canonical;
 use crate::document::{self, Document};
@@ -29,6 +30,11 @@ pub(crate) struct StoredRequest {
     /// The last signal that it has waited for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) signal: Option<Box<Awaited>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) version: Option<Box<StoredVersion>>,
+    /// Only in a tombstone that no discard has made.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) closed_as: Option<ClosedAs>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) grants: Vec<Grant>,
     /// The chunks of a removed payload, until they are blanked.
@@ -58,6 +64,16 @@ pub(crate) enum Closure {
     Discarded,
     /// A copy is led to its key if that isn't today's. Otherwise the record stays only until its chunks are blanked.
     Done,
+}
+
+/// What an operator is told about a tombstone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ClosedAs {
+    Stale,
+    Cancelled,
+    #[serde(other)]
+    Unknown,
 }
 
 /// How a request relates to the key that it names.
@@ -219,6 +235,8 @@ impl From<DeadLetterEntry> for StoredRequest {
             by_value: None,
             entity: None,
             signal: None,
+            version: None,
+            closed_as: None,
             grants: Vec::new(),
             erasing: Vec::new(),
         }
@@ -264,15 +282,7 @@ impl StoredRequest {
         (meta.error, meta.busy_until_age_ms, meta.carried, meta.wait) = (None, None, Vec::new(), None);
         (meta.flags.is_final, meta.flags.is_done) = (closure == Closure::Discarded, closure == Closure::Done);
         let letter = DeadLetterEntry { state: DeadLetterState::Discarded, ..self.letter.without_payload() };
-        Self {
-            letter,
-            meta,
-            by_value: self.by_value,
-            entity: None,
-            signal: None,
-            grants: Vec::new(),
-            erasing,
-        }
+        Self { meta, by_value: self.by_value, closed_as: self.closed_as, erasing, ..letter.into() }
     }
 
     pub(crate) fn blobs(&self) -> Vec<Blob> {

@@ -99,7 +99,7 @@ impl Redrive {
             return Err(RedriveError::Unknown { id });
         }
         // A dry run must not write, so it takes no lock.
-        let (dry_run, work) = (self.dry_run, self.run(publisher.clone(), topic.to_owned()));
+        let (dry_run, work) = (self.dry_run, Box::pin(self.run(publisher.clone(), topic.to_owned())));
         if dry_run { work.await } else { with_lock(&store, &id, work).await? }
     }
 

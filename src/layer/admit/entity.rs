@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::claim;
 use super::keeper::Keeper;
-use crate::inbox::close::{discard, read_work_key};
+use crate::inbox::close::{discard_stale, read_work_key};
 use crate::inbox::state::{EventState, assess};
 use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::records::{RequestRecord, Space};
@@ -101,7 +101,7 @@ pub(in crate::layer) async fn end_replaced(config: &Config, id: &str, is_tie: bo
         };
         // After a tie, the failed event may be the later one.
         if has_failed && !is_tie && config.follow.is_none() {
-            let _ = discard(config.store.clone(), id.to_owned()).await?;
+            let _ = discard_stale(config.store.clone(), id.to_owned()).await?;
             tracing::info!(
                 event = "stale",
                 id,

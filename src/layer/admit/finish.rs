@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 use super::alias::Alias;
 use super::keeper::{Keeper, KnownMarker, as_millis};
 use super::load::find_earlier;
-use crate::inbox::close::{delete_done, delete_leftover, discard, sweep};
+use crate::inbox::close::{delete_done, delete_leftover, discard_stale, sweep};
 use crate::inbox::state::{Rerun, rerun};
 use crate::inbox::storage::letter::{DeadLetterState, Source};
 use crate::inbox::storage::marker::Marker;
@@ -167,7 +167,7 @@ async fn delete_stale(keeper: &mut Keeper, event: &Event) -> Result<(), StoreErr
         Mailbox::of(&keeper.config.store, key)?.close().await?;
     }
     if own.is_given_up() && keeper.is_restored && keeper.config.supersedes {
-        return discard(keeper.config.store.clone(), own.id.clone()).await.map(drop);
+        return discard_stale(keeper.config.store.clone(), own.id.clone()).await.map(drop);
     }
     if own.is_pending()
         && !delete_done(own).await?

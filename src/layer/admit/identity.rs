@@ -18,6 +18,7 @@ use crate::inbox::storage::http::{Format, HttpRequest, full_uri};
 use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::records::id_of;
 use crate::inbox::storage::request::{Binding, ByValue, Flags, Metadata, StoredRequest};
+use crate::inbox::storage::version::StoredVersion;
 use crate::layer::config::Config;
 use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
@@ -140,7 +141,15 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
         http: Some(Box::new(request)),
         ..DeadLetterEntry::new(String::new(), Source::Unfinished, delivery.data().ok(), time(arrival))
     };
-    let mut request = StoredRequest { meta, ..letter.into() }.with_value_digest();
+    let entity = event.entity().map(Key::text).filter(|entity| entity.len() <= MAX_VALUE_BYTES);
+    let version = entity.zip(event.version.as_ref()).map(|(entity, version)| {
+        Box::new(StoredVersion {
+            entity: entity.to_owned(),
+            value: version.to_string(),
+            supersedes: config.supersedes,
+        })
+    });
+    let mut request = StoredRequest { meta, version, ..letter.into() }.with_value_digest();
     let inputs =
         key_input_names(config).into_iter().filter_map(|name| Some((key_input(&request, &name)?, name)));
     request.meta.key_inputs = inputs.map(|(value, name)| (name, value)).collect();

@@ -24,7 +24,7 @@ use pushonce_core::key::Key;
 use pushonce_core::store::{StoreError, Version};
 use pushonce_core::time::micros;
 
-const BY_REPLAY: &str = "replay it by its id, because a replay by key or of all runs the rejected one first";
+const BY_REPLAY: &str = "replay it by its id";
 const BY_RESET: &str = "reset the key, then send it again or redrive it";
 
 type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);

@@ -16,6 +16,7 @@ override_data {
   target = data.google_project.this
   values = {
     number = "123456789012"
+    org_id = "42"
   }
 }
 

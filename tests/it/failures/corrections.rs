@@ -102,7 +102,7 @@ async fn a_success_of_the_rejected_event_warns_that_its_correction_never_ran() {
     let ((log, _guard), inbox) = (Log::capture(), Inbox::new(&world.store));
     inbox.replay(rejected.unwrap().id).send(app(post(async || ()), layer())).await.unwrap();
     assert_eq!(mentions(&log, "a listed event is deleted without a run"), 1);
-    assert_eq!(inbox.state(&correction.request.unwrap().id).await.unwrap(), None);
+    assert_eq!(inbox.status(&correction.request.unwrap().id).await.unwrap(), None);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use pushonce::__private::letters;
 use pushonce::dead_letter::Source;
-use pushonce::inbox::{EventState, Inbox};
+use pushonce::inbox::Inbox;
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::BoxFuture;
 use pushonce::{Delivery, Failure};
@@ -82,7 +82,10 @@ async fn a_forwarded_message_makes_its_request_a_dead_letter() {
     }
     let letter = world.letter().await;
     assert_eq!((letter.source, letter.key.as_deref()), (Source::Attempts, Some("m")));
-    assert_eq!(Inbox::new(&world.store).state(&letter.id).await.unwrap(), Some(EventState::DeadLettered));
+    assert_eq!(
+        Inbox::new(&world.store).status(&letter.id).await.unwrap(),
+        Some(pushonce::inbox::EventStatus::DeadLettered)
+    );
     // This may be another message, which was published in the same batch.
     receive(&world, forwarded("d-2")).await;
     assert_eq!(world.letters().await.len(), 2);

@@ -255,7 +255,7 @@ async fn a_value_of_another_type_fails_with_a_remedy_and_is_not_quoted() {
     let _ = shop.inbox.rerun_step(&key("m"), "paid", Force::Yes).await.unwrap();
     assert_eq!(shop.inbox.signal(&key("m"), "paid", &7).await.unwrap(), Signalled::Sent);
     shop.inbox.replay(failure.request.unwrap().id).send(app).await.unwrap();
-    assert_eq!(shop.inbox.key_state(&key("m")).await.unwrap(), Some(pushonce::inbox::EventState::Done));
+    assert_eq!(shop.inbox.key_status(&key("m")).await.unwrap(), Some(pushonce::inbox::EventStatus::Done));
 }
 
 #[tokio::test(start_paused = true)]

@@ -201,7 +201,10 @@ async fn a_backlog_is_no_failure_while_it_drains() {
             assert_eq!((failures(&world).await, inbox.scan(|_| ()).await.unwrap().found.len()), (vec![], 0));
         }
         let [last] = &inbox.waiting().await.unwrap()[..] else { panic!("{nap:?}") };
-        assert_eq!(inbox.state(&last.request.id).await.unwrap(), Some(EventState::Waiting));
+        assert_eq!(
+            inbox.status(&last.request.id).await.unwrap(),
+            Some(pushonce::inbox::EventStatus::Waiting)
+        );
 
         for timer in timers(&world).await {
             world.memory.forget(&timer);

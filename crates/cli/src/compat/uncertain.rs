@@ -6,8 +6,8 @@ use pushonce::store::record::State;
 use pushonce::store::{Filter, Found, Status};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::list::{Limit, Listed, Row, list};
 use crate::output::{chain, format_time, time};
+use crate::rows::{Limit, Listed, Row, list};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output};
 

@@ -6,8 +6,17 @@ use super::access::Operator;
 use crate::scan::parse_key;
 
 /// The options whose values are logged.
-const PLAIN_OPTIONS: [&str; 8] =
-    ["--concurrency", "--consumer", "--limit", "--rate", "--since", "--subscription", "--topic", "--until"];
+const PLAIN_OPTIONS: [&str; 9] = [
+    "--concurrency",
+    "--consumer",
+    "--limit",
+    "--rate",
+    "--since",
+    "--status",
+    "--subscription",
+    "--topic",
+    "--until",
+];
 /// The other options that have a value.
 const SECRET_OPTIONS: [&str; 5] = ["--error", "--set-header", "--set-query", "--skip-step", "--step"];
 /// A log entry's field is limited to 16 KiB.
@@ -16,7 +25,12 @@ const WORDS_PER_ENTRY: usize = 200;
 /// It comes before the command runs, so that no write goes unlogged.
 pub(super) fn log_write(operator: &Operator, arguments: &[String]) {
     let Some(email) = &operator.email else { return };
-    let (name, rest) = arguments.split_at(if arguments[0] == "replay" { 1 } else { 2.min(arguments.len()) });
+    let is_group = ["dead-letters", "keys", "tasks"].contains(&&*arguments[0]);
+    let (name, mut rest) = arguments.split_at(if is_group { 2.min(arguments.len()) } else { 1 });
+    if name[0] == "signal" {
+        // Its target is the first operand, and its value must not be logged even as a hash.
+        rest = &rest[..rest.iter().position(|word| !word.starts_with("--")).map_or(0, |at| at + 1)];
+    }
     let (command, words) =
         (name.iter().map(|word| redact_name(word)).collect::<Vec<_>>().join(" "), redact(rest));
     let entries: Vec<_> = words.chunks(WORDS_PER_ENTRY).map(|words| words.join(" ")).collect();

@@ -1,8 +1,9 @@
 //! Runs the subcommands that the page asks for.
 //!
 //! `POST /run` takes the arguments as a JSON array. It responds with the output, a NUL, and a JSON object with the exit
-//! code and the errors.
+//! code and the errors. `POST /stop` ends a command that only reads, because Cloud Run doesn't pass on a disconnect.
 
+use std::collections::VecDeque;
 use std::env;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use clap::Parser as _;
 use futures_util::{StreamExt as _, stream};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::io::ReaderStream;
 
 use super::access::{Operator, Rejection};
@@ -30,10 +31,29 @@ const MAX_STDERR_BYTES: u64 = 64 * 1024;
 const FIXED_OPTIONS: [&str; 7] =
     ["--audience", "--emulator", "--header", "--id-token", "--path", "--store", "--url"];
 
+/// The id that the page gives a command.
+const RUN_HEADER: &str = "pushonce-run";
+const MAX_STOPPED: usize = 256;
+
+/// The ids of the last commands that were stopped. A stop may overtake its command.
+pub(super) type Stopped = watch::Sender<VecDeque<HeaderValue>>;
+
 /// Each command is a process with its own connections to the store.
 static RUNNING: Semaphore = Semaphore::const_new(8);
 
-/// If the page stops listening, a command that only reads is killed.
+pub(super) async fn stop(
+    State(server): State<Arc<Server>>,
+    headers: HeaderMap,
+) -> Result<StatusCode, Rejection> {
+    server.access.check_origin(&headers)?;
+    server.stopped.send_modify(|ids| {
+        ids.extend(headers.get(RUN_HEADER).cloned());
+        ids.drain(..ids.len().saturating_sub(MAX_STOPPED));
+    });
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// If the page stops it or stops listening, a command that only reads is killed.
 pub(super) async fn run(
     State(server): State<Arc<Server>>,
     Extension(operator): Extension<Operator>,
@@ -71,7 +91,11 @@ pub(super) async fn run(
         drop(permit);
         Ok(format!("\0{}", json!({ "code": code, "errors": errors })).into())
     });
-    Ok(Body::from_stream(ReaderStream::new(output).chain(end)).into_response())
+    let (id, mut stopped) =
+        (headers.get(RUN_HEADER).filter(|_| is_read_only).cloned(), server.stopped.subscribe());
+    let stop =
+        async move { drop(stopped.wait_for(|ids| id.as_ref().is_some_and(|id| ids.contains(id))).await) };
+    Ok(Body::from_stream(ReaderStream::new(output).chain(end).take_until(stop)).into_response())
 }
 
 /// Fails if nobody may run the subcommand from the page.
@@ -83,7 +107,13 @@ fn is_read_only(arguments: &[String]) -> Result<bool, Rejection> {
     let name = "pushonce".to_owned();
     let parsed = Cli::try_parse_from(std::iter::once(&name).chain(arguments));
     match parsed.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?.command {
-        Subcommand::Failures(_) | Subcommand::Waiting(_) => Ok(true),
+        Subcommand::Failures(_) | Subcommand::List(_) | Subcommand::Waiting(_) => Ok(true),
+        Subcommand::Show(show) if !show.writes_a_file() => Ok(true),
+        Subcommand::Signal(_) | Subcommand::Redrive(_) => Ok(false),
+        Subcommand::Cancel(cancel) => Ok(cancel.dry_run),
+        Subcommand::Discard(discard) => Ok(discard.dry_run),
+        Subcommand::Reset(reset) => Ok(reset.dry_run),
+        Subcommand::Erase(erase) => Ok(erase.dry_run),
         Subcommand::Replay(replay) => Ok(replay.is_read_only()),
         Subcommand::Keys(keys) => Ok(keys.is_read_only()),
         Subcommand::Tasks(tasks) => Ok(tasks.is_read_only()),

@@ -65,6 +65,9 @@ impl Demo {
             clock.0.store(minutes_ago, Ordering::Relaxed);
             let requests = traffic(minutes_ago, clock.wall())?;
             join_all(requests.into_iter().map(|request| app.clone().call(request))).await;
+            if minutes_ago <= 60 {
+                store.flush_activity().await;
+            }
         }
         clock.0.store(0, Ordering::Relaxed);
         drop(tokio::spawn(axum::serve(listener, app).into_future()));

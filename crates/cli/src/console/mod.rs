@@ -30,7 +30,7 @@ use crate::replay::service::ServiceArgs;
 use crate::store::StoreArgs;
 use crate::{BoxError, Output};
 
-/// Shows the failures, inbox, keys and tasks of a store in the browser
+/// Shows the handlers and events of a store in the browser
 ///
 /// Without --iap-audience, only programs on this machine can reach the page, and only with the printed URL. It changes
 /// nothing without --write.
@@ -54,6 +54,7 @@ struct Server {
     console: Console,
     access: Access,
     store_name: String,
+    stopped: command::Stopped,
 }
 
 impl Console {
@@ -80,11 +81,12 @@ impl Console {
         }
         let listener = self.listen(&access).await?;
         let store_name = if self.demo { "a temporary store".to_owned() } else { self.store.name()? };
-        let server = Arc::new(Server { console: self, access, store_name });
+        let server = Arc::new(Server { console: self, access, store_name, stopped: Default::default() });
         let router = Router::new()
             .route("/", get(page))
             .route("/page/{*name}", get(assets::file))
             .route("/run", post(command::run))
+            .route("/stop", post(command::stop))
             .layer(from_fn_with_state(server.clone(), identify))
             .with_state(server);
         tokio::select! {

@@ -1,21 +1,54 @@
-//! `pushonce dead-letters`: lists, shows, redrives and discards dead letters.
+//! `pushonce redrive`, and the hidden `dead-letters` commands of release 0.1.2, with their JSON and exit codes.
 
-mod discard;
 mod redrive;
 mod redrive_report;
-mod report;
 mod show;
 
 use clap::{Args, Subcommand};
-use pushonce::dead_letter::{DeadLetterEntry, DeadLetters as Letters};
+use futures_util::future::try_join_all;
+use pushonce::Store;
+use pushonce::dead_letter::{DeadLetterEntry, DeadLetterState, DeadLetters as Letters};
+use pushonce::inbox::{EventStatus, Inbox};
+use pushonce::store::{Page, StoreError};
+use serde::Serialize;
+use serde_json::json;
 
-use self::report::LetterReport;
-use crate::list::{Limit, Listed, list};
-use crate::output::escape;
+use crate::change::discard::{discard, into_events};
+use crate::key_text::{display, full_readings};
+use crate::output::{escape, format_time, line, render};
+use crate::rows::{Limit, Listed, Row, list};
+use crate::show::request::LetterReport;
 use crate::store::StoreArgs;
+use crate::target::{Target, first_recorded};
 use crate::{BoxError, Output};
 
-/// Lists, shows, redrives and discards dead letters.
+/// Publishes dead letters to a topic again, each once
+///
+/// It is for messages that came through a dead-letter topic, which `replay` can't run. It first resets a rejected key,
+/// and skips messages that were redriven before. It stops at an error that would affect the rest too, such as a missing
+/// topic.
+#[derive(Debug, Args)]
+#[command(after_long_help = REDRIVE_HELP)]
+pub(crate) struct Redrive {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[command(flatten)]
+    options: redrive::Options,
+}
+
+const REDRIVE_HELP: &str = "\
+With --json it prints one object per line: id, outcome (published, before, would-publish, refused, failed), and if known
+message_id, topic, at, consumer, key, task, bytes, error.
+
+Exit codes: 0 success; 1 one was refused; 2 an error.";
+
+impl Redrive {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        Box::pin(self.options.run(&self.store, self.store.open()?)).await
+    }
+}
+
+/// Deprecated: use list, show, redrive and discard
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct DeadLetters {
@@ -56,13 +89,10 @@ enum Command {
     #[command(alias = "get")]
     Show(show::Show),
     /// Republishes dead letters, each once
-    ///
-    /// Before it publishes a message, it resets the rejected key and sets the task to processing. It skips messages
-    /// that were redriven before. It stops at an error that would affect the rest too, such as a missing topic.
-    Redrive(redrive::Redrive),
+    Redrive(redrive::Options),
     /// Deletes the data of dead letters, which rules out a replay or a redrive
     Discard {
-        /// Their ids
+        /// Their ids or keys
         #[arg(value_name = "ID", required = true)]
         ids: Vec<String>,
     },
@@ -96,23 +126,104 @@ impl DeadLetters {
 
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let (letters, json) = (Letters::new(store.clone()), self.store.json);
+        let json = self.store.json;
         match &self.command {
-            Command::List(wanted) => self.list(&letters, wanted).await,
-            Command::Show(show) => show.run(&letters, json).await,
+            Command::List(wanted) => {
+                list(json, &wanted.limit, async |page| wanted.read(&store, page).await).await
+            }
+            Command::Show(show) => Box::pin(show.run(&store, json)).await,
             Command::Redrive(redrive) => Box::pin(redrive.run(&self.store, store)).await,
-            Command::Discard { ids } => discard::discard(&letters, ids, json).await,
+            Command::Discard { ids } => Box::pin(discard_all(&store, ids, json)).await,
         }
-    }
-
-    async fn list(&self, letters: &Letters, wanted: &List) -> Result<Output, BoxError> {
-        let row = |entry| wanted.matches(&entry).then(|| LetterReport::of(entry));
-        let read = async |page: &_| Ok(Listed::select(letters.list(page).await?, "a dead letter", row));
-        list(self.store.json, &wanted.limit, read).await
     }
 }
 
+#[derive(Serialize)]
+struct LetterRow {
+    #[serde(flatten)]
+    report: LetterReport,
+    event_status: Option<&'static str>,
+    #[serde(skip)]
+    detail: String,
+}
+
+impl Row for LetterRow {
+    const HEAD: &'static [&'static str] = &["ID", "STATUS", "RECEIVED", "KEY", "DETAIL"];
+
+    fn cells(&self) -> Vec<String> {
+        let entry = &self.report.entry;
+        let key =
+            entry.consumer.as_ref().zip(entry.key.as_ref()).map(|(consumer, key)| display(consumer, key));
+        vec![
+            entry.id.clone(),
+            self.event_status.unwrap_or("-").to_owned(),
+            format_time(Some(entry.received_at)),
+            key.unwrap_or_else(|| "-".to_owned()),
+            self.detail.clone(),
+        ]
+    }
+}
+
+/// Prints a document for one id, and otherwise a line each.
+async fn discard_all(store: &Store, texts: &[String], json: bool) -> Result<Output, BoxError> {
+    let (inbox, mut results) = (Inbox::new(store), Vec::new());
+    for text in texts {
+        let target = match inbox.event(text).await? {
+            Some(event) => Some(Target::Event(Box::new(event))),
+            None => first_recorded(store, full_readings(text)).await?.map(Target::Key),
+        };
+        let missing = json!({ "id": text, "discarded": false, "state": null });
+        results.extend(target.is_none().then(|| (missing.clone(), unknown(text))));
+        for event in into_events(store, Vec::from_iter(target)).await? {
+            let (id, change) = match event {
+                Ok(event) => (event.id.clone(), discard(&inbox, &event, false).await?),
+                Err(refusal) => (None, refusal),
+            };
+            let Some(entry) = inbox.show(id.as_deref().unwrap_or_default()).await? else {
+                results.push((missing.clone(), change.text()));
+                continue;
+            };
+            let report = match entry.state {
+                DeadLetterState::Kept => {
+                    json!({ "id": id, "discarded": false, "state": null, "error": change.text().trim_end() })
+                }
+                state => {
+                    json!({ "id": id, "discarded": state == DeadLetterState::Discarded, "state": state })
+                }
+            };
+            results.push((report, change.text()));
+        }
+    }
+    let refused = results.iter().any(|(report, _)| report["discarded"] != true);
+    if let [(report, text)] = &results[..] {
+        return render(json, report, || text.clone(), refused);
+    }
+    let lines = results.into_iter().map(|(report, text)| if json { line(&report) } else { Ok(text) });
+    Ok(Output { text: lines.collect::<Result<_, _>>()?, refused })
+}
+
 impl List {
+    async fn read(&self, store: &Store, page: &Page) -> Result<Listed<LetterRow>, StoreError> {
+        let (inbox, letters) = (Inbox::new(store), Letters::new(store.clone()).list(page).await?);
+        let row = |entry| {
+            let is_wanted = self.matches(&entry);
+            is_wanted.then(|| LetterRow {
+                report: LetterReport::of(entry),
+                event_status: None,
+                detail: String::new(),
+            })
+        };
+        let mut listed = Listed::select(letters, "a dead letter", row);
+        try_join_all(listed.rows.iter_mut().flatten().map(async |row| {
+            let event = inbox.event(&row.report.entry.id).await?;
+            row.event_status = event.as_ref().map(|event| event.status).map(EventStatus::name);
+            row.detail = event.map(|event| event.detail).unwrap_or_default();
+            Ok::<_, StoreError>(())
+        }))
+        .await?;
+        Ok(listed)
+    }
+
     fn matches(&self, entry: &DeadLetterEntry) -> bool {
         self.state.as_ref().is_none_or(|state| *state == entry.state.to_string())
             && self.subscription.as_ref().is_none_or(|name| is_from_subscription(entry, name))

@@ -1,4 +1,4 @@
-//! `pushonce dead-letters redrive`.
+//! The options and the loop of `pushonce redrive`.
 
 use std::io::{self, Write as _};
 use std::ops::ControlFlow;
@@ -20,7 +20,7 @@ use crate::store::{StoreArgs, retry};
 use crate::{BoxError, Output};
 
 #[derive(Debug, Args)]
-pub(super) struct Redrive {
+pub(crate) struct Options {
     /// Dead letter ids
     #[arg(value_name = "ID", required_unless_present = "all")]
     ids: Vec<String>,
@@ -51,7 +51,7 @@ struct Run {
     refused: bool,
 }
 
-impl Redrive {
+impl Options {
     pub(super) async fn run(&self, args: &StoreArgs, store: Store) -> Result<Output, BoxError> {
         let total = (!self.all).then_some(self.ids.len());
         let mut run = Run {
@@ -77,7 +77,7 @@ impl Redrive {
 }
 
 impl Run {
-    async fn all(&mut self, asked: &Redrive, subscription: &str) -> Result<(), BoxError> {
+    async fn all(&mut self, asked: &Options, subscription: &str) -> Result<(), BoxError> {
         let mut page = Page::default();
         let mut unreadable = None;
         loop {
@@ -104,7 +104,7 @@ impl Run {
     }
 
     /// Redrives one dead letter. Returns `Break` if stdout is closed.
-    async fn one(&mut self, asked: &Redrive, id: &str) -> Result<ControlFlow<()>, BoxError> {
+    async fn one(&mut self, asked: &Options, id: &str) -> Result<ControlFlow<()>, BoxError> {
         let redrive = self.letters.redrive(id).follow(self.tasks.clone());
         let redrive = if asked.dry_run { redrive.dry_run() } else { redrive };
         let redrive = if asked.from_start { redrive.from_start() } else { redrive };

@@ -1,16 +1,16 @@
 //! `pushonce dead-letters show`.
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use pushonce::dead_letter::DeadLetterEntry;
-use pushonce_submit::dead_letter::DeadLetters;
+use pushonce::Store;
+use pushonce::inbox::Inbox;
 
-use super::report::LetterReport;
 use super::unknown;
-use crate::output::{refuse, render, unless_closed};
+use crate::output::{refuse, render};
+use crate::show::page::{Extras, Page};
+use crate::show::request::{is_stdout, write_data};
+use crate::target::Target;
 use crate::{BoxError, Output};
 
 #[derive(Debug, Args)]
@@ -27,32 +27,24 @@ pub(super) struct Show {
 
 impl Show {
     pub(super) fn writes_a_file(&self) -> bool {
-        self.data.as_ref().is_some_and(|file| file != Path::new("-"))
+        self.data.as_deref().is_some_and(|file| !is_stdout(file))
     }
 
-    fn report(&self, entry: DeadLetterEntry) -> LetterReport {
-        if self.request { LetterReport::with_request(entry) } else { LetterReport::of(entry) }
-    }
-
-    pub(super) async fn run(&self, letters: &DeadLetters, json: bool) -> Result<Output, BoxError> {
-        let found = letters.show(&self.id).await?;
-        let Some(to) = &self.data else {
-            let report = found.map(|entry| self.report(entry));
-            let text = || report.as_ref().map_or_else(|| unknown(&self.id), LetterReport::details);
-            return render(json, &report, text, report.is_none());
+    pub(super) async fn run(&self, store: &Store, json: bool) -> Result<Output, BoxError> {
+        let extras = Extras { values: false, request: self.request };
+        let page = match Inbox::new(store).event(&self.id).await? {
+            Some(event) => Page::read(store, Target::Event(Box::new(event)), extras).await?,
+            None => None,
         };
-        let Some(entry) = found else { return Ok(refuse(&unknown(&self.id))) };
-        let Some(data) = &entry.data else {
-            return Ok(refuse("the data isn't kept: it was too large, or the dead letter was discarded"));
-        };
-        if to == Path::new("-") {
-            let mut out = io::stdout();
-            let written = unless_closed(out.write_all(data).and_then(|()| out.flush()));
-            return Ok(written.map(|_| Output::default())?);
+        let request = page.as_ref().and_then(|page| page.request.as_ref());
+        if let Some(to) = &self.data {
+            let Some(request) = request else { return Ok(refuse(&unknown(&self.id))) };
+            if let Some(output) = write_data(request.data.as_deref(), to)? {
+                return Ok(output);
+            }
         }
-        let named = |error: io::Error| format!("{}: {error}", to.display());
-        File::create(to).and_then(|mut file| file.write_all(data)).map_err(named)?;
-        let report = self.report(entry);
-        render(json, &report, || report.details(), false)
+        let text =
+            || page.as_ref().filter(|_| request.is_some()).map_or_else(|| unknown(&self.id), Page::text);
+        render(json, &request, text, request.is_none())
     }
 }

@@ -3,14 +3,15 @@
 use chrono::{DateTime, Utc};
 use clap::ValueEnum;
 use pushonce::dead_letter::{DeadLetterEntry, DeadLetterState, Source};
-use pushonce::inbox::{EventState, OpenFailure};
+use pushonce::inbox::{EventState, EventStatus, OpenFailure, Summary};
 use serde::Serialize;
 
 use super::pattern::pattern;
 use crate::key_text::display;
-use crate::list::Row;
 use crate::output::format_time;
+use crate::rows::Row;
 
+/// What 0.1.2 calls a failure's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
@@ -26,22 +27,12 @@ pub(crate) enum Kind {
     Incomplete,
 }
 
-impl Kind {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Failing => "failing",
-            Self::Stuck => "stuck",
-            Self::DeadLettered => "dead-lettered",
-            Self::Lost => "lost",
-            Self::Incomplete => "incomplete",
-        }
-    }
-}
-
 /// Scripts depend on the names of these fields.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Failure {
     pub(crate) kind: Kind,
+    #[serde(rename = "event_status", serialize_with = "by_name")]
+    pub(crate) status: EventStatus,
     pub(crate) consumer: Option<String>,
     pub(crate) key: Option<String>,
     /// The key as people read it, or else the dead letter's id.
@@ -68,8 +59,6 @@ pub(crate) struct LetterSummary {
     needs_from_start: bool,
     pub(crate) received_at: DateTime<Utc>,
     omitted: Vec<String>,
-    #[serde(skip)]
-    pub(crate) path: Option<String>,
 }
 
 impl LetterSummary {
@@ -83,7 +72,6 @@ impl LetterSummary {
             needs_from_start,
             received_at: letter.received_at,
             omitted: letter.omitted().to_vec(),
-            path: letter.route().map(|(_, path)| path.to_owned()),
         }
     }
 }
@@ -91,6 +79,7 @@ impl LetterSummary {
 impl From<OpenFailure> for Failure {
     fn from(failure: OpenFailure) -> Self {
         let OpenFailure {
+            status,
             state,
             key,
             step,
@@ -105,6 +94,7 @@ impl From<OpenFailure> for Failure {
         } = failure;
         let (key, request) = (key.as_ref(), request.as_ref());
         Self {
+            status,
             kind: match state {
                 EventState::Stuck => Kind::Stuck,
                 EventState::DeadLettered => Kind::DeadLettered,
@@ -129,7 +119,15 @@ impl From<OpenFailure> for Failure {
     }
 }
 
+pub(super) fn by_name<S: serde::Serializer>(status: &EventStatus, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(status)
+}
+
 impl Failure {
+    pub(crate) fn all(events: Vec<Summary>) -> Vec<Self> {
+        events.into_iter().filter_map(|event| Some((*event.failure?).into())).collect()
+    }
+
     /// Whether `replay --all` runs it. The handler of an incomplete run may have ignored its step on purpose.
     pub(crate) fn can_replay(&self) -> bool {
         self.kind != Kind::Incomplete && self.dead_letter.as_ref().is_some_and(|letter| letter.can_replay)
@@ -137,10 +135,10 @@ impl Failure {
 }
 
 impl Row for Failure {
-    const HEAD: &'static [&'static str] = &["KIND", "LAST RUN", "RUNS", "KEY", "STEP", "ERROR"];
+    const HEAD: &'static [&'static str] = &["STATUS", "LAST RUN", "RUNS", "KEY", "STEP", "ERROR"];
 
     fn cells(&self) -> Vec<String> {
-        let (kind, step) = (self.kind.name().to_owned(), self.step.clone().unwrap_or_else(|| "-".to_owned()));
+        let (kind, step) = (self.status.to_string(), self.step.clone().unwrap_or_else(|| "-".to_owned()));
         vec![
             kind,
             format_time(self.last_at),
@@ -152,8 +150,8 @@ impl Row for Failure {
     }
 }
 
-/// One long key must not push the other columns off the screen. `keys find` takes any part of it.
-fn shorten(key: &str) -> String {
+/// One long key must not push the other columns off the screen. `show` takes any part of it.
+pub(crate) fn shorten(key: &str) -> String {
     const MAX_CHARS: usize = 80;
     key.char_indices().nth(MAX_CHARS).map_or_else(|| key.to_owned(), |(end, _)| format!("{}…", &key[..end]))
 }

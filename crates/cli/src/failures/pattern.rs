@@ -5,18 +5,27 @@ use pushonce::Key;
 /// A three-digit number after one of these is a status, which tells errors apart.
 const STATUS_WORDS: [&str; 7] = ["code", "error", "http", "responded", "returned", "smtp", "status"];
 
+fn is_in_word(c: char) -> bool {
+    c.is_alphanumeric() || "-_.@/+".contains(c)
+}
+
+/// Each word of the first line, with what follows it.
+fn split(error: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pieces = error.lines().next().unwrap_or_default().split_inclusive(|c| !is_in_word(c));
+    pieces.map(|piece| piece.split_at(piece.trim_end_matches(|c| !is_in_word(c) || c == '.').len()))
+}
+
 /// The error with `*` for its key and for each word that looks like an id, a number or an email address.
-pub(super) fn pattern(error: &str, key: Option<&Key>) -> String {
-    let is_in_word = |c: char| c.is_alphanumeric() || "-_.@/+".contains(c);
-    let (mut pattern, mut previous) = (String::new(), "");
-    for piece in error.lines().next().unwrap_or_default().split_inclusive(|c| !is_in_word(c)) {
-        let word = piece.trim_end_matches(|c| !is_in_word(c) || c == '.');
+pub(crate) fn pattern(error: &str, key: Option<&Key>) -> String {
+    let (mut pattern, mut previous, mut is_suffix) = (String::new(), "", false);
+    for (word, rest) in split(error) {
         let is_status =
             word.len() == 3 && STATUS_WORDS.iter().any(|known| known.eq_ignore_ascii_case(previous));
         let varies = word.contains(|c: char| c.is_ascii_digit() || c == '@')
-            || key.is_some_and(|key| key.text() == word);
+            || (!is_suffix && key.is_some_and(|key| key.text() == word));
         pattern.push_str(if varies && !is_status { "*" } else { word });
-        pattern.push_str(&piece[word.len()..]);
+        pattern.push_str(rest);
+        is_suffix = !word.is_empty() && rest == "'";
         if !word.is_empty() {
             previous = word;
         }
@@ -24,9 +33,52 @@ pub(super) fn pattern(error: &str, key: Option<&Key>) -> String {
     pattern
 }
 
+/// The words that errors with one pattern have in common.
+#[derive(Debug, Default)]
+pub(crate) struct Shared(Vec<(String, String)>);
+
+impl Shared {
+    pub(crate) fn add(&mut self, error: &str) {
+        if self.0.is_empty() {
+            self.0 = split(error).map(|(word, rest)| (word.to_owned(), rest.to_owned())).collect();
+        }
+        for ((shared, _), (word, _)) in self.0.iter_mut().zip(split(error)) {
+            if shared != word {
+                "*".clone_into(shared);
+            }
+        }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        self.0.iter().flat_map(|(word, rest)| [&**word, rest]).collect()
+    }
+}
+
+/// Ignores case, and takes a `*` in `wanted` for any text.
+pub(crate) fn contains(error: &str, wanted: &str) -> bool {
+    let (error, wanted) = (error.to_lowercase(), wanted.to_lowercase());
+    wanted.split('*').try_fold(&*error, |rest, part| Some(rest.split_once(part)?.1)).is_some()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::pattern;
+    use pushonce::IntoKey as _;
+
+    use super::*;
+
+    #[test]
+    fn only_the_words_that_differ_are_masked_and_a_filter_finds_each_error() {
+        let (mut shared, errors) =
+            (Shared::default(), ["no plan_v2 in po-1: 503", "no plan_v2 in po-22: 503"]);
+        errors.iter().for_each(|error| shared.add(error));
+        assert_eq!(shared.text(), "no plan_v2 in *: 503");
+        assert!(errors.iter().all(|error| contains(error, &shared.text())));
+        assert!(!contains("no plan_v3 in po-1: 503", &shared.text()));
+        assert_eq!(
+            pattern("the store's file 's'", ("c", "s").into_key().ok().as_ref()),
+            "the store's file '*'"
+        );
+    }
 
     #[test]
     fn ids_are_masked_and_statuses_are_kept() {

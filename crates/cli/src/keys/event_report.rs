@@ -2,12 +2,12 @@
 
 use chrono::{DateTime, Utc};
 use pushonce::dead_letter::DeadLetterEntry;
-use pushonce::inbox::EventState;
+use pushonce::inbox::{EventState, EventStatus};
 use serde::Serialize;
 
 use crate::key_text::display;
-use crate::list::Row;
 use crate::output::format_time;
+use crate::rows::Row;
 
 /// Scripts depend on the names of these fields.
 #[derive(Debug, Serialize)]
@@ -18,13 +18,14 @@ pub(super) struct EventReport {
     /// The key as people read it, or else the id.
     display: String,
     status: &'static str,
+    event_status: Option<&'static str>,
     event_id: Option<String>,
     reason: Option<String>,
     received_at: DateTime<Utc>,
 }
 
 impl EventReport {
-    pub(super) fn of(event: DeadLetterEntry, state: EventState) -> Self {
+    pub(super) fn of(event: DeadLetterEntry, state: EventState, status: Option<EventStatus>) -> Self {
         let DeadLetterEntry { id, consumer, key, source_message_id, reason, received_at, .. } = event;
         let named = consumer.as_ref().zip(key.as_ref());
         let display = named.map_or_else(|| id.clone(), |(consumer, key)| display(consumer, key));
@@ -34,6 +35,7 @@ impl EventReport {
             key,
             display,
             status: state.name(),
+            event_status: status.map(EventStatus::name),
             event_id: source_message_id,
             reason,
             received_at,
@@ -42,10 +44,15 @@ impl EventReport {
 }
 
 impl Row for EventReport {
-    const HEAD: &'static [&'static str] = &["EVENT", "RECEIVED", "REQUEST", "KEY"];
+    const HEAD: &'static [&'static str] = &["STATUS", "RECEIVED", "REQUEST", "KEY"];
 
     fn cells(&self) -> Vec<String> {
         let key = if self.key.is_some() { self.display.clone() } else { "-".to_owned() };
-        vec![self.status.to_owned(), format_time(Some(self.received_at)), self.id.clone(), key]
+        vec![
+            self.event_status.unwrap_or("-").to_owned(),
+            format_time(Some(self.received_at)),
+            self.id.clone(),
+            key,
+        ]
     }
 }

@@ -1,31 +1,18 @@
 //! `pushonce keys find`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 
 use clap::Args;
-use futures_util::future::try_join_all;
-use pushonce::inbox::{Inbox, Unfinished};
-use pushonce::store::{Filter, Inspected, Page, Stored};
-use pushonce::{Consumer, Key, KeyInLogs, Store};
-use pushonce_core::__private::{KeyHistory, event_name};
-use pushonce_core::key::split;
+use pushonce::inbox::Inbox;
+use pushonce::store::Inspected;
 
 use super::event_report::EventReport;
-use super::report::KeyReport;
-use crate::key_text::{display, full_readings, readings};
-use crate::list::print_rows;
-use crate::scan::{Scan, parse_key};
-use crate::store::{StoreArgs, retry};
+use crate::lookup::Lookup;
+use crate::rows::print_rows;
+use crate::scan::Scan;
+use crate::show::record::KeyReport;
+use crate::store::StoreArgs;
 use crate::{BoxError, Output};
-
-/// How many records are read without a scan. They are all of a small store.
-const SAMPLE_SIZE: usize = 1000;
-const BILLED_SAMPLE_SIZE: usize = 200;
-
-const NO_RECORD: &str = "No record has this key or event id, and every record was read. An event under a business key \
-    may still have run, because a key doesn't remember each of its events: search for that key. Only the log has an \
-    event that was rejected without being stored, or whose record has expired.";
 
 #[derive(Debug, Args)]
 pub(super) struct Find {
@@ -38,159 +25,28 @@ pub(super) struct Find {
     scan: Scan,
 }
 
-#[derive(Default)]
-struct Hits {
-    /// The readings of the text, under any consumer.
-    texts: Vec<Key>,
-    /// Keys that have this text, or an event with this id.
-    exact: BTreeMap<Key, Stored>,
-    similar: BTreeMap<Key, Stored>,
-    events: Vec<EventReport>,
-    consumers: BTreeSet<Consumer>,
-    /// Whether every record was read.
-    is_complete: bool,
-}
-
 impl Find {
     pub(super) async fn run(&self, args: &StoreArgs) -> Result<Output, BoxError> {
-        if self.text.trim().is_empty() {
-            return Err("the text to find is blank".into());
+        let (store, json) = (args.open()?, args.json);
+        let hits = Lookup { text: &self.text, limit: self.limit, scan: &self.scan }.run(args, &store).await?;
+        let (inbox, mut events, mut keys) = (Inbox::new(&store), Vec::new(), Vec::new());
+        for (event, state) in hits.events.iter().take(self.limit) {
+            events.push(EventReport::of(event.clone(), *state, inbox.status(&event.id).await?));
         }
-        let store = args.open()?;
-        let (texts, named) = (readings(&Consumer::default(), &self.text), full_readings(&self.text));
-        let mut hits = Hits { texts, exact: read_all(&store, named).await?, ..Hits::default() };
-        if self.scan.is_wanted() {
-            let visit = |shown: &str, stored: &Stored| {
-                self.examine(shown, stored, &mut hits);
-                Ok(())
-            };
-            self.scan.run(&store, visit).await?;
-            hits.is_complete = true;
-            self.search_inbox(&store, usize::MAX, &mut hits).await?;
-        } else if hits.exact.is_empty() {
-            self.search_keys(&store, args.bills_reads(), &mut hits).await?;
-            // A large inbox must not delay the answer once a key is found.
-            let pages = if hits.exact.is_empty() { usize::MAX } else { 1 };
-            self.search_inbox(&store, pages, &mut hits).await?;
+        for (key, stored) in hits.exact.iter().chain(&hits.similar).take(self.limit - events.len()) {
+            let report = KeyReport::of(key.consumer().as_str(), key.text(), &Inspected::from(stored.clone()));
+            let mut report = report.with_event(inbox.events_of(key, |_| false).await?.summary(), Vec::new());
+            report.is_partial = !hits.exact.contains_key(key);
+            keys.push(report);
         }
-        self.print(hits, args.json)
-    }
-
-    /// Looks for the whole text under each consumer that is known.
-    async fn search_keys(&self, store: &Store, bills_reads: bool, hits: &mut Hits) -> Result<(), BoxError> {
-        let (filter, limit) = (Filter::default(), if bills_reads { BILLED_SAMPLE_SIZE } else { SAMPLE_SIZE });
-        let first_page = Page { after: None, limit };
-        let (sample, registered) =
-            tokio::try_join!(retry(async || store.list(&filter, &first_page).await), store.consumers())?;
-        for found in &sample.found {
-            found.stored.iter().for_each(|stored| self.examine(&found.key, stored, hits));
-        }
-        hits.is_complete = sample.next.is_none() && sample.found.iter().all(|found| found.stored.is_ok());
-        hits.consumers.extend(registered);
-        let keys = hits.consumers.iter().flat_map(|consumer| readings(consumer, &self.text)).collect();
-        hits.exact.extend(read_all(store, keys).await?);
-        Ok(())
-    }
-
-    async fn search_inbox(&self, store: &Store, pages: usize, hits: &mut Hits) -> Result<(), BoxError> {
-        let Unfinished { events, mut failed_under, all_keys } =
-            Inbox::new(store).search(self.text.trim(), pages).await?;
-        failed_under.extend(events.iter().filter_map(|(event, _)| event.named_key()));
-        failed_under.extend(all_keys.iter().filter(|key| self.is_hash_of(key)).cloned());
-        for key in &all_keys {
-            if hits.consumers.insert(key.consumer().clone()) {
-                failed_under.extend(readings(key.consumer(), &self.text));
-            }
-        }
-        let similar = all_keys.into_iter().filter(|key| self.matches(key)).take(self.limit).collect();
-        let (exact, similar) = tokio::try_join!(read_all(store, failed_under), read_all(store, similar))?;
-        hits.exact.extend(exact);
-        hits.similar.extend(similar);
-        // A key that is the event's id says it all. Another may be done through other work.
-        let stands_for = |key: Key| key.text() == self.text.trim() && hits.exact.contains_key(&key);
-        let events = events.into_iter().filter(|(event, _)| !event.named_key().is_some_and(stands_for));
-        hits.events = events.map(|(event, state)| EventReport::of(event, state)).collect();
-        Ok(())
-    }
-
-    fn examine(&self, shown: &str, stored: &Stored, hits: &mut Hits) {
-        let Some(key) = parse_key(shown) else { return };
-        hits.consumers.insert(key.consumer().clone());
-        if self.has_event(stored)
-            || self.is_hash_of(&key)
-            || hits.texts.iter().any(|own| own.text() == key.text())
-        {
-            hits.exact.insert(key, stored.clone());
-        } else if self.matches(&key) && hits.similar.len() < self.limit {
-            hits.similar.insert(key, stored.clone());
-        }
-    }
-
-    /// Whether an event with this id has run under the key.
-    fn has_event(&self, Stored { record, .. }: &Stored) -> bool {
-        let id = self.text.trim();
-        let message = record.receipt.as_ref().and_then(|receipt| receipt.message.as_deref());
-        if message.is_some_and(|own| own == id || split(own).is_some_and(|parts| parts.contains(&id))) {
-            return true;
-        }
-        record.may_have_requests() && KeyHistory::of(record).has_run(&event_name(id))
-    }
-
-    /// Whether the text is the key's hash in the log.
-    fn is_hash_of(&self, key: &Key) -> bool {
-        let wanted = self.text.trim().to_lowercase();
-        wanted.contains('#')
-            && key.clone().in_logs(KeyInLogs::Hashed).to_string().to_lowercase().ends_with(&wanted)
-    }
-
-    /// Whether the key has each word of the text.
-    fn matches(&self, key: &Key) -> bool {
-        let wanted = self.text.trim().to_lowercase();
-        let shown = display(key.consumer().as_str(), key.text()).to_lowercase();
-        wanted.trim_end_matches('…').split_whitespace().all(|word| shown.contains(word))
-    }
-
-    fn print(&self, hits: Hits, json: bool) -> Result<Output, BoxError> {
-        let Hits { exact, mut similar, mut events, consumers, is_complete, .. } = hits;
-        let is_found = !exact.is_empty() || !events.is_empty();
-        similar.retain(|key, _| !exact.contains_key(key));
-        events.truncate(self.limit);
-        let row = |(key, stored): (Key, Stored)| {
-            KeyReport::of(key.consumer().as_str(), key.text(), &Inspected::from(stored))
-        };
-        let keys: Vec<_> =
-            exact.into_iter().chain(similar).take(self.limit - events.len()).map(row).collect();
-        let tables = [print_rows(json, &events, "")?.text, print_rows(json, &keys, "")?.text];
-        let mut parts: Vec<_> = tables.into_iter().filter(|text| !text.is_empty()).collect();
-        let refused = parts.is_empty();
-        let verdict = match (is_found, refused) {
-            (true, _) => None,
-            (false, true) if is_complete => Some(NO_RECORD.to_owned()),
-            (false, true) => Some(unknown(&consumers)),
-            (false, false) if json => None,
-            (false, false) if is_complete => Some(format!("These keys only contain the text. {NO_RECORD}")),
-            (false, false) => Some("These keys only contain the text. --scan may find more.".to_owned()),
-        };
-        match verdict {
-            Some(verdict) if !json => parts.push(verdict + "\n"),
-            Some(verdict) if !is_complete => writeln!(io::stderr(), "{verdict}")?,
-            _ => {}
+        let mut parts = vec![print_rows(json, &events, "")?.text, print_rows(json, &keys, "")?.text];
+        parts.retain(|text| !text.is_empty());
+        let refused = hits.exact.is_empty() && hits.events.is_empty();
+        if refused && !json {
+            parts.insert(0, hits.verdict() + "\n");
+        } else if parts.is_empty() && !hits.is_complete {
+            writeln!(io::stderr(), "{}", hits.verdict())?;
         }
         Ok(Output { text: parts.join(if json { "" } else { "\n" }), refused })
     }
-}
-
-fn unknown(consumers: &BTreeSet<Consumer>) -> String {
-    let names = consumers.iter().map(Consumer::as_str).collect::<Vec<_>>().join(", ");
-    format!(
-        "Unknown. It is neither an unfinished event nor a whole key of these consumers: {names}. Only a scan \
-         (--scan) can tell whether it ran under another key."
-    )
-}
-
-async fn read_all(store: &Store, keys: Vec<Key>) -> Result<BTreeMap<Key, Stored>, BoxError> {
-    let read = async |key: Key| {
-        Ok::<_, BoxError>(retry(async || store.read(&key).await).await?.map(|stored| (key, stored)))
-    };
-    Ok(try_join_all(keys.into_iter().map(read)).await?.into_iter().flatten().collect())
 }

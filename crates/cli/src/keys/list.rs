@@ -8,11 +8,11 @@ use pushonce::inbox::Inbox;
 use pushonce::store::record::State;
 use pushonce::store::{Filter, Found, Inspected, Page, Status};
 
-use super::report::{KeyReport, describe_status};
-use crate::failures::FailureFilter;
-use crate::failures::failure::Kind;
-use crate::list::{Limit, Listed, list, print_rows};
+use crate::failures::failure::{Failure, Kind};
+use crate::filter::{self, Details, status_named};
 use crate::output::{chain, escape};
+use crate::rows::{Limit, Listed, list, print_rows};
+use crate::show::record::{KeyReport, describe_status};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output};
 
@@ -29,9 +29,8 @@ pub(super) struct List {
     /// Filters by key prefix
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
-    /// Filters by status; `claimed` covers `held` and `lapsed` (lease expired). `failed` covers the four kinds of open
-    /// failures after it, which are listed newest first
-    #[arg(long, value_parser = ["claimed", "held", "lapsed", "released", "started", "done", "expired", "failed", "failing", "stuck", "dead-lettered", "lost"])]
+    /// Filters by status, or by the record's state; `claimed` covers `held` and `lapsed`, and `failed` every failure
+    #[arg(long, value_parser = ["claimed", "held", "lapsed", "released", "started", "done", "expired", "failed", "failing", "stuck", "dead-lettered", "lost", "incomplete", "running", "waiting", "stale", "cancelled", "discarded"])]
     state: Option<String>,
     #[command(flatten)]
     limit: Limit,
@@ -39,7 +38,7 @@ pub(super) struct List {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    failures: FailureFilter,
+    failures: Details,
 }
 
 impl List {
@@ -49,7 +48,14 @@ impl List {
         if kind.is_some() || self.state.as_deref() == Some("failed") {
             return self.list_failures(args, &store, kind).await;
         }
-        if self.failures != FailureFilter::default() {
+        if let Some(status) = self.state.as_deref().filter(|state| *state != "done").and_then(status_named) {
+            if self.prefix.is_some() {
+                return Err(format!("--prefix doesn't work with --state {status}").into());
+            }
+            let filter = filter::Filter { statuses: vec![status], ..self.event_filter() };
+            return crate::list::list(args, &filter, self.limit.get()).await;
+        }
+        if self.failures != Details::default() {
             return Err("--error, --step, --since, --until and --scan need --state failed".into());
         }
         let filter = self.filter();
@@ -72,13 +78,21 @@ impl List {
         store: &Store,
         kind: Option<Kind>,
     ) -> Result<Output, BoxError> {
-        let mut failures = self.failures.find(&Inbox::new(store), self.consumer()).await?;
+        let mut failures = Failure::all(self.event_filter().failures(&Inbox::new(store)).await?);
         failures.retain(|failure| {
             let has_prefix = |prefix| failure.key.as_ref().is_some_and(|key| key.starts_with(prefix));
             kind.is_none_or(|kind| kind == failure.kind) && self.prefix.as_deref().is_none_or(has_prefix)
         });
         failures.truncate(self.limit.get());
-        print_rows(args.json, &failures, self.failures.nothing_found())
+        print_rows(args.json, &failures, &self.event_filter().no_failure())
+    }
+
+    fn event_filter(&self) -> filter::Filter {
+        filter::Filter {
+            consumer: self.consumer().map(str::to_owned),
+            statuses: Vec::new(),
+            details: self.failures.clone(),
+        }
     }
 
     fn consumer(&self) -> Option<&str> {

@@ -1,30 +1,27 @@
-//! `pushonce keys`: shows, lists, resets, cancels, erases and purges keys.
+//! `pushonce keys`: the hidden commands of release 0.1.2, with their arguments, JSON and exit codes.
 
-mod attempt;
-pub(crate) mod cancel;
-mod erase;
 mod event_report;
 mod find;
 mod list;
-mod purge;
-mod report;
-mod signals;
+
+use std::io::{self, Write as _};
 
 use clap::{Args, Subcommand};
 use pushonce::inbox::Inbox;
-use pushonce::store::{Force, Reset};
+use pushonce::store::Reset;
 use pushonce::{IntoKey as _, Key, Store};
 use serde_json::json;
 
-use self::report::KeyReport;
-use self::signals::SignalReport;
-use crate::key_text::{display, entity_readings, full_readings, readings, spell_out};
-use crate::list::Limit;
-use crate::output::{escape, format_duration, render};
-use crate::store::{StoreArgs, retry};
-use crate::{BoxError, Output};
+use crate::change::{cancel, erase, reset};
+use crate::key_text::{entity_named, full_readings, readings};
+use crate::output::{escape, line, render};
+use crate::rows::Limit;
+use crate::show::page::{Extras, Page};
+use crate::store::StoreArgs;
+use crate::target::{Target, describe_unknown_consumer, first_recorded, reject_lookalike};
+use crate::{BoxError, Output, purge};
 
-/// Shows, lists, resets, cancels, erases and purges keys.
+/// Deprecated: use show, list, reset, cancel, erase and purge
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Keys {
@@ -38,6 +35,7 @@ const HELP: &str = "\
 With --json, `get` prints one document (null if the key has no record), and `list` and `find` print one object per line:
   consumer, key   the consumer name and the idempotency key
   display         both as people read them; every command accepts this form
+  event_status    as in `pushonce list`
   status          held, lapsed, released, started, done, expired
   left_seconds    the remaining lease or ttl; null if the key is free
   state           claimed, released, done: the state in the record, at any age
@@ -73,38 +71,44 @@ Exit codes: 0 success; 1 the key has no record, is held (`reset`) or is not whol
 enum Command {
     /// Shows a key; exit code 1 if it has no record
     #[command(alias = "show")]
-    Get(GetArgs),
-    /// Finds keys by their text or an event's id, without knowing the consumer; exit code 1 if none is found
-    ///
-    /// Without --scan it finds whole keys, and unfinished work by its event's id or a part of its key. If only a scan
-    /// can tell, it says so.
+    Get {
+        #[command(flatten)]
+        named: KeyArgs,
+        /// Names an entity of `serialize` instead of a key
+        #[arg(long)]
+        entity: bool,
+        /// Includes step values, which may be confidential
+        #[arg(long)]
+        values: bool,
+    },
+    /// Finds keys by their text or an event's id; exit code 1 unless one matches exactly
     Find(find::Find),
     /// Lists keys in storage order
     List(list::List),
     /// Frees a key, so that its work runs again
-    ///
-    /// The next delivery runs the work again, even if it was done before. A reset publishes nothing. If the message was
-    /// acked, publish it again. Instances that cache done keys (`Cached`) may skip the message for another 30 seconds.
-    ///
-    /// The record stays, and the old holder can't write any more. If the key is held, the CLI changes nothing,
-    /// prints the remaining lease time, and exits with 1.
-    ///
-    /// The next run resumes after the steps that an unfinished run has recorded. The output lists them.
-    Reset(ResetArgs),
+    Reset {
+        #[command(flatten)]
+        named: KeyArgs,
+        #[command(flatten)]
+        options: reset::Options,
+    },
     /// Makes a key done without running the rest of its work
-    ///
-    /// Its steps and stored requests are deleted, and its timer does nothing. A run in flight can't record another step.
-    /// A key without a record is done for 7 days.
-    Cancel(KeyArgs),
+    Cancel {
+        #[command(flatten)]
+        named: KeyArgs,
+        #[arg(long, hide = true)]
+        entity: bool,
+    },
     /// Removes the attempts, steps, results, responses and requests of keys
-    ///
-    /// Each key stays, so that a late copy is still a duplicate, and an unfinished one is cancelled. It reads every
-    /// record of the store, so name all keys at once. It is safe to repeat.
-    Erase(erase::Erase),
+    Erase {
+        /// Keys as CONSUMER:KEY, or a consumer and then its keys
+        #[arg(value_name = "KEY", required = true)]
+        keys: Vec<String>,
+        /// Also deletes the keys themselves, so that a late copy runs again
+        #[arg(long)]
+        forget: bool,
+    },
     /// Deletes all expired records
-    ///
-    /// This only saves space, because an expired key is free anyway. On Datastore and Firestore use a TTL policy
-    /// instead, because a purge reads every record and each read is billed. Buckets can't be purged, so use a lifecycle rule.
     Purge(Limit),
 }
 
@@ -114,185 +118,123 @@ struct KeyArgs {
     consumer: String,
     /// The key (after `--` if it starts with `-`)
     key: Option<String>,
-    /// Names an entity of `serialize` instead of a key, with the version that `newest` remembers
-    #[arg(long)]
-    entity: bool,
-}
-
-#[derive(Debug, Args)]
-struct GetArgs {
-    #[command(flatten)]
-    named: KeyArgs,
-    /// Includes step values, which may be confidential
-    #[arg(long)]
-    values: bool,
-}
-
-#[derive(Debug, Args)]
-struct ResetArgs {
-    #[command(flatten)]
-    named: KeyArgs,
-    /// Frees even a held key; two runs may then overlap
-    #[arg(long)]
-    force: bool,
-    /// Also drops the recorded steps and the signals, so that the next run repeats them
-    #[arg(long, alias = "from-start")]
-    drop_steps: bool,
-    /// Drops only this step or signal, so that the next run repeats it
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["drop_steps", "skip_step"])]
-    step: Option<String>,
-    /// Accepts this step, whose value could not be stored; later runs get null for it
-    #[arg(long, value_name = "NAME", conflicts_with = "drop_steps")]
-    skip_step: Option<String>,
 }
 
 impl Keys {
     /// Whether the command only reads.
     pub(crate) fn is_read_only(&self) -> bool {
-        matches!(self.command, Command::Get(_) | Command::Find(_) | Command::List(_))
+        matches!(self.command, Command::Get { .. } | Command::Find(_) | Command::List(_))
     }
 
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         match &self.command {
-            Command::Get(get) => self.get(get).await,
-            Command::Find(find) => find.run(&self.store).await,
-            Command::List(list) => list.run(&self.store).await,
-            Command::Reset(reset) => self.reset(reset).await,
-            Command::Cancel(named) => cancel::cancel(&self.store, named).await,
-            Command::Erase(erase) => erase.run(&self.store).await,
-            Command::Purge(limit) => purge::purge(&self.store, limit).await,
-        }
-    }
-
-    async fn get(&self, args: &GetArgs) -> Result<Output, BoxError> {
-        let (store, key) = args.named.resolve(&self.store).await?;
-        let key = &key;
-        let Some(found) = store.inspect(key).await? else { return self.unknown(&store, key).await };
-        let steps = match found.record.steps() {
-            // They are in chunks.
-            Err(pushonce::store::StoreError::Refused { .. }) => store.steps(key, &found.record).await?,
-            steps => steps.unwrap_or_default(),
-        };
-        let mut report = KeyReport::of(key.consumer().as_str(), key.text(), &found).with_steps(&steps);
-        report = report.with_failures(Inbox::new(&store).failures_of(key).await?.into_iter().map(Into::into));
-        if found.record.parked().is_some() {
-            report = report.with_wait(Inbox::new(&store).waiting_for(key).await?);
-        }
-        report.signals = SignalReport::all(&store, key).await?;
-        if args.values {
-            report = report.with_values(&found, steps);
-        }
-        render(self.store.json, &report, || report.details(), false)
-    }
-
-    async fn unknown(&self, store: &Store, key: &Key) -> Result<Output, BoxError> {
-        let mut text = format!("There is no record of {}.\n", escape(&key.to_string()));
-        if !self.store.json {
-            for signal in SignalReport::all(store, key).await? {
-                text += &format!("It has the signal {}.\n", escape(&signal.description()));
+            Command::Get { named, entity, values } => Box::pin(self.get(named, *entity, *values)).await,
+            Command::Find(find) => Box::pin(find.run(&self.store)).await,
+            Command::List(list) => Box::pin(list.run(&self.store)).await,
+            Command::Reset { named, options } => Box::pin(self.reset(named, options)).await,
+            Command::Cancel { entity: true, .. } => {
+                Err("an entity can't be cancelled: name the key of its event".into())
             }
+            Command::Cancel { named, .. } => Box::pin(self.cancel(named)).await,
+            Command::Erase { keys, forget } => Box::pin(self.erase(keys, *forget)).await,
+            Command::Purge(limit) => Box::pin(purge::purge(&self.store, limit)).await,
+        }
+    }
+
+    async fn get(&self, named: &KeyArgs, is_entity: bool, values: bool) -> Result<Output, BoxError> {
+        let (store, key) = named.resolve(&self.store, is_entity).await?;
+        let page = Page::read(&store, Target::Key(key.clone()), Extras { values, request: false }).await?;
+        let text = page.as_ref().map(Page::text);
+        let Some(record) = page.and_then(|page| page.record) else {
+            return self.unknown(&store, &key, text).await;
+        };
+        let record = record.with_failure(Inbox::new(&store).failures_of(&key).await?.into_iter().next());
+        render(self.store.json, &record, || text.unwrap_or_default(), false)
+    }
+
+    async fn unknown(&self, store: &Store, key: &Key, rest: Option<String>) -> Result<Output, BoxError> {
+        let mut text =
+            format!("There is no record of {}.\n{}", escape(&key.to_string()), rest.unwrap_or_default());
+        if !self.store.json {
             text += &list::other_consumers(store, key.consumer().as_str()).await.unwrap_or_default();
         }
         render(self.store.json, &json!(null), || text, true)
     }
 
-    async fn reset(&self, args: &ResetArgs) -> Result<Output, BoxError> {
-        let force = if args.force { Force::Yes } else { Force::No };
-        let (store, key) = args.named.resolve(&self.store).await?;
-        let key = &key;
-        let inbox = Inbox::new(&store);
-        let done = match (&args.step, &args.skip_step) {
-            (Some(step), _) => inbox.rerun_step(key, step, force).await?,
-            (_, Some(step)) => inbox.skip_step(key, step, force).await?,
-            _ if args.drop_steps => inbox.restart(key, force).await?,
-            _ => inbox.reset(key, force).await?,
+    async fn reset(&self, named: &KeyArgs, options: &reset::Options) -> Result<Output, BoxError> {
+        let (store, key) = named.resolve(&self.store, options.entity).await?;
+        let (Some((result, steps)), change) = options.reset(&store, &key, false).await? else {
+            return self.unknown(&store, &key, None).await;
         };
-        let (word, left, text) = match done {
-            Reset::Freed if args.named.entity => {
-                ("freed", None, "is free and has no version, so even an old event runs. Send the latest one now, after a reset of its key if it has run before".to_owned())
-            }
-            Reset::Freed => {
-                ("freed", None, "is free: its work runs again with the next delivery or replay. If its message was acked and is not stored, publish it again".to_owned())
-            }
-            Reset::Free => ("free", None, "was free already".to_owned()),
-            Reset::Held { left } if inbox.waiting_for(key).await?.is_some() => {
-                ("held", Some(left), "waits for its timer: use `keys cancel` to stop it, or `replay --now` to run it".to_owned())
-            }
-            Reset::Held { left } => {
-                let left_words = format_duration(left);
-                ("held", Some(left), format!("is held for another {left_words}: wait, or use --force"))
-            }
-            Reset::Overtaken => {
-                ("overtaken", None, "was claimed meanwhile, so it was not reset: check it again".to_owned())
-            }
+        let (word, left) = match result {
+            Reset::Freed => ("freed", None),
+            Reset::Free => ("free", None),
+            Reset::Held { left } => ("held", Some(left.as_secs_f64())),
+            Reset::Overtaken => ("overtaken", None),
         };
-        let (consumer, shown) = (key.consumer().as_str(), escape(&key.to_string()));
-        let left = left.map(|left| left.as_secs_f64());
-        let refused = matches!(done, Reset::Held { .. } | Reset::Overtaken);
-        let record = if refused { None } else { store.inspect(key).await?.map(|found| found.record) };
-        if record.is_none() && !refused {
-            return self.unknown(&store, key).await;
-        }
-        let steps = match record {
-            Some(record) => store.steps(key, &record).await?,
-            None => Vec::new(),
-        };
-        let steps: Vec<_> = steps.into_iter().map(|step| step.name).collect();
         let report = json!({
-            "reset": word, "consumer": consumer, "key": key.text(), "left_seconds": left, "steps": steps,
+            "reset": word, "consumer": key.consumer().as_str(), "key": key.text(), "left_seconds": left, "steps": steps,
         });
-        let kept = match steps.as_slice() {
-            [] => String::new(),
-            steps => {
-                let steps = escape(&steps.join(", "));
-                format!(
-                    "It keeps these steps, which will not run again: {steps}. To repeat them, use --step NAME or --drop-steps.\n"
-                )
+        render(self.store.json, &report, || change.text(), change.is_refused())
+    }
+
+    async fn cancel(&self, named: &KeyArgs) -> Result<Output, BoxError> {
+        let (store, key) = named.resolve(&self.store, false).await?;
+        reject_lookalike(&store, &key, named.key.as_ref().unwrap_or(&named.consumer)).await?;
+        if store.read(&key).await?.is_none()
+            && let Some(mistyped) = describe_unknown_consumer(&store, key.consumer().as_str()).await?
+        {
+            writeln!(io::stderr(), "pushonce: warning: {mistyped}")?;
+        }
+        let (found, change) = cancel::cancel(&store, &key, |_| false, false).await?;
+        let report =
+            json!({ "consumer": key.consumer().as_str(), "key": key.text(), "found": cancel::name(found) });
+        render(self.store.json, &report, || change.text(), false)
+    }
+
+    async fn erase(&self, words: &[String], forgets: bool) -> Result<Output, BoxError> {
+        let (store, mut keys) = (self.store.open()?, Vec::new());
+        let named = match words {
+            [consumer, texts @ ..] if !consumer.contains(':') && !texts.is_empty() => {
+                texts.iter().map(|text| format!("{consumer}:{text}")).collect()
             }
+            _ => words.to_vec(),
         };
-        render(self.store.json, &report, || format!("{shown} {text}.\n{kept}"), refused)
+        for (index, text) in named.iter().enumerate() {
+            let key = first_recorded(&store, full_readings(text)).await?;
+            let key =
+                key.ok_or_else(|| format!("key {} is not CONSUMER:KEY, so nothing is erased", index + 1))?;
+            reject_lookalike(&store, &key, text).await?;
+            keys.extend(Some(key).filter(|key| !keys.contains(key)));
+        }
+        let mut output = Output::default();
+        for (erased, change) in erase::erase(&store, &keys, forgets).await? {
+            let report = json!({
+                "consumer": erased.key.consumer().as_str(), "key": erased.key.text(), "found": cancel::name(erased.found),
+                "requests": erased.requests, "has_record": erased.has_record, "earlier_keys": erase::earlier_keys(&erased),
+            });
+            output.text += &if self.store.json { line(&report)? } else { change.text() };
+            output.refused |= change.is_refused();
+        }
+        if !self.store.json {
+            output.text += &erase::describe_keyless(&store).await?;
+        }
+        Ok(output)
     }
 }
 
 impl KeyArgs {
-    async fn resolve(&self, args: &StoreArgs) -> Result<(Store, Key), BoxError> {
+    async fn resolve(&self, args: &StoreArgs, is_entity: bool) -> Result<(Store, Key), BoxError> {
         let named =
             self.key.as_deref().map(|text| (&*self.consumer, text)).or_else(|| self.consumer.split_once(':'));
         let (consumer, text) = named.ok_or("expected CONSUMER KEY, or CONSUMER:KEY")?;
-        if self.entity {
+        if is_entity {
             let store = args.open()?;
-            let key = first_recorded(&store, entity_readings(consumer, text)).await?;
-            return Ok((store, key.ok_or("the entity is blank")?));
+            let key = entity_named(&store, &format!("{consumer}:{text}")).await?;
+            return Ok((store, key));
         }
         let (literal, store) = ((consumer, text).into_key()?, args.open()?);
         let key = first_recorded(&store, readings(literal.consumer(), text)).await?;
         Ok((store, key.unwrap_or(literal)))
     }
-}
-
-/// Fails if two keys are displayed as this text, before a change that can't be undone.
-async fn reject_lookalike(store: &Store, key: &Key, typed: &str) -> Result<(), BoxError> {
-    let show = |key: &Key| display(key.consumer().as_str(), key.text());
-    let shown = show(key);
-    if !typed.trim().ends_with(shown.split_once(':').unwrap_or_default().1) {
-        return Ok(());
-    }
-    for other in full_readings(&shown).into_iter().filter(|other| other != key && show(other) == shown) {
-        if retry(async || store.read(&other).await).await?.is_some() {
-            let (one, other) = (spell_out(key), spell_out(&other));
-            return Err(format!("two keys are displayed like this: name one as '{one}' or '{other}'").into());
-        }
-    }
-    Ok(())
-}
-
-/// The first of these readings that has a record, or else the last, which is the most interpreted.
-pub(crate) async fn first_recorded(store: &Store, mut readings: Vec<Key>) -> Result<Option<Key>, BoxError> {
-    let last = readings.pop();
-    for key in readings {
-        if retry(async || store.read(&key).await).await?.is_some() {
-            return Ok(Some(key));
-        }
-    }
-    Ok(last)
 }

@@ -1,4 +1,4 @@
-//! `pushonce proxy`: deduplicates messages in front of an HTTP service in any language.
+//! `pushonce proxy`: deduplicates messages in front of a service in any language
 //!
 //! Two servers run in one process. Senders call the public one, whose layer is that of the library and whose handler is
 //! the service behind it ([`forward`]). The service calls the local one, for its steps ([`steps`]) and to submit tasks.

@@ -29,7 +29,7 @@ const ACK_DEADLINE: Duration = Duration::from_secs(600);
 /// The maximum size in bytes of a response that are read.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
-/// Sends a message to a service on your machine, as Pub/Sub or a webhook's sender does
+/// Sends a test message or webhook to a service on your machine
 ///
 /// It prints the status and the outcome of each delivery. The exit code is 1 if the last one was not acked.
 #[derive(Debug, Args)]

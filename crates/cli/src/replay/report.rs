@@ -44,6 +44,9 @@ impl Report {
     pub(super) fn text(&self, sharing_a_key: &HashSet<String>) -> String {
         let id = if sharing_a_key.contains(&self.id) { format!(" ({})", self.id) } else { String::new() };
         let detail = self.detail.as_ref().map(|detail| format!(": {}", escape(detail))).unwrap_or_default();
+        let is_rival = self.outcome == ReplayOutcome::WouldReplay && !id.is_empty();
+        let detail =
+            if is_rival { detail + ", unless another event with its key succeeds first" } else { detail };
         let omitted = match self.omitted.is_empty() {
             true => String::new(),
             false => format!(

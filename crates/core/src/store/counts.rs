@@ -1,42 +1,86 @@
-//! Counts a store's deliveries by consumer and outcome, and logs them once a minute.
+//! Counts a store's deliveries by consumer and outcome, and reports them once a minute.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use futures_util::future::join;
+
+use super::activity::{self, Activity};
 use super::{Backend, Store, directory};
 use crate::key::Consumer;
 use crate::measure::CONSUMERS;
 use crate::outcome::Outcome;
 use crate::sync::lock;
+use crate::time::micros;
 use crate::{meter, task};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// In the order of [`Outcome::ALL`].
-type ByOutcome = [u64; Outcome::ALL.len()];
+#[derive(Default)]
+struct Tally {
+    /// In the order of [`Outcome::ALL`].
+    by_outcome: [u64; Outcome::ALL.len()],
+    last_success_us: Option<u64>,
+}
 
-/// What has not been logged yet. It is `Some` while a task waits to log it.
+impl Tally {
+    fn activity(&self) -> Activity {
+        let sum =
+            |outcomes: &[Outcome]| outcomes.iter().map(|outcome| self.by_outcome[*outcome as usize]).sum();
+        Activity {
+            succeeded: sum(&SUCCESSES),
+            failed: sum(&[Outcome::Failed, Outcome::DeadLettered, Outcome::Lost]),
+            duplicates: sum(&[Outcome::Duplicate]),
+            last_success_us: self.last_success_us,
+            reported_us: 0,
+        }
+    }
+}
+
+const SUCCESSES: [Outcome; 3] = [Outcome::Ran, Outcome::Uncertain, Outcome::Unguarded];
+
+/// What has not been reported yet. It is `Some` while a task waits to report it.
 #[derive(Clone, Default)]
-pub(super) struct Counts(Arc<Mutex<Option<BTreeMap<Consumer, ByOutcome>>>>);
+pub(super) struct Counts(Arc<Mutex<Option<BTreeMap<Consumer, Tally>>>>);
 
 impl Store {
-    /// Counts a delivery or a run, for the log and the metrics.
+    /// Counts a delivery or a run, for the log, the metrics and the console.
     #[doc(hidden)]
     pub fn count(&self, consumer: &Consumer, outcome: Outcome) {
         meter::count(consumer, outcome);
         if consumer.is_reserved() {
             return;
         }
+        let succeeded_at = SUCCESSES.contains(&outcome).then(|| micros(self.clock().wall()));
+        self.tally(consumer, |tally| {
+            tally.by_outcome[outcome as usize] += 1;
+            tally.last_success_us = succeeded_at.or(tally.last_success_us);
+        });
+    }
+
+    /// Lists one of pushonce's own consumers in the [activity](Self::activity), so that the console knows it is in use.
+    #[doc(hidden)]
+    pub fn note_use(&self, consumer: &Consumer) {
+        self.tally(consumer, |_| ());
+    }
+
+    /// Writes the activity now, instead of logging it later.
+    #[doc(hidden)]
+    pub async fn flush_activity(&self) {
+        let counts = lock(&self.counts().0).as_mut().map(std::mem::take).unwrap_or_default();
+        write(self, counts).await;
+    }
+
+    fn tally(&self, consumer: &Consumer, change: impl FnOnce(&mut Tally)) {
         let mut pending = lock(&self.counts().0);
         let is_first = pending.is_none();
         let counts = pending.get_or_insert_default();
         if let Some(known) = counts.get_mut(consumer) {
-            known[outcome as usize] += 1;
-            return;
+            return change(known);
         }
         let name = if counts.len() < CONSUMERS { consumer.clone() } else { Consumer::reserved("others") };
-        counts.entry(name).or_default()[outcome as usize] += 1;
+        change(counts.entry(name).or_default());
         drop(pending);
         if is_first && tokio::runtime::Handle::try_current().is_ok() {
             drop(task::spawn(report(Interval(Some(self.counts().clone())), self.downgrade())));
@@ -48,7 +92,7 @@ impl Store {
 struct Interval(Option<Counts>);
 
 impl Interval {
-    fn end(&mut self) -> BTreeMap<Consumer, ByOutcome> {
+    fn end(&mut self) -> BTreeMap<Consumer, Tally> {
         self.0.take().and_then(|counts| lock(&counts.0).take()).unwrap_or_default()
     }
 }
@@ -62,13 +106,21 @@ impl Drop for Interval {
 async fn report(mut interval: Interval, backend: Weak<dyn Backend>) {
     let _ = tokio::time::timeout(INTERVAL, task::stopping()).await;
     let counts = interval.end();
-    counts.iter().for_each(|(consumer, counts)| log(consumer, counts));
+    counts.iter().for_each(|(consumer, tally)| log(consumer, &tally.by_outcome));
     if let Some(backend) = backend.upgrade() {
-        directory::register(&backend.into(), counts.into_keys().collect()).await;
+        write(&backend.into(), counts).await;
     }
 }
 
-fn log(consumer: &Consumer, counts: &ByOutcome) {
+async fn write(store: &Store, counts: BTreeMap<Consumer, Tally>) {
+    let recent = counts.iter().map(|(consumer, tally)| (consumer.clone(), tally.activity())).collect();
+    join(directory::register(store, counts.into_keys().collect()), activity::add(store, &recent)).await;
+}
+
+fn log(consumer: &Consumer, counts: &[u64]) {
+    if counts.iter().all(|count| *count == 0) {
+        return;
+    }
     let count = |outcome: Outcome| Some(counts[outcome as usize]).filter(|count| *count > 0);
     let words = Outcome::ALL.iter().filter_map(|outcome| Some(format!("{} {outcome}", count(*outcome)?)));
     tracing::info!(

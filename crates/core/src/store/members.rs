@@ -34,6 +34,8 @@ pub(crate) enum Member {
     ReplacedAt,
     /// The id of the message that may resume after the ttl, or null.
     Retained,
+    /// The holder whose event was skipped, because its entity had begun a newer version.
+    Stale,
     /// The version of the event that has recorded a key's first step.
     StepsVersion,
     /// Whether a handler of this work may have continued after its run.
@@ -58,6 +60,7 @@ impl Member {
             Self::Redriven => "redriven",
             Self::ReplacedAt => "replaced_us",
             Self::Retained => "retained",
+            Self::Stale => "stale",
             Self::StepsVersion => "steps_version",
             Self::Unobserved => "unobserved",
             Self::Windows => "windows",

@@ -1,5 +1,6 @@
 //! Stores keep one versioned [`Record`] for each key, and swap it on a condition.
 
+pub(crate) mod activity;
 pub mod address;
 mod admission;
 pub(crate) mod budget;

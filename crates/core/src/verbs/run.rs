@@ -22,6 +22,7 @@ use crate::lease::{
     Amend, ClaimOptions, Claims, DeadLetter, First, Lease, Panicked, RunError, Shutdown, Stale, TimedOut,
 };
 use crate::meter::Run;
+use crate::store::members::Member;
 use crate::store::record::State;
 use crate::store::{BoxError, BoxFuture, Record, StoreError, Stored};
 use crate::task::{self, Caller};
@@ -112,10 +113,11 @@ impl Acquired {
         self.claims.stale.as_deref()
     }
 
-    /// Gives back the key of an event that will never run, so that its failed runs are no longer listed.
-    pub async fn dismiss(self) {
+    /// Gives back the key of a stale event, so that its failed runs are no longer listed.
+    pub async fn dismiss(mut self) {
         let (entry, holder) = (self.claims.key.entry.clone(), Some(self.claims.key.holder));
         let has_failed = self.record().runs > 0;
+        self.claims.key.record.set(Member::Stale, holder);
         self.give_back().await;
         if !has_failed {
             return;

@@ -95,6 +95,7 @@ impl World {
             let events = requests.iter().map(|request| (request.id.clone(), request.event)).collect();
             self.audit_signals(&events, &text).await;
         }
+        self.audit_statuses(&requests, listed.as_ref()).await;
         let mut book = self.book();
         let now = book.now();
         for event in 0..book.accounts.len() {

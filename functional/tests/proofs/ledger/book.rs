@@ -44,6 +44,8 @@ pub(super) enum Invariant {
     NotEarly,
     /// Every run of a key's work takes the branch that the senders of its signal are told, and inherits no signal.
     OneBranch,
+    /// The status of each event and key agrees with what has happened to it.
+    TrueStatus,
 }
 
 #[derive(Debug)]
@@ -71,7 +73,7 @@ pub(super) struct Account {
     /// When a run of it recorded its success.
     pub(super) done_at: Option<Duration>,
     /// The same with the rule of that time, until a reset. A copy within the ttl must not run.
-    deduplicated: Option<(Duration, Rule)>,
+    pub(super) deduplicated: Option<(Duration, Rule)>,
     /// The steps that a replay must skip.
     pub(super) recorded: BTreeSet<&'static str>,
     recorded_at: Duration,
@@ -109,6 +111,11 @@ pub(super) struct Book {
     pub(super) accounts: Vec<Account>,
     /// The times at which each key has succeeded.
     successes: BTreeMap<String, Vec<Duration>>,
+    /// The keys that were ever cancelled, and ever rejected.
+    pub(super) cancelled: BTreeSet<String>,
+    pub(super) rejected: BTreeSet<String>,
+    /// The event of each request that an audit has found.
+    pub(super) requests: BTreeMap<String, usize>,
     /// When each key's unfinished work first waited.
     first_parked: BTreeMap<String, Duration>,
     /// From that time to the success, by key. Such work stands for the events that arrive meanwhile, whatever the ttl.
@@ -143,6 +150,9 @@ impl Book {
             url_version: 1,
             accounts,
             successes,
+            cancelled: BTreeSet::new(),
+            rejected: BTreeSet::new(),
+            requests: BTreeMap::new(),
             first_parked: BTreeMap::new(),
             waited: Vec::new(),
             running,
@@ -444,6 +454,7 @@ impl Book {
         if record.parked().is_some() {
             self.first_parked.entry(key.text().to_owned()).or_insert(now);
         }
+        self.rejected.extend(record.is_rejected().then(|| key.text().to_owned()));
         let is_finished =
             record.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Finished);
         if key.consumer().as_str() != "shop" || record.state != State::Done || !is_finished {
@@ -474,8 +485,13 @@ impl Book {
         }
     }
 
+    pub(super) fn has_succeeded(&self, key: &str) -> bool {
+        self.successes.contains_key(key)
+    }
+
     /// Like a success, without a run.
     fn note_cancel(&mut self, key: &str) {
+        self.cancelled.insert(key.to_owned());
         let now = self.now();
         self.successes.entry(key.to_owned()).or_default().push(now);
         for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {

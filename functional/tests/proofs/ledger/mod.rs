@@ -12,6 +12,7 @@ mod plant;
 mod process;
 mod route;
 mod signals;
+mod status;
 mod timers;
 mod world;
 

@@ -35,7 +35,7 @@ pub(super) async fn list(store: &Store, has_timers: bool) -> Option<BTreeMap<Str
     let rows = failures
         .found
         .into_iter()
-        .filter_map(|failure| Some((failure.request?.id, failure.state.name().to_owned())));
+        .filter_map(|failure| Some((failure.request?.id, failure.status.name().to_owned())));
     let waiting = if has_timers { Inbox::new(store).waiting().await.ok()? } else { Vec::new() };
     Some(waiting.into_iter().map(|waiting| (waiting.request.id, "waiting".to_owned())).chain(rows).collect())
 }

@@ -9,6 +9,7 @@ mod health;
 mod new_key_rule;
 mod newest;
 mod open_steps;
+mod operator;
 mod original_body;
 mod pass_through;
 mod queues;

@@ -7,15 +7,33 @@ import { load } from './storage.js';
 const EXIT_ERROR = 2;
 const EMULATOR_NOTE = /^pushonce: .* is the emulator at .*\n/gm;
 
-/** @param {string[]} args @param {AbortSignal} [signal] */
-async function post(args, signal) {
-  const headers = {
+/** The ids of the commands that are running. */
+const running = new Set();
+
+/** @param {string} id */
+function headersOf(id) {
+  return {
     'content-type': 'application/json',
     'pushonce-token': load('token') ?? '',
     // After its session, IAP then returns 401 instead of a redirect to the login.
     'x-requested-with': 'XMLHttpRequest',
+    'pushonce-run': id,
   };
-  const response = await fetch('/run', { method: 'POST', headers, body: JSON.stringify(args), signal }).catch(
+}
+
+/**
+ * Cloud Run doesn't tell the console that a request was aborted, and a scan may be billed.
+ * @param {string} id
+ */
+function stop(id) {
+  if (running.delete(id)) fetch('/stop', { method: 'POST', headers: headersOf(id), keepalive: true }).catch(() => {});
+}
+
+addEventListener('pagehide', () => running.forEach(stop));
+
+/** @param {string[]} args @param {string} id @param {AbortSignal} [signal] */
+async function post(args, id, signal) {
+  const response = await fetch('/run', { method: 'POST', headers: headersOf(id), body: JSON.stringify(args), signal }).catch(
     (cause) => {
       signal?.throwIfAborted();
       const advice = settings.operator ? 'Reload the page.' : 'Is `pushonce console` still running?';
@@ -34,7 +52,18 @@ async function post(args, signal) {
  * @returns {Promise<{ output: string, code: number, errors: string }>}
  */
 export async function run(args, { signal, onLine } = {}) {
-  const reader = await post(args, signal);
+  const id = crypto.getRandomValues(new BigUint64Array(1))[0].toString();
+  running.add(id);
+  signal?.addEventListener('abort', () => stop(id));
+  try {
+    return await readOutput(await post(args, id, signal), onLine);
+  } finally {
+    running.delete(id);
+  }
+}
+
+/** @param {ReadableStreamDefaultReader<string>} reader @param {(line: string) => void} [onLine] */
+async function readOutput(reader, onLine) {
   let output = '';
   for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
     output += chunk.value;
@@ -99,9 +128,7 @@ export async function readRows(args, { signal, warn, onScanned }) {
 export async function change(args) {
   const { output, code, errors } = await runChecked(args);
   if (code === 0) return;
-  const { error, reset, found, earlier_keys: earlier } = (output && JSON.parse(output)) || {};
-  if (earlier?.length) throw new Error(`It is erased, but its event is still stored under ${earlier.join(', ')}.`);
-  if (found === 'running') throw new Error('It is erased, but a run may be in flight. Erase it again after its lease.');
-  const reason = reset === 'held' ? 'a run holds the key' : (error ?? (errors || 'it has changed in the meantime'));
-  throw new Error(`Nothing was changed: ${reason}`);
+  const { error, outcome, detail } = (output && JSON.parse(output)) || {};
+  if (outcome === 'changed') throw new Error(detail);
+  throw new Error(`Nothing was changed: ${detail ?? error ?? (errors || 'it has changed in the meantime')}`);
 }

@@ -38,7 +38,7 @@ export function inform(title, ...children) {
  */
 export function confirm({ title, body, verb, style, submit }) {
   const [problem, accept] = [h('div'), h('button', { type: 'submit', class: style }, verb)];
-  const cancel = button('Cancel', () => dialog.close());
+  const cancel = button('Back', () => dialog.close());
   const onSubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     accept.disabled = true;

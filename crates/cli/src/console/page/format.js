@@ -3,7 +3,6 @@
 import { h } from './dom.js';
 
 const NUMBER = new Intl.NumberFormat('en-US');
-const DAY = new Intl.DateTimeFormat('en-US', { month: 'short', day: 'numeric' });
 /** @type {[number, string][]} */
 const UNITS = [
   [86400, 'd'],
@@ -17,17 +16,11 @@ export const number = (value) => NUMBER.format(value);
 /** @param {number} value @param {string} noun */
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
 
-/** @param {number} value */
-const pad = (value) => String(value).padStart(2, '0');
-
-/** @param {Date} date */
-export const day = (date) => DAY.format(date);
-
-/** @param {Date} date */
-export const minute = (date) => `${pad(date.getHours())}:${pad(date.getMinutes())}`;
-
-/** @param {Date} date */
-export const second = (date) => `${minute(date)}:${pad(date.getSeconds())}`;
+/**
+ * The one format of a time, which is the CLI's.
+ * @param {Date} date
+ */
+export const formatTime = (date) => `${date.toISOString().slice(0, 19).replace('T', ' ')} UTC`;
 
 /** @param {number} seconds */
 export function duration(seconds) {
@@ -36,24 +29,8 @@ export function duration(seconds) {
   return `${Math.round(seconds / size)} ${unit}`;
 }
 
-/**
- * In the browser's time zone, with UTC in the tooltip.
- * @param {string | null | undefined} at
- */
-export function timestamp(at) {
-  if (!at) return null;
-  const date = new Date(at);
-  const year = date.getFullYear() === new Date().getFullYear() ? '' : ` ${date.getFullYear()}`;
-  return h('time', { datetime: at, title: date.toUTCString() }, `${day(date)}${year}, ${second(date)}`);
-}
-
 /** @param {string | null | undefined} at */
-export function ago(at) {
-  if (!at) return null;
-  const seconds = (Date.now() - Date.parse(at)) / 1000;
-  const text = seconds < 120 ? 'just now' : `${duration(seconds)} ago`;
-  return h('time', { datetime: at, title: new Date(at).toUTCString() }, text);
-}
+export const timestamp = (at) => (at ? h('time', { datetime: at }, formatTime(new Date(at))) : null);
 
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error)).trim();

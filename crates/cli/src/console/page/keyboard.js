@@ -16,7 +16,7 @@ function moveFocus(offset) {
 
 /** @type {[key: string, meaning: string, action: () => unknown][]} */
 const SHORTCUTS = [
-  ['/', 'Find a key', () => byId('query').focus()],
+  ['/', 'Find an event', () => byId('query').focus()],
   ['j', 'Next row; Enter opens it', () => moveFocus(1)],
   ['k', 'Previous row', () => moveFocus(-1)],
   [']', 'Next page', () => all('a[rel=next]')[0]?.click()],

@@ -3,16 +3,14 @@
 /** @import { View } from './types.ts' */
 import { byId, fill } from './dom.js';
 import { installShortcuts } from './keyboard.js';
+import { translateLink } from './old-links.js';
 import { adoptToken, currentRoute, href } from './router.js';
 import { refresh, show } from './screen.js';
 import { settings } from './settings.js';
 import { installThemeSwitch } from './theme.js';
-import { groupView } from './views/group.js';
-import { inboxView } from './views/inbox.js';
-import { keyView } from './views/key.js';
-import { keysView } from './views/keys.js';
+import { eventView } from './views/event.js';
+import { eventsView } from './views/events.js';
 import { overview } from './views/overview.js';
-import { requestView } from './views/request.js';
 import { forgetSearchScan, searchView } from './views/search.js';
 import { taskView, tasksView } from './views/tasks.js';
 import { emptyState } from './widgets.js';
@@ -20,15 +18,11 @@ import { emptyState } from './widgets.js';
 /** @type {Map<string, [view: View, section: string]>} */
 const ROUTES = new Map([
   ['', [overview, '']],
-  ['group', [groupView, '']],
-  ['keys', [keysView, 'keys']],
-  ['key', [keyView, 'keys']],
-  ['search', [searchView, 'keys']],
+  ['events', [eventsView, 'events']],
+  ['event', [eventView, 'events']],
+  ['search', [searchView, 'events']],
   ['tasks', [tasksView, 'tasks']],
   ['task', [taskView, 'tasks']],
-  ['inbox', [inboxView, 'inbox']],
-  ['dead-letters', [inboxView, 'inbox']],
-  ['dead-letter', [requestView, 'inbox']],
 ]);
 
 /** @type {View} */
@@ -39,7 +33,10 @@ const query = /** @type {HTMLInputElement} */ (byId('query'));
 function navigate() {
   adoptToken();
   const { path, params } = currentRoute();
+  const current = translateLink(path, params);
+  if (current) return location.replace(current);
   const [view, section] = ROUTES.get(path) ?? [notFound, path];
+  if (section === 'tasks') byId('tasks').hidden = false;
   for (const link of document.querySelectorAll('.bar nav a')) {
     link.ariaCurrent = link.getAttribute('href') === href(section) ? 'page' : null;
   }

@@ -36,7 +36,7 @@ function ask(ids) {
     required: true,
   });
   confirm({
-    title: `Replay ${count(ids.length, 'request')}?`,
+    title: `Replay ${count(ids.length, 'event')}?`,
     body: [
       h('p', {}, 'A replay runs under the original key and resumes after the finished steps. Deploy the fix first.'),
       ids.length === 1 ? dryRun(ids[0]) : h('label', {}, 'Replays per second, oldest first', rate),
@@ -44,7 +44,7 @@ function ask(ids) {
     ],
     verb: 'Replay',
     style: 'primary',
-    submit: (fields) => void startReplay(ids, Number(fields.rate ?? DEFAULT_RATE), Boolean(fields.fromStart)),
+    submit: (fields) => void startReplay(ids, Number(fields.rate ?? DEFAULT_RATE), fields.fromStart ? ['--from-start'] : []),
   });
 }
 
@@ -68,9 +68,17 @@ function showCommand(selection) {
 
 /**
  * @param {string} name
- * @param {string[]} ids Of dead letters, in the order in which they run.
+ * @param {string[]} ids Of stored requests, in the order in which they run.
  * @param {string[]} [selection] Shorter arguments that select them in a terminal.
  */
 export function replayButton(name, ids, selection = ids) {
   return button(`${name}…`, () => (settings.replay ? ask(ids) : showCommand(selection)), 'primary');
+}
+
+/** @param {string} id @param {string | null} signal What the event waits for. */
+export function runNowButton(id, signal) {
+  const effect = signal ? `Its wait for “${signal}” times out, as if no signal had come.` : 'Its wait ends, and its handler continues.';
+  const submit = () => void startReplay([id], DEFAULT_RATE, ['--now']);
+  const ask = () => confirm({ title: 'Run now?', body: [h('p', {}, effect)], verb: 'Run now', style: 'primary', submit });
+  return button('Run now…', () => (settings.replay ? ask() : showCommand(['--now', id])), 'primary');
 }

@@ -3,16 +3,16 @@
 /** @import { ReplayReport } from './types.ts' */
 import { runChecked } from './cli.js';
 import { byId, fill, h } from './dom.js';
-import { forgetScanned } from './failures.js';
+import { forgetScanned } from './events.js';
 import { count, messageOf, number } from './format.js';
-import { keyHref, reload } from './router.js';
+import { eventHref, reload } from './router.js';
 import { alertBox, badge, button, clipped } from './widgets.js';
 
 // The server lets a command that writes finish, so a batch is what a stop waits for.
 const BATCH_SECONDS = 2;
 const MAX_BATCH_SIZE = 500;
 const MAX_LISTED_PROBLEMS = 50;
-const TONES = { succeeded: 'good', 'already-done': 'good', 'would-replay': '', failed: 'failing', refused: 'stuck' };
+const TONES = { succeeded: 'good', 'already-done': 'good', waiting: 'busy', 'would-replay': '', failed: 'failing', refused: 'stuck' };
 
 let isRunning = false;
 
@@ -46,7 +46,7 @@ class Progress {
       this.isStopped = stop.disabled = true;
       fill(stop, 'Stopping…');
     });
-    fill(this.#title, `Replaying ${count(total, 'request')}`);
+    fill(this.#title, `Replaying ${count(total, 'event')}`);
     const top = h('div', { class: 'top' }, this.#title, this.#counts, fill(this.#actions, stop));
     fill(byId('replay'), top, this.#bar, this.#lacks, this.#problems).hidden = false;
     scrollTo(0, 0);
@@ -66,7 +66,7 @@ class Progress {
     if (TONES[outcome] === 'good') return forgetScanned(report);
     if (this.#problems.childElementCount >= MAX_LISTED_PROBLEMS) return;
     this.#problems.append(
-      h('li', {}, h('a', { href: keyHref(report) }, clipped(display, 'mono')), h('span', {}, detail ?? outcome)),
+      h('li', {}, h('a', { href: eventHref(report) }, clipped(display, 'mono')), h('span', {}, detail ?? outcome)),
     );
   }
 
@@ -81,11 +81,11 @@ class Progress {
   }
 }
 
-/** @param {string[]} ids @param {number} rate @param {boolean} fromStart */
-export async function startReplay(ids, rate, fromStart) {
+/** @param {string[]} ids @param {number} rate @param {string[]} flags */
+export async function startReplay(ids, rate, flags) {
   const progress = new Progress(ids.length);
   const batchSize = Math.min(MAX_BATCH_SIZE, Math.ceil(rate * BATCH_SECONDS));
-  const args = ['replay', `--rate=${rate}`, ...(fromStart ? ['--from-start'] : []), '--'];
+  const args = ['replay', `--rate=${rate}`, ...flags, '--'];
   const onLine = (/** @type {string} */ line) => progress.add(JSON.parse(line));
   isRunning = true;
   try {

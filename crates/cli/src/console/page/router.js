@@ -1,4 +1,4 @@
-// The view and its parameters, which follow the `#` of the URL: `#/keys?consumer=orders&page=2`.
+// The view and its parameters, which follow the `#` of the URL: `#/events?consumer=orders&page=2`.
 
 /** @import { Named } from './types.ts' */
 import { save } from './storage.js';
@@ -43,12 +43,10 @@ export function hrefWith(changes) {
 export const keyArgument = ({ consumer, key }) => `${consumer}:${key?.replaceAll('\0', '\\u{0}')}`;
 
 /**
- * The page of a key, or of a dead letter that has no key.
- * @param {Named} named
+ * The page of an event, or of its key once its request is gone.
+ * @param {Named & { id?: string | null }} event
  */
-export function keyHref(named) {
-  return named.key === null ? href('dead-letter', { id: named.display }) : href('key', { id: keyArgument(named) });
-}
+export const eventHref = (event) => href('event', { key: event.key === null ? null : keyArgument(event), id: event.id });
 
 /**
  * Reads the store again and redraws the view.

@@ -3,7 +3,7 @@
 /** @import { Child, View } from './types.ts' */
 import { clearCache, takeReadTime } from './cache.js';
 import { byId, fill, h } from './dom.js';
-import { messageOf, second } from './format.js';
+import { formatTime, messageOf } from './format.js';
 import { isReplaying } from './replay.js';
 import { currentRoute } from './router.js';
 import { settings } from './settings.js';
@@ -68,7 +68,7 @@ async function draw() {
     // A view from the cache says nothing about the store's speed.
     if (+readAt >= started) pause = Math.max(MIN_POLL_MS, POLL_PAUSE_FACTOR * (Date.now() - started));
     const policy = settings.live ? 'refreshes by itself' : 'this store bills reads, so it refreshes only on request';
-    fill(byId('freshness'), `Read at ${second(readAt)} · ${policy}`);
+    fill(byId('freshness'), `Read at ${formatTime(readAt)} · ${policy}`);
   } catch (error) {
     if (signal.aborted) return false;
     if (isDrawn) problems.push(`This view is out of date. ${messageOf(error)}`);

@@ -1,6 +1,6 @@
-// The selected rows of the inbox, and what an operator can do with them.
+// The selected failures, and what an operator can do with them.
 
-/** @import { Column, InboxRow } from './types.ts' */
+/** @import { Column, EventRow } from './types.ts' */
 import { runChecked } from './cli.js';
 import { confirm } from './dialog.js';
 import { h } from './dom.js';
@@ -14,13 +14,26 @@ const DISCARD_BATCH_SIZE = 100;
 
 /** @type {Set<string>} Ids, so that a refresh never adds a row to it. */
 const selected = new Set();
-/** @type {InboxRow[]} The rows that match the filter, on all pages. */
+/** @type {EventRow[]} The rows that match the filter, on all pages. */
 let matching = [];
 
-/** @param {InboxRow[]} rows */
-export function setMatching(rows) {
+/** @param {EventRow[]} rows */
+const idsOf = (rows) => rows.flatMap(({ id }) => id ?? []);
+
+/**
+ * The oldest first. The handler of an incomplete run may have ignored its step on purpose, and a stale one is refused.
+ * @param {EventRow[]} rows
+ */
+export function replayableIds(rows) {
+  const began = (/** @type {EventRow} */ row) => Date.parse(row.since ?? '') || 0;
+  const replayable = rows.filter((row) => row.can_replay && !['incomplete', 'stale'].includes(row.event_status ?? ''));
+  return idsOf(replayable.sort((a, b) => began(a) - began(b)));
+}
+
+/** @param {EventRow[]} rows */
+export function setSelectable(rows) {
   matching = rows;
-  const ids = new Set(rows.map(({ id }) => id));
+  const ids = new Set(idsOf(rows));
   for (const id of selected) if (!ids.has(id)) selected.delete(id);
 }
 
@@ -41,11 +54,13 @@ function select(ids, isSelected) {
 /** @param {Event} event */
 const isChecked = ({ target }) => target instanceof HTMLInputElement && target.checked;
 
-/** @type {Column<InboxRow>} */
+/** @type {Column<EventRow>} */
 export const SELECT_COLUMN = {
   name: '',
   style: 'select',
   cell: ({ id, display }) =>
+    id &&
+    matching.some((row) => row.id === id) &&
     h('input', {
       type: 'checkbox',
       'data-id': id,
@@ -60,9 +75,9 @@ async function discard(ids) {
   let left = 0;
   for (let sent = 0; sent < ids.length; sent += DISCARD_BATCH_SIZE) {
     const batch = ids.slice(sent, sent + DISCARD_BATCH_SIZE);
-    const { output } = await runChecked(['dead-letters', 'discard', '--', ...batch]);
-    const reports = batch.length === 1 ? [output] : output.trim().split('\n');
-    left += reports.filter((report) => !JSON.parse(report).discarded).length;
+    const { output } = await runChecked(['discard', '--', ...batch]);
+    const reports = output.trim().split('\n');
+    left += reports.filter((report) => JSON.parse(report).outcome === 'refused').length;
   }
   reload(left ? `Not discarded: ${count(left, 'event')} that had changed meanwhile.` : undefined);
 }
@@ -83,26 +98,21 @@ export function selectionBar() {
     id: 'select-all',
     type: 'checkbox',
     checked: selected.size === matching.length,
-    change: (event) =>
-      select(
-        matching.map(({ id }) => id),
-        isChecked(event),
-      ),
+    change: (event) => select(idsOf(matching), isChecked(event)),
   });
   all.indeterminate = selected.size > 0 && selected.size < matching.length;
   const label = selected.size
     ? `${number(selected.size)} of ${number(matching.length)} selected`
     : `Select all ${number(matching.length)}`;
-  // A replay begins with the oldest.
-  const rows = matching.filter(({ id }) => selected.has(id)).reverse();
-  const replayable = rows.filter((row) => row.canReplay).map(({ id }) => id);
+  const rows = matching.filter(({ id }) => id && selected.has(id));
+  const replayable = replayableIds(rows);
   const actions = h(
     'div',
     { class: 'actions' },
-    settings.write && rows.length > 0 && discardButton(rows.map(({ id }) => id)),
+    settings.write && rows.length > 0 && discardButton(idsOf(rows)),
     replayable.length > 0 && replayButton(`Replay ${number(replayable.length)}`, replayable),
   );
   // A refresh keeps a view that looks the same, so the buttons' ids must be a part of its looks.
-  const ids = rows.map(({ id }) => id.slice(-8)).join('');
+  const ids = idsOf(rows).map((id) => id.slice(-8)).join('');
   return h('div', { id: 'selection', class: 'toolbar', 'data-ids': ids }, h('label', { class: 'check' }, all, label), actions);
 }

@@ -22,22 +22,20 @@ function followRow({ target }) {
 /**
  * @template Row
  * @param {Column<Row>[]} columns
- * @param {{ heading?: Child[], rows: Row[] }[]} sections
+ * @param {Row[]} rows
  */
-export function table(columns, sections) {
+export function table(columns, rows) {
   const drawRow = (/** @type {Row} */ row) =>
     h(
       'tr',
       { class: 'row' },
       ...columns.map(({ name, style, cell }) => h('td', { class: style, 'data-name': name }, cell(row))),
     );
-  const drawHeading = (/** @type {Child[]} */ heading) =>
-    h('tr', { class: 'section' }, h('th', { scope: 'rowgroup', colspan: columns.length }, ...heading));
   return h(
     'table',
     { click: followRow },
     h('thead', {}, h('tr', {}, ...columns.map(({ name, style }) => h('th', { scope: 'col', class: style }, name)))),
-    ...sections.map(({ heading, rows }) => h('tbody', {}, heading && drawHeading(heading), ...rows.map(drawRow))),
+    h('tbody', {}, ...rows.map(drawRow)),
   );
 }
 
@@ -80,5 +78,5 @@ export function paginate(all, params, more) {
  */
 export function pagedTable(columns, all, params, more) {
   const { rows, pager } = paginate(all, params, more);
-  return h('div', { class: 'card' }, table(columns, [{ rows }]), pager);
+  return h('div', { class: 'card' }, table(columns, rows), pager);
 }

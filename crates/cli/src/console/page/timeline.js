@@ -3,7 +3,7 @@
 /** @import { Attempt, Child, Key, Step } from './types.ts' */
 import { codeBlock, indent } from './body.js';
 import { h } from './dom.js';
-import { count, duration, timestamp } from './format.js';
+import { count, duration, formatTime, timestamp } from './format.js';
 import { badge, mono } from './widgets.js';
 
 /** @type {Record<string, string>} */
@@ -28,8 +28,14 @@ const stepLine = (name, tone, result, json) =>
   h('li', { class: tone }, mono(name), h('span', { class: 'soft' }, result), json && codeBlock(indent(json)));
 
 /** @param {Step} step */
-const recordedStep = ({ name, finished, json }) =>
-  finished ? stepLine(name, 'good', 'finished', json) : stepLine(name, 'lost', 'began, and never runs again');
+function recordedStep({ name, finished, json, sleep_until: until, is_signalled: isSignalled }) {
+  if (isSignalled) return stepLine(name, 'good', 'got its signal', json);
+  if (until) {
+    const isOver = Date.parse(until) <= Date.now();
+    return stepLine(name, isOver ? 'good' : 'busy', `${isOver ? 'waited' : 'waits'} until ${formatTime(new Date(until))}`);
+  }
+  return finished ? stepLine(name, 'good', 'finished', json) : stepLine(name, 'lost', 'began, and never runs again');
+}
 
 /** @param {Child[]} lines */
 const stepList = (lines) => lines.some(Boolean) && h('ul', { class: 'steps' }, ...lines);
@@ -75,7 +81,7 @@ export function timeline({ attempts, steps, status, receipt, written_at: written
   });
   const rest = stepList(pending.map(recordedStep));
   const hasSucceeded = status === 'done' && receipt?.progress !== 'rejected';
-  if (status === 'held') entries.push(entry('busy', [h('h3', {}, due ? 'Waiting for its timer' : 'Claimed by a run')], written, rest));
+  if (status === 'held') entries.push(entry('busy', [h('h3', {}, due ? 'Waiting' : 'Running')], written, rest));
   else if (isCancelled) entries.push(entry('', [h('h3', {}, 'Cancelled')], written));
   else if (hasSucceeded && attempts.at(-1)?.outcome !== 'succeeded')
     entries.push(entry('good', [h('h3', {}, 'Succeeded')], written, rest));

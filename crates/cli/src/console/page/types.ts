@@ -1,6 +1,17 @@
 // The JSON that the CLI prints, and the types that the page's modules share. Only the type checker reads this file.
 
-export type Kind = 'failing' | 'stuck' | 'dead-lettered' | 'lost' | 'incomplete';
+export type Status =
+  | 'dead-lettered'
+  | 'lost'
+  | 'incomplete'
+  | 'stuck'
+  | 'failing'
+  | 'running'
+  | 'waiting'
+  | 'stale'
+  | 'done'
+  | 'cancelled'
+  | 'discarded';
 export type Child = Node | string | false | null | undefined;
 
 export interface Named {
@@ -9,16 +20,46 @@ export interface Named {
   display: string;
 }
 
-export interface Failure extends Named {
-  kind: Kind;
+/** A line of `list`. */
+export interface EventRow extends Named {
+  event_status: Status | null;
+  id: string | null;
+  event_id: string | null;
+  detail: string;
   step: string | null;
-  error: string;
-  pattern: string;
-  runs: number;
   since: string | null;
   last_at: string | null;
-  is_running: boolean;
-  dead_letter: { id: string; can_replay: boolean; received_at: string } | null;
+  due_at: string | null;
+  signal: string | null;
+  is_stored: boolean;
+  can_replay: boolean;
+  /** Only a failure has these. */
+  pattern?: string;
+  error?: string;
+}
+
+/** A line of `show`. */
+export interface EventPage extends EventRow {
+  is_partial: boolean;
+  record: Key | null;
+  request: Letter | null;
+  other_events: EventRow[];
+}
+
+export interface Handler {
+  consumer: string | null;
+  counts: Partial<Record<Status, number>>;
+  last_success_at: string | null;
+  reported_at: string | null;
+  succeeded: number;
+  failed: number;
+  duplicates: number;
+}
+
+export interface Totals {
+  handlers: Handler[];
+  has_tasks: boolean;
+  has_unread_keys: boolean;
 }
 
 export interface Attempt {
@@ -36,28 +77,22 @@ export interface Step {
   name: string;
   at: string | null;
   finished: boolean;
+  sleep_until?: string;
+  is_signalled?: boolean;
   /** With `--values`, as JSON. */
   json?: string;
 }
 
-export interface Key extends Named {
-  consumer: string;
-  key: string;
+export interface Key {
   status: string;
-  left_seconds: number | null;
-  verb: string;
-  fence: number;
-  runs: number;
-  ended: string;
+  state: string;
   due_at?: string;
-  signal?: string;
+  signals?: { name: string }[];
   is_cancelled?: boolean;
   receipt: { progress: string; at: string | null; message: string | null; delivery: string | null } | null;
   written_at: string | null;
-  expires_at: string | null;
   steps: Step[];
   attempts: Attempt[];
-  failure: Failure | null;
 }
 
 export interface Task {
@@ -94,34 +129,9 @@ export interface Letter {
   discarded_at?: string;
 }
 
-export interface Waiting extends Named {
-  id: string;
-  reason: string;
-  step: string | null;
-  due_at: string;
-  received_at: string;
-}
-
-/** A stored event that `keys find` prints. */
-export interface FoundEvent extends Named {
-  id: string;
-  status: string;
-  reason: string | null;
-  received_at: string;
-}
-
-export interface InboxRow {
-  id: string;
-  display: string;
-  state: string;
-  error: string;
-  receivedAt: string;
-  canReplay: boolean;
-}
-
 export interface ReplayReport extends Named {
   id: string;
-  outcome: 'succeeded' | 'already-done' | 'would-replay' | 'failed' | 'refused';
+  outcome: 'succeeded' | 'already-done' | 'waiting' | 'would-replay' | 'failed' | 'refused';
   detail: string | null;
   omitted: string[];
 }

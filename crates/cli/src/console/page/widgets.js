@@ -6,7 +6,7 @@ import { commandLine } from './text.js';
 
 const COPIED_NOTICE_MS = 1500;
 
-/** @param {string} text @param {string} [tone] A kind of failure, `good` or `busy`. */
+/** @param {string} text @param {string} [tone] A status, `good` or `busy`. */
 export const badge = (text, tone = '') => h('span', { class: `badge ${tone}` }, text);
 
 /** @param {string | null | undefined} text */

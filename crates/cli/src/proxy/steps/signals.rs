@@ -22,7 +22,7 @@ use tracing::Instrument as _;
 use super::protocol::{ErrorResponse, reject, reject_failed, reject_late};
 use super::waiting::reject_if_waiting;
 use super::{Running, Runs, lock};
-use crate::keys::cancel::describe;
+use crate::change::cancel;
 use crate::output::chain;
 
 const EXPECTED: &str = r#"expected JSON such as {"consumer": "trials", "key": ["acme", 42], "name": "paid", "value": 7}, whose key is a string, an integer or a list of those. A cancel has no name"#;
@@ -70,7 +70,7 @@ impl Message {
             Some((name, value)) => inbox.signal(&self.key, name, value).await?.name(),
             None => {
                 inbox.find_addressees(&self.key).await?;
-                describe(inbox.cancel(&self.key).await?).0
+                cancel::name(inbox.cancel(&self.key).await?)
             }
         };
         Ok(result.to_owned())

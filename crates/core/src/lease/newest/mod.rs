@@ -47,12 +47,12 @@ pub enum Stale {
     Tie,
     #[error(
         "its key has the steps of version {theirs}, which it would skip. Give each version its own key, and use \
-         `pushonce keys reset --drop-steps` before a replay"
+         `pushonce reset --drop-steps` before a replay"
     )]
     OtherSteps { theirs: String },
     #[error(
         "its version {own} can't be compared with its entity's, {newest}: one is no time, or is far in the future. If \
-         the entity's is wrong, use `pushonce keys reset --entity`"
+         the entity's is wrong, use `pushonce reset --entity`"
     )]
     Incomparable { own: String, newest: String },
 }
@@ -86,6 +86,7 @@ struct State {
 impl Versioned {
     /// Notes in the claimed record of a key whose steps it is about to get.
     pub(super) fn mark_key(&self, claimed: &mut Record) {
+        claimed.remove(Member::Stale);
         if claimed.runs == 0 {
             claimed.remove(Member::Unobserved);
         }
@@ -147,6 +148,23 @@ impl Record {
     #[doc(hidden)]
     pub fn newest_version(&self) -> Option<String> {
         self.get::<State>(Member::Newest).map(|state| state.newest.version)
+    }
+
+    /// Whether this entity has begun a higher version.
+    #[doc(hidden)]
+    pub fn has_newer_version(&self, version: &str) -> bool {
+        let newest = self.newest_version().and_then(|newest| EventVersion::parse(&newest));
+        let order = EventVersion::parse(version)
+            .zip(newest)
+            .and_then(|(own, newest)| own.compare(&newest, self.written));
+        order == Some(Ordering::Less)
+    }
+
+    /// Whether the last event that claimed this key was skipped as stale.
+    #[doc(hidden)]
+    pub fn is_stale(&self) -> bool {
+        self.state == crate::store::record::State::Released
+            && self.get::<Id>(Member::Stale).is_some_and(|holder| self.holder.is_none_or(|own| own == holder))
     }
 
     /// Whether an earlier run has called [`Lease::note_unobserved_end`](super::Lease::note_unobserved_end).

@@ -14,7 +14,7 @@ use crate::store::{BoxError, StoreError};
 #[non_exhaustive]
 pub enum StepError {
     /// The value was kept by another version of the program, and `T` can't be read from it. Deploy a version that reads
-    /// it, or rerun the step with `pushonce keys reset --step`.
+    /// it, or rerun the step with `pushonce reset --step`.
     #[error("the value that is kept for the step `{name}` has another type")]
     Unreadable {
         /// The step.

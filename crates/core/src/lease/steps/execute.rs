@@ -22,10 +22,10 @@ const MAX_REASON: usize = 1000;
 
 const OPEN_TRANSACTION: &str = "the store's SQLite file was locked when the step returned. If the handler has an open \
     transaction, a rollback loses the step's writes: commit inside the step or use `commit_step`, then rerun it with \
-    `pushonce keys reset --step`";
+    `pushonce reset --step`";
 
 const DROPPED_CHECKPOINT: &str = "the step was dropped while it waited for the store's SQLite file, and is still \
-    recorded. If it wrote in a transaction that is now rolled back, rerun it with `pushonce keys reset --step`";
+    recorded. If it wrote in a transaction that is now rolled back, rerun it with `pushonce reset --step`";
 
 /// A checkpoint that has waited this long for a file is blocked by a transaction.
 const BLOCKED_AFTER: Duration = Duration::from_millis(500);

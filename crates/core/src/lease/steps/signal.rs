@@ -117,7 +117,7 @@ fn decode<T: DeserializeOwned>(value: &RawValue, step: &str) -> Result<T, String
     serde_json::from_str(value.get()).or_else(ignored).map_err(|error| {
         let detail = Some(error.to_string()).filter(|detail| detail.starts_with("missing field"));
         format!(
-            "its signal's value is no `{}`{}. Deploy a type that reads it. Or drop it with `pushonce keys reset KEY --step \
+            "its signal's value is no `{}`{}. Deploy a type that reads it. Or drop it with `pushonce reset KEY --step \
              {step} --force`, signal again, and replay the key",
             std::any::type_name::<T>(),
             detail.map(|detail| format!(": {detail}")).unwrap_or_default()

@@ -286,6 +286,15 @@ impl Lease {
     }
 }
 
+impl super::Step {
+    /// For a sleep or a wait, its deadline, and whether a signal has ended it.
+    #[doc(hidden)]
+    pub fn deadline(&self) -> Option<(DateTime<Utc>, bool)> {
+        let Deadline { sleep_until, ended_by } = serde_json::from_str(self.value.as_ref()?.get()).ok()?;
+        Some((sleep_until, matches!(ended_by, Some(WaitEnd::Signal(_)))))
+    }
+}
+
 impl Record {
     /// Whether it has any step but a sleep, which has no effect.
     #[doc(hidden)]

@@ -60,3 +60,18 @@ async fn only_the_files_of_the_page_are_served_under_a_strict_policy() {
     assert_eq!(get("/page/views/key.js").await.status(), 200);
     assert_eq!(get("/page/../mod.rs").await.status(), 404);
 }
+
+/// The connection stays open, as behind Cloud Run.
+#[tokio::test]
+async fn a_stop_ends_a_scan_without_a_disconnect_but_no_write() {
+    let site = Site::sqlite().await;
+    let asked = Asked::of(&site);
+    asked.many(20_000).await;
+    let console = Console::start(&asked.variables, &["--write"]).await;
+    let id = [("pushonce-run", "7")];
+    assert_eq!(console.post("/stop", &[], &[id[0], ("pushonce-token", "wrong")]).await.0, 403);
+    assert!(console.run(&["show", "po-7"], &id).await.1.contains("\"code\":0"));
+    assert_eq!(console.post("/stop", &[], &id).await.0, 204);
+    assert_eq!(console.run(&["failures", "--scan", "--progress"], &id).await, (200, String::new()));
+    assert!(console.run(&["reset", "orders:po-7"], &id).await.1.contains("\"code\":0"));
+}

@@ -20,14 +20,16 @@ async fn an_operator_finds_a_held_key_and_frees_it() {
     asked.freed("orders", "po-3").await;
     let console = Console::start(&asked.variables, &["--write"]).await;
     let page = Page::open(&console).await;
-    page.click("Keys").await;
-    page.click("claimed").await;
+    page.expect("h1", "Nothing needs attention").await;
+    assert_eq!(page.texts(".bar nav a:not([hidden])").await, ["Overview", "Events"]);
+    page.click("Events").await;
+    page.click("running").await;
     page.expect(".pager", "1–1 of 1").await;
     page.click("orders:po-1").await;
     page.click("Reset key…").await;
     page.expect("dialog", "may run twice").await;
     page.click("Reset key").await;
-    page.expect("dd", "released").await;
+    page.expect(".summary", "discarded").await;
     let key = ("orders", "po-1").into_key().unwrap();
     assert_eq!(asked.store.inspect(&key).await.unwrap().unwrap().status, Status::Released);
     page.finish("console").await;
@@ -50,7 +52,7 @@ async fn a_task_is_cancelled_and_dead_letters_are_redriven_or_discarded() {
     page.click("Cancel task").await;
     page.expect("dd", "cancelled").await;
 
-    page.click("Inbox").await;
+    page.click("Events").await;
     page.click(&redriven).await;
     page.click("Redrive…").await;
     page.fill("[name=topic]", &pubsub.resource("topics", "missing")).await;
@@ -62,7 +64,7 @@ async fn a_task_is_cancelled_and_dead_letters_are_redriven_or_discarded() {
     pubsub.pull("s", TIMEOUT).await;
     pubsub.delete("s").await;
 
-    page.click("Inbox").await;
+    page.click("Events").await;
     page.click(&discarded).await;
     page.click("Discard…").await;
     page.click("Discard").await;

@@ -18,14 +18,14 @@ async fn the_demo_has_failures_that_can_be_replayed() {
         page.expect(".row .badge", kind).await;
     }
     if let Some(folder) = std::env::var_os("PUSHONCE_PICTURES") {
-        let height =
-            page.eval("Math.ceil(document.querySelector('table').getBoundingClientRect().bottom) + 14").await;
+        let height = page
+            .eval("Math.ceil(document.querySelector('#handlers').getBoundingClientRect().bottom) + 14")
+            .await;
         page.resize(PICTURE_WIDTH, serde_json::from_value(height).unwrap()).await;
         std::fs::write(Path::new(&folder).join("console.png"), page.client.screenshot().await.unwrap())
             .unwrap();
     }
-    page.click_first(".tile.dead-lettered").await;
-    page.expect(".summary", "in 1 handler").await;
+    page.expect("#handlers .named", " UTC").await;
     page.click("unknown SKU *").await;
     page.click_first(".heading .primary").await;
     page.click("Replay").await;

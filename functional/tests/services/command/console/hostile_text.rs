@@ -12,10 +12,10 @@ use super::shop::Shop;
 use crate::command::fixture::Asked;
 use crate::command::site::Site;
 
-const MARKUP: &str = "<img src=x><b>bold</b>";
+pub(super) const MARKUP: &str = "<img src=x><b>bold</b>";
 
 /// Also checks that nothing is wider than the window.
-async fn assert_is_plain_text(page: &Page) {
+pub(super) async fn assert_is_plain_text(page: &Page) {
     assert_eq!(page.texts("img, b").await, [""; 0]);
     let shown = [
         page.texts("title, main, dialog").await.concat(),
@@ -55,7 +55,7 @@ async fn markup_invisible_characters_and_long_text_are_shown_as_text() {
     let page = Page::open(&console).await;
 
     page.expect(".row-link", MARKUP).await;
-    page.expect(".row .step", "<b>\\u{200b}step").await;
+    page.expect(".row .step .mono", "<b>\\u{200b}step").await;
     assert_is_plain_text(&page).await;
     page.click_first(".row-link").await;
     page.expect(".row-link", "payments:it's").await;

@@ -17,10 +17,10 @@ async fn failed_webhooks_are_found_and_replayed_and_each_order_is_charged_once()
 
     let console = Console::start(&asked.variables, &["--write", "--url", &shop.url()]).await;
     let page = Page::open(&console).await;
-    page.expect(".summary", "200 open failures in 1 handler").await;
+    page.expect("h1", "200 events need attention").await;
     assert_eq!(
-        page.texts(".row td").await[..4],
-        ["no template for order *", "send-receipt", "failing", "200"]
+        page.texts(".row td").await[..5],
+        ["no template for order *", "payments", "send-receipt", "failing", "200"]
     );
     page.click("no template for order *").await;
     page.expect(".pager", "1–50 of 200").await;
@@ -44,8 +44,8 @@ async fn failed_webhooks_are_found_and_replayed_and_each_order_is_charged_once()
     page.expect("#replay", "200 of 200").await;
     page.expect("#replay", "Replay finished").await;
     assert_eq!(page.texts("#replay .badge").await, ["200 succeeded"]);
-    page.click("Failures").await;
-    page.expect(".empty", "Nothing needs attention").await;
+    page.click("Overview").await;
+    page.expect("h1", "Nothing needs attention").await;
 
     // Stripe's own retries are duplicates now.
     assert_eq!(shop.send_orders(200).await, 0);

@@ -13,6 +13,7 @@ mod navigation;
 mod server;
 mod shop;
 mod team;
+mod waiting;
 
 /// For each step, because the machine may be busy with other tests.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -18,7 +18,7 @@ async fn each_page_of_a_group_has_a_link_without_the_token() {
     page.go(&console, "/").await;
     page.expect("[role=alert]", "open the URL that `pushonce console` has printed").await;
     page.go(&console, &console.token).await;
-    page.expect(".summary", "60 open failures").await;
+    page.expect("h1", "60 events need attention").await;
     page.press(&format!("j{}", char::from(Key::Enter))).await;
     page.expect(".pager", "1–50 of 60").await;
     let mut keys = page.texts(".row-link").await;
@@ -65,30 +65,31 @@ async fn a_key_is_found_as_it_is_displayed_or_by_a_part() {
     asked.done("invoices", "4.acme|6.in-123").await;
     let console = Console::start(&asked.variables, &[]).await;
     let page = Page::open(&console).await;
-    page.expect(".empty", "Nothing needs attention").await;
+    page.expect("h1", "Nothing needs attention").await;
     page.press("/").await;
     page.press(&format!("invoices:acme | in-123{}", char::from(Key::Enter))).await;
-    page.click("invoices:acme | in-123").await;
     page.expect(".timeline", "Succeeded").await;
 
     page.search("refund-77").await;
-    page.expect(".row-link", "orders:refund-77").await;
+    page.expect("h1", "orders:refund-77").await;
     page.search("--nothing").await;
     page.expect(".empty", "Unknown without a scan").await;
     page.click("Scan all records").await;
-    page.expect(".empty", "No key matches").await;
+    page.expect(".empty", "No event has this key or id").await;
     page.search("acme").await;
     page.expect("h1", "acme").await;
     page.click("Scan all records").await;
     page.expect("main", "All keys were scanned").await;
     assert_eq!(page.texts(".row-link").await, ["invoices:acme | in-123"]);
 
-    page.click("Keys").await;
+    page.click("Events").await;
+    page.click("done").await;
     page.expect(".pager", "1–50 of 1,000 or more").await;
     page.click("Read up to 5,000").await;
     page.expect(".pager", "1–50 of 1,201").await;
-    page.fill("[aria-label=Handler]", "invoices").await;
-    page.click("Filter").await;
+    page.click_first("summary").await;
+    page.fill("[name=consumer]", "invoices").await;
+    page.click("Apply").await;
     page.expect(".pager", "1–1 of 1").await;
     page.finish("console search").await;
 }
@@ -109,4 +110,31 @@ async fn a_store_that_bills_reads_is_read_only_on_request() {
     assert_eq!(page.eval("timers").await, 0);
     assert_eq!(page.texts("[role=alert]").await, [""; 0]);
     page.finish("console on a billed store").await;
+}
+
+#[tokio::test]
+async fn the_links_of_earlier_releases_lead_to_the_same_events() {
+    let site = Site::sqlite().await;
+    let asked = Asked::of(&site);
+    Shop::broken(&asked.store).await.send_orders(2).await;
+    asked.done("orders", "po-1").await;
+    let id = asked.lines(&["show", "evt_2"]).await[0]["id"].as_str().unwrap().to_owned();
+    let console = Console::start(&asked.variables, &[]).await;
+    let page = Page::open(&console).await;
+    for (link, selector, text) in [
+        (
+            "/group?consumer=payments&kind=failing&step=send-receipt&pattern=no+template+for+order+*",
+            ".summary",
+            "2 failing events in step",
+        ),
+        ("/key?id=payments:evt_1", "h1", "payments:evt_1"),
+        (&format!("/dead-letter?id={id}"), "h1", "payments:evt_2"),
+        ("/keys?consumer=orders&prefix=po", ".row-link", "orders:po-1"),
+        ("/inbox?text=evt_1", ".summary", "1 of 2 open events"),
+        ("/?kind=stuck", ".empty", "No stuck events"),
+    ] {
+        page.go(&console, link).await;
+        page.expect(selector, text).await;
+    }
+    page.finish("console's old links").await;
 }

@@ -31,8 +31,17 @@ impl Console {
 
     /// Runs a subcommand as the page does, with these headers in place of the page's.
     pub(super) async fn run(&self, arguments: &[&str], headers: &[(&str, &str)]) -> (u16, String) {
+        self.post("/run", arguments, headers).await
+    }
+
+    pub(super) async fn post(
+        &self,
+        path: &str,
+        arguments: &[&str],
+        headers: &[(&str, &str)],
+    ) -> (u16, String) {
         let origin = format!("http://{}", self.host);
-        let mut request = Request::post("/run").body(Bytes::from(json!(arguments).to_string())).unwrap();
+        let mut request = Request::post(path).body(Bytes::from(json!(arguments).to_string())).unwrap();
         let own =
             [("content-type", "application/json"), ("origin", &origin), ("pushonce-token", &self.token)];
         for (name, value) in own.iter().chain(&[("host", &*self.host)]).chain(headers) {

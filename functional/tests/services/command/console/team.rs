@@ -69,7 +69,7 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
 
     let page = Page::blank(&[]).await;
     page.client.goto(&format!("http://{reader}/")).await.unwrap();
-    page.click("Inbox").await;
+    page.click("Events").await;
     page.expect(".row", "no template 1").await;
     assert_eq!(page.texts(".row-link").await, [5, 4, 3, 2, 1].map(|number| format!("payments:evt_{number}")));
     assert_eq!(page.texts("#operator, #mode").await, [READER, "Read-only"]);
@@ -79,7 +79,6 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     page.expect("dt", "content-type").await;
     page.expect("dt", "source").await;
     assert_eq!(page.texts(".heading button").await, ["Replay…"]);
-    page.click("evt_2").await;
     page.click("Show step values").await;
     page.expect(".steps pre", "9007199254740993").await;
     let origin = format!("http://{reader}");
@@ -95,7 +94,7 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     page.expect(".summary", "3 of 5 open events").await;
     page.click_first("#select-all").await;
     page.click_first("[aria-label='Select payments:evt_3']").await;
-    page.click("Replay 2…").await;
+    page.click_first("#selection .primary").await;
     page.click("Replay").await;
     page.expect("#replay .badge", "2 succeeded").await;
     page.expect(".summary", "1 of 3 open events").await;
@@ -104,7 +103,7 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     assert_eq!(google.audiences.lock().unwrap()[0], "shop");
     assert_eq!(shop.with_token.load(Ordering::SeqCst), 2);
 
-    page.click("Inbox").await;
+    page.click("Events").await;
     page.expect("#selection", "Select all 3").await;
     page.click_first("[aria-label='Select payments:evt_1']").await;
     page.click_first("[aria-label='Select payments:evt_5']").await;
@@ -114,7 +113,6 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     page.click("discarded").await;
     page.expect(".summary", "2 discarded events").await;
     page.search("evt_3").await;
-    page.click("payments:evt_3").await;
     page.click("Erase key…").await;
     page.click("Erase key").await;
     page.expect(".summary", "cancelled").await;
@@ -127,8 +125,8 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     let expected = [
         format!("console-denied {READER} keys erase"),
         format!("console-write {WRITER} replay"),
-        format!("console-write {WRITER} dead-letters discard"),
-        format!("console-write {WRITER} keys erase"),
+        format!("console-write {WRITER} discard"),
+        format!("console-write {WRITER} erase"),
     ];
     assert_eq!(writes.iter().map(summary).collect::<Vec<_>>(), expected);
     assert!(log.contains(letter("evt_4")["id"].as_str().unwrap()) && !log.contains("evt_"), "{log}");
@@ -177,9 +175,11 @@ async fn a_request_without_iaps_header_gets_nothing() {
         run(address, &["keys", "list"], &[("origin", "https://example.com"), (HEADER, &valid)]).await,
         403
     );
-    for forbidden in
-        [&["dead-letters", "show", "dl-1", "--data", "file"][..], &["replay", "--audience=other", "dl-1"]]
-    {
+    for forbidden in [
+        &["dead-letters", "show", "dl-1", "--data", "file"][..],
+        &["show", "dl-1", "--data=file"],
+        &["replay", "--audience=other", "dl-1"],
+    ] {
         assert_eq!(run(address, forbidden, &own).await, 403, "{forbidden:?}");
     }
 }

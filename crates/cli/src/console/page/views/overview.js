@@ -1,96 +1,99 @@
-// The first screen: what needs attention, by handler and grouped by error.
+// The first page: whether all is well, what fails, and what each handler has done.
 
-/** @import { Column, Failure, View } from '../types.ts' */
-/** @import { Scale } from '../chart.js' */
-import { chart, scaleOf, sparkline } from '../chart.js';
+/** @import { Column, EventRow, Handler, View } from '../types.ts' */
+import { chart, scaleOf } from '../chart.js';
 import { h } from '../dom.js';
-import {
-  KINDS,
-  describeCoverage,
-  firstSince,
-  groupBy,
-  groupHref,
-  readFailures,
-  scanForFailuresButton,
-} from '../failures.js';
-import { ago, count, number } from '../format.js';
-import { hrefWith } from '../router.js';
+import { describeCoverage, firstSince, groupBy, groupHref, readOpen, scanForFailuresButton } from '../events.js';
+import { count, formatTime, number, timestamp } from '../format.js';
+import { href } from '../router.js';
+import { statusBadge } from '../status.js';
 import { paginate, rowLink, table } from '../table.js';
-import { badge, clipped, emptyState, heading, pattern } from '../widgets.js';
+import { clipped, heading, pattern } from '../widgets.js';
 
-const TITLE = 'Needs attention';
-
-/** @param {Failure[]} failures @param {string | null} selected */
-function kindTiles(failures, selected) {
-  const byKind = groupBy(failures, (failure) => failure.kind);
-  const tiles = Object.entries(KINDS).map(([kind, { name, hint }]) => {
-    const [size, isSelected] = [byKind.get(kind)?.length ?? 0, kind === selected];
-    return h(
-      'a',
-      {
-        class: `tile ${kind}`,
-        href: hrefWith({ kind: isSelected ? null : kind }),
-        'aria-current': isSelected && 'true',
-      },
-      h('span', { class: 'name' }, name),
-      h('strong', { class: size ? null : 'soft' }, number(size)),
-      h('span', { class: 'hint soft' }, hint),
-    );
-  });
-  return h('nav', { class: 'tiles', 'aria-label': 'Filter by kind' }, ...tiles);
-}
-
-/** @param {Scale} scale @returns {Column<Failure[]>[]} */
-const groupColumns = (scale) => [
-  {
-    name: 'Error',
-    style: 'lead',
-    cell: ([first]) => rowLink(groupHref(first), first.pattern, ...pattern(first.pattern)),
-  },
+/** @type {Column<EventRow[]>[]} */
+const GROUP_COLUMNS = [
+  { name: 'Error', style: 'lead', cell: ([first]) => rowLink(groupHref(first), first.error ?? '', ...pattern(first.error ?? '')) },
+  { name: 'Handler', style: 'step', cell: ([first]) => clipped(first.consumer) },
   { name: 'Step', style: 'step', cell: ([first]) => clipped(first.step, 'mono soft') },
-  { name: 'Kind', style: 'state', cell: ([first]) => badge(first.kind, first.kind) },
-  { name: 'Keys', style: 'count', cell: (group) => h('strong', {}, number(group.length)) },
-  { name: 'Began', style: 'trend', cell: (group) => sparkline(group, scale) },
-  { name: 'First', style: 'when optional', cell: (group) => ago(firstSince(group)) },
-  { name: 'Last run', style: 'when', cell: ([first]) => ago(first.last_at) },
+  { name: 'Status', style: 'state', cell: ([first]) => statusBadge(first.event_status) },
+  { name: 'Events', style: 'count', cell: (group) => h('strong', {}, number(group.length)) },
+  { name: 'Since', style: 'when', cell: (group) => timestamp(firstSince(group)) },
 ];
 
-/** @param {Failure[]} failures @param {Scale} scale @param {URLSearchParams} params */
-function groupTable(failures, scale, params) {
-  const handlers = groupBy(failures, (failure) => failure.consumer);
-  const nameOf = (/** @type {Failure} */ { kind, step, pattern }) => JSON.stringify([kind, step, pattern]);
-  const groups = [...handlers.values()].flatMap((own) => [...groupBy(own, nameOf).values()]);
-  const { rows, pager, isPaged } = paginate(groups, params);
-  const sections = [...new Set(rows.map(([first]) => first.consumer))].map((consumer) => ({
-    heading: [
-      consumer ? h('a', { href: hrefWith({ consumer }) }, consumer) : 'No handler',
-      h('span', { class: 'soft' }, count(handlers.get(consumer)?.length ?? 0, 'failure')),
-    ],
-    rows: rows.filter(([first]) => first.consumer === consumer),
-  }));
-  return h('div', { class: 'card' }, table(groupColumns(scale), sections), isPaged && pager);
+/** @param {EventRow[]} failures @param {URLSearchParams} params */
+function groupTable(failures, params) {
+  const nameOf = (/** @type {EventRow} */ { consumer, event_status: status, step, pattern }) =>
+    JSON.stringify([consumer, status, step, pattern]);
+  const { rows, pager, isPaged } = paginate([...groupBy(failures, nameOf).values()], params);
+  return h('div', { id: 'failures', class: 'card' }, table(GROUP_COLUMNS, rows), isPaged && pager);
+}
+
+/** @param {Handler[]} handlers @param {EventRow[]} failures */
+function handlerTable(handlers, failures) {
+  const failed = groupBy(failures, (failure) => failure.consumer);
+  /** @param {string} name @param {(handler: Handler) => number} read @returns {Column<Handler>} */
+  const recent = (name, read) => ({
+    name,
+    style: 'count figure',
+    cell: (handler) => (handler.reported_at ? number(read(handler)) : '–'),
+  });
+  /** @param {number} size @param {string} to */
+  const link = (size, to) => (size ? h('a', { href: to }, number(size)) : h('span', { class: 'soft' }, '0'));
+  /** @type {Column<Handler>[]} */
+  const columns = [
+    {
+      name: 'Handler',
+      style: 'lead',
+      cell: ({ consumer }) => rowLink(href('events', { consumer }), consumer ?? '', consumer ?? 'No handler'),
+    },
+    {
+      name: 'Need attention',
+      style: 'count figure',
+      cell: ({ consumer }) => link(failed.get(consumer)?.length ?? 0, href('events', { consumer })),
+    },
+    {
+      name: 'Waiting',
+      style: 'count figure',
+      cell: ({ consumer, counts }) => link(counts.waiting ?? 0, href('events', { consumer, status: 'waiting' })),
+    },
+    recent('Succeeded', (handler) => handler.succeeded),
+    recent('Failed runs', (handler) => handler.failed),
+    recent('Duplicates', (handler) => handler.duplicates),
+    { name: 'Last success', style: 'when named', cell: (handler) => timestamp(handler.last_success_at) ?? 'none reported' },
+  ];
+  return h('div', { id: 'handlers', class: 'card' }, table(columns, handlers));
+}
+
+/** @param {Handler[]} handlers */
+function describeFreshness(handlers) {
+  const newest = Math.max(0, ...handlers.map((handler) => Date.parse(handler.reported_at ?? '') || 0));
+  const last = newest ? `the last did so at ${formatTime(new Date(newest))}` : 'none has done so yet';
+  return `Successes, failed runs and skipped duplicates are those of the last hour. An instance with traffic reports them once a minute, and ${last}.`;
 }
 
 /** @type {View} */
 export async function overview(context) {
-  const { params } = context;
-  const [kind, consumer] = [params.get('kind'), params.get('consumer')];
-  const all = await readFailures(context);
-  const ofHandler = all.filter((failure) => !consumer || failure.consumer === consumer);
-  const shown = ofHandler.filter((failure) => !kind || failure.kind === kind);
-  const handlers = new Set(shown.map((failure) => failure.consumer)).size;
+  const { failures, totals } = await readOpen(context);
+  const { handlers } = totals;
+  const sum = (/** @type {(handler: Handler) => number} */ read) => handlers.reduce((sum, own) => sum + read(own), 0);
+  const title = failures.length
+    ? `${count(failures.length, 'event')} need${failures.length === 1 ? 's' : ''} attention`
+    : 'Nothing needs attention';
+  const byStatus = [...groupBy(failures, (failure) => failure.event_status).values()];
+  const waiting = sum((handler) => handler.counts.waiting ?? 0);
   const summary = [
-    `${count(shown.length, 'open failure')} in ${consumer ?? count(handlers, 'handler')}`,
-    (kind || consumer) && h('a', { href: '#/' }, `Show all ${number(all.length)}`),
+    ...byStatus.map(([{ event_status: status }, ...rest]) =>
+      h('a', { href: href('events', { status }) }, statusBadge(status, `${number(rest.length + 1)} ${status}`)),
+    ),
+    waiting > 0 && h('a', { href: href('events', { status: 'waiting' }) }, statusBadge('waiting', `${number(waiting)} waiting`)),
   ];
-  const scale = scaleOf(shown);
   const content = [
-    heading({ title: TITLE, summary: all.length ? summary : undefined, actions: [scanForFailuresButton()] }),
-    h('div', { class: 'card' }, kindTiles(ofHandler, kind), shown.length > 0 && chart(shown, scale)),
-    shown.length
-      ? groupTable(shown, scale, params)
-      : emptyState(all.length ? 'No failure matches this filter' : 'Nothing needs attention'),
-    h('p', { class: 'soft small' }, describeCoverage()),
+    heading({ title, summary }),
+    failures.length > 0 && groupTable(failures, context.params),
+    handlers.length > 0 && handlerTable(handlers, failures),
+    h('p', { class: 'soft small' }, describeFreshness(handlers)),
+    failures.length > 0 && h('div', { class: 'card' }, chart(failures, scaleOf(failures))),
+    h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, describeCoverage()), scanForFailuresButton()),
   ];
-  return { title: TITLE, content };
+  return { title, content };
 }

@@ -3,7 +3,7 @@
 /** @import { Child, Column, Task, View } from '../types.ts' */
 import { readOne } from '../cli.js';
 import { changeButton } from '../dialog.js';
-import { ago, timestamp } from '../format.js';
+import { timestamp } from '../format.js';
 import { listing, stateTabs } from '../listing.js';
 import { href } from '../router.js';
 import { rowLink } from '../table.js';
@@ -18,7 +18,7 @@ const COLUMNS = [
   { name: 'Task', style: 'lead', cell: ({ task_id: id }) => rowLink(href('task', { id }), id, id) },
   { name: 'State', style: 'state', cell: ({ state, why }) => badge(why ?? state, TONES[state]) },
   { name: 'Type', style: 'wide soft', cell: (task) => clipped(task.task_type) },
-  { name: 'Updated', style: 'when', cell: (task) => ago(task.updated_at) },
+  { name: 'Updated', style: 'when', cell: (task) => timestamp(task.updated_at) },
 ];
 
 /** @type {View} */

@@ -1,18 +1,37 @@
-//! `pushonce keys purge`.
+//! `pushonce purge`.
 
+use clap::Args;
 use pushonce::inbox::Inbox;
 use serde_json::json;
 
-use crate::list::Limit;
 use crate::output::render;
 use crate::progress;
+use crate::rows::Limit;
 use crate::store::{StoreArgs, retry};
 use crate::{BoxError, Output};
 
 /// How many records one call deletes. The progress moves after each call.
 const BATCH: usize = 1000;
 
-pub(super) async fn purge(args: &StoreArgs, limit: &Limit) -> Result<Output, BoxError> {
+/// Deletes all expired records
+///
+/// This only saves space, because an expired key is free anyway. On Datastore and Firestore use a TTL policy instead,
+/// because a purge reads every record and each read is billed. Buckets can't be purged, so use a lifecycle rule.
+#[derive(Debug, Args)]
+pub(crate) struct Purge {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[command(flatten)]
+    limit: Limit,
+}
+
+impl Purge {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        purge(&self.store, &self.limit).await
+    }
+}
+
+pub(crate) async fn purge(args: &StoreArgs, limit: &Limit) -> Result<Output, BoxError> {
     let store = args.open()?;
     // A listing deletes the requests that are done.
     Inbox::new(&store).failures().await?;

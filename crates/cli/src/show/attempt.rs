@@ -1,4 +1,4 @@
-//! An attempt as `keys get` prints it.
+//! An attempt as `show` prints it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The signals that a key has, as `keys get` shows them.
+//! The signals that a key has.
 
 use chrono::{DateTime, Utc};
 use pushonce::document::time;
@@ -10,7 +10,7 @@ use crate::BoxError;
 use crate::output::format_time;
 
 #[derive(Debug, Serialize)]
-pub(super) struct SignalReport {
+pub(crate) struct SignalReport {
     name: String,
     sent_at: DateTime<Utc>,
 }

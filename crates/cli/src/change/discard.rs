@@ -1,0 +1,132 @@
+//! `pushonce discard`.
+
+use clap::Args;
+use futures_util::{StreamExt as _, stream};
+use pushonce::Store;
+use pushonce::dead_letter::{DiscardError, Discarded, Source};
+use pushonce::inbox::{EventStatus, Inbox, Summary};
+
+use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
+use crate::store::StoreArgs;
+use crate::target::{NO_REQUEST, Target};
+use crate::{BoxError, Output};
+
+/// Gives up on stored events, and deletes their data
+///
+/// For a key, it discards each of its stored events. A late copy of a dead letter is then skipped. The sender of an event
+/// that is only failing may still retry it, which `cancel` rules out.
+#[derive(Debug, Args)]
+#[command(after_long_help = HELP)]
+pub(crate) struct Discard {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[command(flatten)]
+    selection: Selection,
+    /// Only prints what would happen
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+const NOT_STORED: &str = "it has no stored request. To stop its sender's retries, use `pushonce cancel`.";
+
+impl Discard {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let store = self.store.open()?;
+        let events = match self.selection.resolve(&self.store, &store).await? {
+            Ok(targets) => into_events(&store, targets).await?,
+            Err(nothing) => return Ok(nothing),
+        };
+        let inbox = Inbox::new(&store);
+        let changes = stream::iter(events).map(async |event| match event {
+            Ok(event) => Box::pin(discard(&inbox, &event, self.dry_run)).await,
+            Err(refusal) => Ok(refusal),
+        });
+        print_all(self.store.json, changes.buffered(CONCURRENT_CHANGES)).await
+    }
+}
+
+/// A key stands for its open events, or else for whatever gives it its status.
+pub(crate) async fn into_events(
+    store: &Store,
+    targets: Vec<Target>,
+) -> Result<Vec<Result<Summary, Change>>, BoxError> {
+    let (inbox, mut events) = (Inbox::new(store), Vec::new());
+    let keys: Vec<_> = targets
+        .iter()
+        .filter(|target| matches!(target, Target::Key(_)))
+        .filter_map(Target::key)
+        .cloned()
+        .collect();
+    let requests = if keys.is_empty() { Vec::new() } else { inbox.requests_of(&keys).await? };
+    for target in targets {
+        let key = match target {
+            Target::Key(key) => key,
+            Target::Event(event) => {
+                events.push(Ok(*event));
+                continue;
+            }
+            Target::Unknown(text, why) => {
+                events.push(Err(Change::refusal((text, why))));
+                continue;
+            }
+        };
+        let before = events.len();
+        for request in requests.iter().filter(|request| request.named_key().as_ref() == Some(&key)) {
+            events.extend(inbox.event(&request.id).await?.map(Ok));
+        }
+        if events.len() == before {
+            let found = inbox.events_of(&key, |_| false).await?;
+            let unknown =
+                || Change::of_key(&key, &found).with(Outcome::Refused, "the store has nothing about it.");
+            events.push(found.summary().cloned().ok_or_else(unknown));
+        }
+    }
+    Ok(events)
+}
+
+pub(crate) async fn discard(inbox: &Inbox, event: &Summary, is_dry_run: bool) -> Result<Change, BoxError> {
+    let change = Change::of_event(event);
+    let Some(id) = &event.id else {
+        return Ok(match event.status {
+            status if status <= EventStatus::Waiting => change.with(Outcome::Refused, NOT_STORED),
+            status => change.with(Outcome::Refused, format!("it is {status}, and has no stored request.")),
+        });
+    };
+    // A discard that a crash has interrupted is finished by the next one.
+    if !is_dry_run {
+        match inbox.discard(id).await {
+            Err(busy @ DiscardError::InProgress { .. }) => {
+                return Ok(change.with(Outcome::Refused, format!("{busy}.")));
+            }
+            Err(error) => return Err(error.into()),
+            Ok(Discarded::Discarded(_)) => {}
+            Ok(Discarded::Redriven(_)) => {
+                return Ok(change.with(Outcome::Refused, "it was redriven, and stays as it is."));
+            }
+            Ok(Discarded::Unknown) => return Ok(change.with(Outcome::Refused, format!("{NO_REQUEST}."))),
+        }
+    }
+    if !event.is_open {
+        return Ok(
+            change.with(Outcome::Unchanged, format!("it is {} already: {}.", event.status, event.detail))
+        );
+    }
+    let source = event.failure.as_ref().and_then(|failure| Some(failure.request.as_ref()?.source));
+    let rest = match (event.status, source) {
+        (EventStatus::Running, _) => "Its run continues.",
+        (EventStatus::Stale, _) => "A copy is skipped as stale.",
+        (EventStatus::Done | EventStatus::Cancelled, _) => "A copy is skipped as a duplicate.",
+        _ if event.wait.is_some() => {
+            "Its timer does nothing, and a copy is skipped. Another event with its key would resume after its steps."
+        }
+        (EventStatus::Failing | EventStatus::Stuck, _) => {
+            "Its sender's retry still runs, unless you also use `pushonce cancel`."
+        }
+        (_, Some(Source::Handler | Source::Failures)) if event.key.is_some() => {
+            "A copy is skipped, and a new event with its key is listed instead of run, until `pushonce reset`."
+        }
+        (_, Some(Source::Attempts)) => "It can't be redriven any more.",
+        _ => "A copy is skipped.",
+    };
+    Ok(Change { deleted_requests: 1, ..change }.changed(is_dry_run, "discarded", rest))
+}

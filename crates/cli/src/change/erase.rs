@@ -1,0 +1,144 @@
+//! `pushonce erase`.
+
+use std::io::{self, Write as _};
+
+use clap::Args;
+use futures_util::stream;
+use pushonce::inbox::{Cancelled, Erased, Inbox, KeyEvents};
+use pushonce::{Key, Store};
+
+use super::cancel::predict;
+use super::{Change, HELP, Outcome, into_keys, print_all, step_names};
+use crate::key_text::display;
+use crate::store::StoreArgs;
+use crate::target::{self, Target};
+use crate::{BoxError, Output};
+
+/// Removes the attempts, steps, results and requests of keys
+///
+/// Each key stays, so that a late copy is still a duplicate, and an unfinished one is cancelled. It reads every record of
+/// the store, so name all keys at once. It is safe to repeat.
+#[derive(Debug, Args)]
+#[command(after_long_help = HELP)]
+pub(crate) struct Erase {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[arg(value_name = "TARGET", required = true, help = target::ABOUT)]
+    targets: Vec<String>,
+    /// Also deletes the keys themselves, so that a late copy runs again
+    #[arg(long)]
+    forget: bool,
+    /// Only prints what would happen
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+impl Erase {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let store = self.store.open()?;
+        let (mut keys, mut changes) = (Vec::new(), Vec::new());
+        for key in into_keys(Target::resolve_all(&self.store, &store, &self.targets).await?) {
+            match key {
+                Ok(key) => keys.push(key),
+                Err(unknown) => changes.push(Change::refusal(unknown)),
+            }
+        }
+        match self.dry_run {
+            _ if keys.is_empty() => {}
+            true => changes.extend(predict_all(&store, &keys, self.forget).await?),
+            false => {
+                changes
+                    .extend(erase(&store, &keys, self.forget).await?.into_iter().map(|(_, change)| change));
+            }
+        }
+        let output = print_all(self.store.json, stream::iter(changes.into_iter().map(Ok))).await?;
+        if !self.store.json {
+            write!(io::stdout(), "{}", describe_keyless(&store).await?)?;
+        }
+        Ok(output)
+    }
+}
+
+pub(crate) async fn erase(
+    store: &Store,
+    keys: &[Key],
+    forgets: bool,
+) -> Result<Vec<(Erased, Change)>, BoxError> {
+    let (inbox, mut changes) = (Inbox::new(store), Vec::new());
+    for key in keys {
+        changes.push(read(store, key).await?.1);
+    }
+    let erased = if forgets { inbox.forget(keys).await? } else { inbox.erase(keys).await? };
+    let describe = |(erased, change): (Erased, Change)| {
+        let mut change =
+            describe(Change { deleted_requests: erased.requests, ..change }, erased.found, forgets, false);
+        if forgets && erased.has_record && erased.found != Cancelled::Running {
+            change.detail +=
+                " This store or role can't delete, so the key's text stays until its empty record expires.";
+        }
+        if let earlier @ [_, ..] = &earlier_keys(&erased)[..] {
+            change.detail += &format!(
+                " Its event is still stored under another key rule, so also erase {}.",
+                earlier.join(", ")
+            );
+            change.is_partial = true;
+        }
+        (erased, change)
+    };
+    Ok(erased.into_iter().zip(changes).map(describe).collect())
+}
+
+async fn predict_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Change>, BoxError> {
+    let (requests, mut changes) = (Inbox::new(store).requests_of(keys).await?, Vec::new());
+    for key in keys {
+        let (found, change) = read(store, key).await?;
+        let deleted_requests =
+            requests.iter().filter(|request| request.named_key().as_ref() == Some(key)).count();
+        let found = match predict(&found) {
+            Cancelled::NotBegun if deleted_requests > 0 => Cancelled::Unfinished,
+            Cancelled::NotBegun if found.stored.is_some() => Cancelled::AlreadyDone,
+            found => found,
+        };
+        changes.push(describe(Change { deleted_requests, ..change }, found, forgets, true));
+    }
+    Ok(changes)
+}
+
+async fn read(store: &Store, key: &Key) -> Result<(KeyEvents, Change), BoxError> {
+    let found = Inbox::new(store).events_of(key, |_| false).await?;
+    let change = Change {
+        deleted_steps: step_names(store, key, found.stored.as_ref()).await,
+        ..Change::of_key(key, &found)
+    };
+    Ok((found, change))
+}
+
+fn describe(change: Change, found: Cancelled, forgets: bool, is_dry_run: bool) -> Change {
+    let (done, rest) = match found {
+        Cancelled::NotBegun => {
+            return change
+                .with(Outcome::Refused, "it has nothing stored. `pushonce show` checks its spelling.");
+        }
+        Cancelled::Running => {
+            ("erased and cancelled", "An upload or a run may be in flight: erase it again in 30 seconds.")
+        }
+        _ if forgets => ("erased and forgotten", "A late copy may run again, from its first step."),
+        Cancelled::AlreadyDone => ("erased", "Late copies are skipped until its TTL ends."),
+        _ => ("erased and cancelled", "Its events are skipped as duplicates for another TTL."),
+    };
+    Change { is_partial: found == Cancelled::Running, ..change }.changed(is_dry_run, done, rest)
+}
+
+pub(crate) fn earlier_keys(erased: &Erased) -> Vec<String> {
+    erased.earlier_keys.iter().map(|key| display(key.consumer().as_str(), key.text())).collect()
+}
+
+pub(crate) async fn describe_keyless(store: &Store) -> Result<String, BoxError> {
+    let failures = Inbox::new(store).without_sweeping().failures().await?.found;
+    Ok(match failures.iter().filter(|failure| failure.key.is_none()).count() {
+        0 => String::new(),
+        keyless => {
+            format!("Stored events without a key were not searched: `pushonce list` shows {keyless}.\n")
+        }
+    })
+}

@@ -1,0 +1,212 @@
+//! `cancel`, `discard`, `reset` and `erase`, and the report that they share.
+
+pub(crate) mod cancel;
+pub(crate) mod discard;
+pub(crate) mod erase;
+pub(crate) mod reset;
+
+use std::io::{self, Write as _};
+
+use clap::Args;
+use futures_util::{Stream, TryStreamExt as _};
+use pushonce::inbox::{EventStatus, Inbox, KeyEvents, Summary};
+use pushonce::store::Stored;
+use pushonce::{Key, Store};
+use serde::Serialize;
+
+use crate::event_row::name_of;
+use crate::filter::Filter;
+use crate::key_text::display;
+use crate::output::{escape, line, unless_closed};
+use crate::store::StoreArgs;
+use crate::target::{self, Target, refuse_unknown_consumer};
+use crate::{BoxError, Output};
+
+const CONCURRENT_CHANGES: usize = 8;
+const MAX_NAMED_STEPS: usize = 10;
+
+const HELP: &str = "\
+With --json it prints one object per line:
+  outcome         changed, would-change, unchanged (it was so already), refused
+  consumer, key, display, id
+  previous_status, deleted_steps, deleted_requests
+  detail          what it did, and what can still run
+
+Exit codes: 0 success; 1 something was refused, is unknown or is left to do; 2 an error.";
+
+/// The targets of a command that also takes filters.
+#[derive(Debug, Args)]
+struct Selection {
+    #[arg(value_name = "TARGET", required_unless_present = "all", help = target::ABOUT)]
+    targets: Vec<String>,
+    /// Takes every failure that matches the filters; waiting events only with --status waiting
+    #[arg(long, conflicts_with = "targets")]
+    all: bool,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+impl Selection {
+    /// The error is the output of a filter that matches nothing.
+    async fn resolve(
+        &self,
+        args: &StoreArgs,
+        store: &Store,
+    ) -> Result<Result<Vec<Target>, Output>, BoxError> {
+        match (self.all, self.filter.is_empty()) {
+            (false, true) => return Ok(Ok(Target::resolve_all(args, store, &self.targets).await?)),
+            (false, false) => return Err("filters need --all instead of targets".into()),
+            (true, true) => return Err("--all needs a filter, such as --consumer or --status".into()),
+            (true, false) => {}
+        }
+        let inbox = Inbox::new(store).without_sweeping();
+        let mut found = match self.filter.statuses.is_empty() {
+            true => self.filter.failures(&inbox).await?,
+            false => self.filter.events(&inbox, usize::MAX, 0).await?.found,
+        };
+        found.retain(|event| event.is_open || event.failure.is_some());
+        if found.is_empty() {
+            let text = if args.json { "" } else { "No open event matches.\n" }.to_owned();
+            let refusal = refuse_unknown_consumer(store, &self.filter).await?;
+            return Ok(Err(refusal.unwrap_or(Output { text, refused: false })));
+        }
+        Ok(Ok(found.into_iter().map(|event| Target::Event(Box::new(event))).collect()))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Outcome {
+    Changed,
+    WouldChange,
+    Unchanged,
+    Refused,
+}
+
+/// What a command has done to one target. Scripts depend on the names of these fields.
+#[derive(Debug, Serialize)]
+pub(crate) struct Change {
+    pub(crate) outcome: Outcome,
+    consumer: Option<String>,
+    key: Option<String>,
+    display: String,
+    id: Option<String>,
+    previous_status: Option<&'static str>,
+    deleted_steps: Vec<String>,
+    deleted_requests: usize,
+    detail: String,
+    /// Whether the command must be repeated, or another one must follow.
+    #[serde(skip)]
+    is_partial: bool,
+}
+
+impl Change {
+    fn refusal((display, detail): (String, String)) -> Self {
+        Self {
+            outcome: Outcome::Refused,
+            consumer: None,
+            key: None,
+            display,
+            id: None,
+            previous_status: None,
+            deleted_steps: Vec::new(),
+            deleted_requests: 0,
+            detail: format!("{detail}."),
+            is_partial: false,
+        }
+    }
+
+    fn of_key(key: &Key, found: &KeyEvents) -> Self {
+        Self {
+            consumer: Some(key.consumer().to_string()),
+            key: Some(key.text().to_owned()),
+            previous_status: found.summary().map(|event| event.status.name()),
+            ..Self::refusal((display(key.consumer().as_str(), key.text()), String::new()))
+        }
+    }
+
+    fn of_event(event: &Summary) -> Self {
+        Self {
+            consumer: event.consumer.clone(),
+            key: event.key.as_ref().map(|key| key.text().to_owned()),
+            id: event.id.clone(),
+            previous_status: Some(event.status.name()),
+            ..Self::refusal((name_of(event), String::new()))
+        }
+    }
+
+    fn with(self, outcome: Outcome, detail: impl Into<String>) -> Self {
+        Self { outcome, detail: detail.into(), ..self }
+    }
+
+    /// Begins the detail with `done`, such as "cancelled", and with what is deleted.
+    fn changed(self, is_dry_run: bool, done: &str, rest: &str) -> Self {
+        let was = self
+            .previous_status
+            .map(|status| format!(" (it {} {status})", if is_dry_run { "is" } else { "was" }));
+        let deleted = [
+            (!self.deleted_steps.is_empty()).then(|| name_steps(&self.deleted_steps)),
+            (self.deleted_requests > 0).then(|| count(self.deleted_requests, "stored request")),
+        ];
+        let deleted = match deleted.into_iter().flatten().collect::<Vec<_>>().join(" and ") {
+            deleted if deleted.is_empty() => deleted,
+            deleted => format!(" {} {deleted}.", if is_dry_run { "It would delete" } else { "Deleted" }),
+        };
+        let (outcome, tense) =
+            if is_dry_run { (Outcome::WouldChange, "would be ") } else { (Outcome::Changed, "") };
+        self.with(outcome, format!("{tense}{done}{}.{deleted} {rest}", was.unwrap_or_default()))
+    }
+
+    pub(crate) fn is_refused(&self) -> bool {
+        self.outcome == Outcome::Refused || self.is_partial
+    }
+
+    pub(crate) fn text(&self) -> String {
+        format!("{}: {}\n", self.display, escape(&self.detail))
+    }
+}
+
+/// Prints each change when it is made, so that an error doesn't hide those before it.
+async fn print_all(
+    json: bool,
+    changes: impl Stream<Item = Result<Change, BoxError>>,
+) -> Result<Output, BoxError> {
+    let (mut changes, mut refused) = (Box::pin(changes), false);
+    while let Some(change) = changes.try_next().await? {
+        refused |= change.is_refused();
+        let text = if json { line(&change)? } else { change.text() };
+        // Without a reader, the remaining targets are still changed.
+        let _ = unless_closed(io::stdout().write_all(text.as_bytes()))?;
+    }
+    Ok(Output { text: String::new(), refused })
+}
+
+/// Each key once, in the order of the targets.
+fn into_keys(targets: Vec<Target>) -> Vec<Result<Key, (String, String)>> {
+    let mut seen = std::collections::HashSet::new();
+    let mut keys: Vec<_> = targets.into_iter().map(Target::into_key).collect();
+    keys.retain(|key| key.as_ref().ok().is_none_or(|key| seen.insert(key.clone())));
+    keys
+}
+
+/// The names of a key's recorded steps. Unreadable ones must not keep an operator from acting.
+async fn step_names(store: &Store, key: &Key, stored: Option<&Stored>) -> Vec<String> {
+    let Some(stored) = stored else { return Vec::new() };
+    store.steps(key, &stored.record).await.unwrap_or_default().into_iter().map(|step| step.name).collect()
+}
+
+fn own_status(found: &KeyEvents) -> Option<EventStatus> {
+    found.own.as_ref().map(|own| own.status)
+}
+
+fn name_steps(names: &[String]) -> String {
+    match names {
+        [name] => format!("the step `{name}`"),
+        _ if names.len() > MAX_NAMED_STEPS => count(names.len(), "step"),
+        _ => format!("the steps `{}`", names.join("`, `")),
+    }
+}
+
+fn count(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,106 @@
+// The events that aren't over, from the index and from the last scan, and the groups of their failures.
+
+/** @import { Context, EventRow, Named, Totals } from './types.ts' */
+import { readCached } from './cache.js';
+import { readRows } from './cli.js';
+import { byId } from './dom.js';
+import { count } from './format.js';
+import { href, keyArgument } from './router.js';
+import { scanButton } from './scan.js';
+import { settings } from './settings.js';
+
+/** It doesn't count failures. */
+export const FIRST_LIMIT = settings.live ? 1000 : 200;
+
+/**
+ * What the last scan found that the index doesn't have. `null` before a scan.
+ * @type {Map<string, EventRow> | null}
+ */
+let unindexed = null;
+
+/** @param {Named} named */
+const identify = (named) => (named.key === null ? named.display : keyArgument(named));
+
+/** @param {EventRow} event */
+export const isListedAsFailure = (event) => event.pattern !== undefined;
+
+/** @param {Context} context @param {string[]} [filters] */
+export async function readList(context, filters = [], limit = FIRST_LIMIT) {
+  /** @type {(EventRow | { totals: Totals })[]} */
+  const lines = await readCached(['list', '--totals', `--limit=${limit}`, ...filters], context);
+  const last = lines.at(-1);
+  if (!last || !('totals' in last)) throw new Error('The list has ended early.');
+  if (last.totals.has_tasks) byId('tasks').hidden = false;
+  return { rows: lines.filter((line) => 'display' in line), totals: last.totals };
+}
+
+/**
+ * Failures come first, the newest at the top.
+ * @param {Context} context
+ */
+export async function readOpen(context) {
+  const { rows, totals } = await readList(context);
+  const [indexed, others] = [rows.filter(isListedAsFailure), rows.filter((row) => !isListedAsFailure(row))];
+  indexed.forEach(forgetScanned);
+  const time = (/** @type {EventRow} */ failure) => Date.parse(failure.last_at ?? '') || 0;
+  const failures = [...indexed, ...(unindexed?.values() ?? [])].sort((a, b) => time(b) - time(a));
+  return { failures, others, totals };
+}
+
+/**
+ * No refresh would notice that a failure from a scan is resolved.
+ * @param {Named} named
+ */
+export function forgetScanned(named) {
+  unindexed?.delete(identify(named));
+}
+
+/** @param {EventRow} failure */
+export const isFromScan = (failure) => unindexed?.has(identify(failure)) ?? false;
+
+export function describeCoverage() {
+  return unindexed
+    ? `The last scan added ${count(unindexed.size, 'failure')} that the index doesn't have.`
+    : 'Crashed runs without a stored request are not in the index of failures. A scan finds them.';
+}
+
+export function scanForFailuresButton() {
+  return scanButton(async (options) => {
+    const list = ['list', '--totals', '--limit=0'];
+    const read = async (/** @type {string[]} */ args) =>
+      /** @type {EventRow[]} */ (await readRows(args, options)).filter(isListedAsFailure);
+    const [found, indexed] = [await read([...list, '--scan', '--progress']), await read(list)];
+    unindexed = new Map(found.map((failure) => [identify(failure), failure]));
+    indexed.forEach(forgetScanned);
+  });
+}
+
+/** @param {EventRow} failure */
+export const groupHref = ({ consumer, event_status: status, step, pattern }) =>
+  href('events', { consumer, status, step, pattern });
+
+/**
+ * Keeps the order, both of the groups and within them.
+ * @param {EventRow[]} events
+ * @param {(event: EventRow) => string | null} nameOf
+ */
+export function groupBy(events, nameOf) {
+  /** @type {Map<string | null, EventRow[]>} */
+  const groups = new Map();
+  for (const event of events) {
+    const name = nameOf(event);
+    const group = groups.get(name);
+    if (group) group.push(event);
+    else groups.set(name, [event]);
+  }
+  return groups;
+}
+
+/**
+ * When the first of them began.
+ * @param {EventRow[]} events
+ */
+export function firstSince(events) {
+  const first = events.reduce((first, { since }) => (since ? Math.min(first, Date.parse(since)) : first), Infinity);
+  return Number.isFinite(first) ? new Date(first).toISOString() : null;
+}

@@ -1,0 +1,19 @@
+// The statuses of `pushonce list`, the most urgent first.
+
+/** @import { Status } from './types.ts' */
+import { badge } from './widgets.js';
+
+/** @type {Status[]} */
+export const FAILURES = ['dead-lettered', 'lost', 'incomplete', 'stuck', 'failing'];
+/** @type {Status[]} */
+export const STATUSES = [...FAILURES, 'running', 'waiting', 'stale', 'done', 'cancelled', 'discarded'];
+
+/** @type {Partial<Record<Status, string>>} */
+const TONES = { running: 'busy', waiting: 'busy', done: 'good' };
+
+/** @param {Status | null} status @param {string} [text] */
+export const statusBadge = (status, text = status ?? 'no status') =>
+  badge(text, status ? (TONES[status] ?? status) : '');
+
+/** @param {string | null} status */
+export const isFailure = (status) => FAILURES.some((failure) => failure === status);

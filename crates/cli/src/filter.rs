@@ -1,0 +1,146 @@
+//! The filters that `failures`, `list`, `replay`, `cancel` and `discard` share.
+
+use chrono::{DateTime, NaiveDate, NaiveDateTime, Utc};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use pushonce::inbox::{EventStatus, Events, Inbox, Query, Summary};
+
+use crate::failures::pattern::{contains, pattern};
+use crate::output::print_error;
+use crate::scan::Scan;
+use crate::{BoxError, duration};
+
+pub(crate) const SCAN_HINT: &str = "--scan also finds crashed runs without a stored request.";
+
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+pub(crate) struct Filter {
+    /// Only events of this consumer
+    #[arg(long, value_name = "NAME")]
+    pub(crate) consumer: Option<String>,
+    /// Only events with one of these statuses
+    #[arg(long = "status", value_name = "STATUS", value_delimiter = ',', value_parser = parse_status())]
+    pub(crate) statuses: Vec<EventStatus>,
+    #[command(flatten)]
+    pub(crate) details: Details,
+}
+
+/// The part of a [`Filter`] that `keys list` has too.
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+pub(crate) struct Details {
+    /// Only failures whose error contains this text, in any case; * stands for anything
+    #[arg(long, value_name = "TEXT")]
+    error: Option<String>,
+    /// Only events that fail or wait in this step
+    #[arg(long, value_name = "NAME")]
+    step: Option<String>,
+    /// Only events with a run since this time: 2h (ago), 2026-01-31 or 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "WHEN", value_parser = parse_time)]
+    since: Option<DateTime<Utc>>,
+    /// Only events that began before this time
+    #[arg(long, value_name = "WHEN", value_parser = parse_time)]
+    until: Option<DateTime<Utc>>,
+    #[command(flatten)]
+    pub(crate) scan: Scan,
+}
+
+impl Details {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.error.is_none() && self.step.is_none() && self.since.is_none() && self.until.is_none()
+    }
+}
+
+impl Filter {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.consumer.is_none() && self.statuses.is_empty() && self.details.is_empty()
+    }
+
+    /// The failures that match, newest first.
+    pub(crate) async fn failures(&self, inbox: &Inbox) -> Result<Vec<Summary>, BoxError> {
+        let is_no_failure =
+            |status: &&EventStatus| !status.needs_attention() && **status != EventStatus::Stale;
+        if let Some(status) = self.statuses.iter().find(is_no_failure) {
+            return Err(format!("`{status}` is no failure: use `pushonce list --status {status}`").into());
+        }
+        let listed = match self.details.scan.is_wanted() {
+            true => inbox.scan(self.details.scan.show_progress()).await?,
+            false => inbox.failures().await?,
+        };
+        listed.unreadable.iter().for_each(|error| print_error(error));
+        Ok(listed.found.into_iter().map(Summary::from).filter(|failure| self.matches(failure)).collect())
+    }
+
+    /// All failures that match, and up to `limit` other events. Without `--status`, those are the running and waiting
+    /// ones. Unless it scans, it reads up to `max_records` for closed keys.
+    pub(crate) async fn events(
+        &self,
+        inbox: &Inbox,
+        limit: usize,
+        max_records: usize,
+    ) -> Result<Events, BoxError> {
+        let (filter, scans) = (self.clone(), self.details.scan.is_wanted());
+        let has_no_index =
+            |status: &EventStatus| !status.needs_attention() && *status != EventStatus::Waiting;
+        let is_wanted = move |event: &Summary| {
+            let is_open = event.failure.is_some() || event.status <= EventStatus::Waiting;
+            (is_open || !filter.statuses.is_empty()) && filter.matches(event)
+        };
+        let max_records = match self.statuses.iter().any(has_no_index) {
+            true if scans => usize::MAX,
+            true => max_records,
+            false => 0,
+        };
+        let query = Query { is_wanted: Box::new(is_wanted), limit, scans, max_records };
+        let events = inbox.events(query, self.details.scan.show_progress()).await?;
+        events.unreadable.iter().for_each(|error| print_error(error));
+        Ok(events)
+    }
+
+    /// What a list of failures may have left out.
+    pub(crate) fn coverage(&self) -> String {
+        if self.details.scan.is_wanted() { String::new() } else { format!("{SCAN_HINT}\n") }
+    }
+
+    pub(crate) fn no_failure(&self) -> String {
+        let verdict = if self.is_empty() { "Nothing needs attention." } else { "No open failure matches." };
+        format!("{verdict}\n{}", self.coverage())
+    }
+
+    fn matches(&self, event: &Summary) -> bool {
+        let Details { error, step, since, until, .. } = &self.details;
+        let has_error = |wanted: &String| {
+            event.failure.is_some()
+                && (contains(&event.detail, wanted)
+                    || contains(&pattern(&event.detail, event.key.as_ref()), wanted))
+        };
+        (self.consumer.is_none() || event.consumer == self.consumer)
+            && (self.statuses.is_empty() || self.statuses.contains(&event.status))
+            && error.as_ref().is_none_or(has_error)
+            && (step.is_none() || event.step == *step)
+            && since.is_none_or(|since| event.last_at >= Some(since))
+            && until.is_none_or(|until| event.since < Some(until))
+    }
+}
+
+pub(crate) fn status_named(name: &str) -> Option<EventStatus> {
+    EventStatus::ALL.iter().copied().find(|status| status.name() == name)
+}
+
+fn parse_status() -> impl TypedValueParser<Value = EventStatus> {
+    let names = EventStatus::ALL.iter().map(|status| status.name());
+    PossibleValuesParser::new(names).try_map(|name| status_named(&name).ok_or("no status"))
+}
+
+/// Takes the times that the CLI prints too. One without an offset is in UTC.
+fn parse_time(text: &str) -> Result<DateTime<Utc>, &'static str> {
+    let text = text.trim();
+    let ago = || Utc::now().checked_sub_signed(chrono::Duration::from_std(duration::parse(text).ok()?).ok()?);
+    let plain = text.trim_end_matches("UTC").trim_end().replacen('T', " ", 1);
+    let local = ["%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M"]
+        .iter()
+        .find_map(|format| NaiveDateTime::parse_from_str(&plain, format).ok());
+    let local = local.or_else(|| plain.parse::<NaiveDate>().ok()?.and_hms_opt(0, 0, 0));
+    (DateTime::parse_from_rfc3339(text).ok().map(|time| time.to_utc()))
+        .or(local.map(|time| time.and_utc()))
+        .or_else(ago)
+        .ok_or("expected a time such as 2h (ago), 2026-01-31 or 2026-01-31T12:00:00Z")
+}

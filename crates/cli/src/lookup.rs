@@ -1,0 +1,172 @@
+//! Looks for a key or an event by any text that an operator may have of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+use pushonce::dead_letter::DeadLetterEntry;
+use pushonce::inbox::{EventState, Inbox, Unfinished};
+use pushonce::store::{Filter, Page, Stored};
+use pushonce::{Consumer, Key, KeyInLogs, Store};
+use pushonce_core::__private::{KeyHistory, event_name};
+use pushonce_core::key::split;
+
+use crate::BoxError;
+use crate::key_text::{display, full_readings, readings};
+use crate::scan::{Scan, parse_key};
+use crate::store::{StoreArgs, retry};
+
+/// How many records are read without a scan. They are all of a small store.
+const SAMPLE_SIZE: usize = 1000;
+const BILLED_SAMPLE_SIZE: usize = 200;
+
+const NO_RECORD: &str = "No record has this key or event id, and every record was read. An event under a business key \
+    may still have run, because a key doesn't remember each of its events: search for that key. Only the log has an \
+    event that was rejected without being stored, or whose record has expired.";
+
+pub(crate) fn sample_size(args: &StoreArgs) -> usize {
+    if args.bills_reads() { BILLED_SAMPLE_SIZE } else { SAMPLE_SIZE }
+}
+
+pub(crate) struct Lookup<'a> {
+    /// A key as it is displayed or logged, any of its parts, an event's id, or a request's id.
+    pub(crate) text: &'a str,
+    /// How many similar keys to find.
+    pub(crate) limit: usize,
+    pub(crate) scan: &'a Scan,
+}
+
+#[derive(Default)]
+pub(crate) struct Hits {
+    /// The readings of the text, under any consumer.
+    texts: Vec<Key>,
+    /// Keys that have this text, or an event with this id.
+    pub(crate) exact: BTreeMap<Key, Stored>,
+    pub(crate) similar: BTreeMap<Key, Stored>,
+    pub(crate) events: Vec<(DeadLetterEntry, EventState)>,
+    consumers: BTreeSet<Consumer>,
+    /// Whether every record was read.
+    pub(crate) is_complete: bool,
+}
+
+impl Hits {
+    /// What to say if there is no exact one.
+    pub(crate) fn verdict(&self) -> String {
+        let verdict = if self.is_complete { NO_RECORD.to_owned() } else { unknown(&self.consumers) };
+        if self.similar.is_empty() { verdict } else { format!("{verdict} These keys only contain the text.") }
+    }
+}
+
+impl Lookup<'_> {
+    pub(crate) async fn run(&self, args: &StoreArgs, store: &Store) -> Result<Hits, BoxError> {
+        if self.text.trim().is_empty() {
+            return Err("the text to find is blank".into());
+        }
+        let (texts, named) = (readings(&Consumer::default(), self.text), full_readings(self.text));
+        let mut hits = Hits { texts, exact: read_all(store, named).await?, ..Hits::default() };
+        if self.scan.is_wanted() {
+            let visit = |shown: &str, stored: &Stored| {
+                self.examine(shown, stored, &mut hits);
+                Ok(())
+            };
+            self.scan.run(store, visit).await?;
+            hits.is_complete = true;
+            self.search_inbox(store, usize::MAX, &mut hits).await?;
+        } else if hits.exact.is_empty() {
+            self.search_keys(store, sample_size(args), &mut hits).await?;
+            // A large inbox must not delay the answer once a key is found.
+            let pages = if hits.exact.is_empty() { usize::MAX } else { 1 };
+            self.search_inbox(store, pages, &mut hits).await?;
+        }
+        hits.similar.retain(|key, _| !hits.exact.contains_key(key));
+        Ok(hits)
+    }
+
+    /// Looks for the whole text under each consumer that is known.
+    async fn search_keys(&self, store: &Store, limit: usize, hits: &mut Hits) -> Result<(), BoxError> {
+        let filter = Filter::default();
+        let first_page = Page { after: None, limit };
+        let (sample, registered) =
+            tokio::try_join!(retry(async || store.list(&filter, &first_page).await), store.consumers())?;
+        for found in &sample.found {
+            found.stored.iter().for_each(|stored| self.examine(&found.key, stored, hits));
+        }
+        hits.is_complete = sample.next.is_none() && sample.found.iter().all(|found| found.stored.is_ok());
+        hits.consumers.extend(registered);
+        let keys = hits.consumers.iter().flat_map(|consumer| readings(consumer, self.text)).collect();
+        hits.exact.extend(read_all(store, keys).await?);
+        Ok(())
+    }
+
+    async fn search_inbox(&self, store: &Store, pages: usize, hits: &mut Hits) -> Result<(), BoxError> {
+        let Unfinished { events, mut failed_under, all_keys } =
+            Inbox::new(store).search(self.text.trim(), pages).await?;
+        failed_under.extend(events.iter().filter_map(|(event, _)| event.named_key()));
+        failed_under.extend(all_keys.iter().filter(|key| self.is_hash_of(key)).cloned());
+        for key in &all_keys {
+            if hits.consumers.insert(key.consumer().clone()) {
+                failed_under.extend(readings(key.consumer(), self.text));
+            }
+        }
+        let similar = all_keys.into_iter().filter(|key| self.matches(key)).take(self.limit).collect();
+        let (exact, similar) = tokio::try_join!(read_all(store, failed_under), read_all(store, similar))?;
+        hits.exact.extend(exact);
+        hits.similar.extend(similar);
+        // A key that is the event's id says it all. Another may be done through other work.
+        let stands_for = |key: Key| key.text() == self.text.trim() && hits.exact.contains_key(&key);
+        let events = events.into_iter().filter(|(event, _)| !event.named_key().is_some_and(stands_for));
+        hits.events = events.collect();
+        Ok(())
+    }
+
+    fn examine(&self, shown: &str, stored: &Stored, hits: &mut Hits) {
+        let Some(key) = parse_key(shown) else { return };
+        hits.consumers.insert(key.consumer().clone());
+        if self.has_event(stored)
+            || self.is_hash_of(&key)
+            || hits.texts.iter().any(|own| own.text() == key.text())
+        {
+            hits.exact.insert(key, stored.clone());
+        } else if self.matches(&key) && hits.similar.len() < self.limit {
+            hits.similar.insert(key, stored.clone());
+        }
+    }
+
+    /// Whether an event with this id has run under the key.
+    fn has_event(&self, Stored { record, .. }: &Stored) -> bool {
+        let id = self.text.trim();
+        let message = record.receipt.as_ref().and_then(|receipt| receipt.message.as_deref());
+        if message.is_some_and(|own| own == id || split(own).is_some_and(|parts| parts.contains(&id))) {
+            return true;
+        }
+        record.may_have_requests() && KeyHistory::of(record).has_run(&event_name(id))
+    }
+
+    /// Whether the text is the key's hash in the log.
+    fn is_hash_of(&self, key: &Key) -> bool {
+        let wanted = self.text.trim().to_lowercase();
+        wanted.contains('#')
+            && key.clone().in_logs(KeyInLogs::Hashed).to_string().to_lowercase().ends_with(&wanted)
+    }
+
+    /// Whether the key has each word of the text.
+    fn matches(&self, key: &Key) -> bool {
+        let wanted = self.text.trim().to_lowercase();
+        let shown = display(key.consumer().as_str(), key.text()).to_lowercase();
+        wanted.trim_end_matches('…').split_whitespace().all(|word| shown.contains(word))
+    }
+}
+
+fn unknown(consumers: &BTreeSet<Consumer>) -> String {
+    let names = consumers.iter().map(Consumer::as_str).collect::<Vec<_>>().join(", ");
+    format!(
+        "Unknown. It is neither an unfinished event nor a whole key of these consumers: {names}. Only a scan \
+         (--scan) can tell whether it ran under another key."
+    )
+}
+
+async fn read_all(store: &Store, keys: Vec<Key>) -> Result<BTreeMap<Key, Stored>, BoxError> {
+    let read = async |key: Key| {
+        Ok::<_, BoxError>(retry(async || store.read(&key).await).await?.map(|stored| (key, stored)))
+    };
+    Ok(try_join_all(keys.into_iter().map(read)).await?.into_iter().flatten().collect())
+}

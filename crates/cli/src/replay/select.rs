@@ -1,0 +1,161 @@
+//! Chooses the requests of a replay.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use pushonce::__private::letters::Marker;
+use pushonce::dead_letter::{DeadLetterEntry, Source};
+use pushonce::inbox::{Inbox, Waiting};
+use pushonce::{Key, Store};
+
+use super::Replay;
+use crate::failures::failure::{Failure, Kind};
+use crate::filter::Filter;
+use crate::{BoxError, target};
+
+const CORRECTED: &str = "another event with its key has other data, and whichever succeeds first closes the other: \
+    replay the right one by its id";
+
+/// A stored request, or a key that has none.
+#[derive(Default)]
+pub(super) struct Target {
+    pub(super) id: String,
+    pub(super) key: Option<Key>,
+    pub(super) is_stored: bool,
+    /// Why it must not run.
+    pub(super) refusal: Option<String>,
+    /// Whether it was acked behind another event of its key.
+    is_behind: bool,
+    /// The stored path, if the selection has read it.
+    path: Option<String>,
+}
+
+pub(super) fn check_one_path(targets: &[Target]) -> Result<(), &'static str> {
+    match targets.iter().filter_map(|target| target.path.as_ref()).collect::<BTreeSet<_>>().len() {
+        0 | 1 => Ok(()),
+        _ => Err(
+            "these requests came on different paths, and --path would merge them: add --consumer or another filter, or name their ids",
+        ),
+    }
+}
+
+pub(super) fn ids_that_share_a_key(targets: &[Target]) -> HashSet<String> {
+    let mut by_key = HashMap::<_, Vec<_>>::new();
+    for Target { id, key, .. } in targets.iter().filter(|target| target.key.is_some()) {
+        by_key.entry(key).or_default().push(id.clone());
+    }
+    by_key.into_values().filter(|ids| ids.len() > 1).flatten().collect()
+}
+
+impl Target {
+    fn of(request: &DeadLetterEntry) -> Self {
+        Self {
+            id: request.id.clone(),
+            key: request.named_key(),
+            is_stored: true,
+            refusal: None,
+            is_behind: request.source == Source::Duplicate,
+            path: request.route().map(|(_, path)| path.to_owned()),
+        }
+    }
+}
+
+/// Only the operator knows whether a rejected event or its correction should count.
+async fn refuse_corrected(inbox: &Inbox, targets: &mut [Target]) -> Result<(), BoxError> {
+    let keys: BTreeSet<_> =
+        targets.iter().filter(|target| target.is_behind).filter_map(|target| target.key.clone()).collect();
+    for key in keys {
+        let mut rivals: Vec<_> =
+            targets.iter_mut().filter(|target| target.key.as_ref() == Some(&key)).collect();
+        let ids: Vec<_> = rivals.iter().map(|target| &*target.id).collect();
+        if inbox.have_different_data(&ids).await? {
+            rivals.iter_mut().for_each(|target| target.refusal = Some(CORRECTED.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+impl Replay {
+    /// Also returns the kind of each matching failure that `--all` leaves out.
+    pub(super) async fn select(
+        &self,
+        store: &Store,
+        inbox: &Inbox,
+    ) -> Result<(Vec<Target>, Vec<Kind>), BoxError> {
+        if !self.all {
+            return Ok((self.select_named(store, inbox).await?, Vec::new()));
+        }
+        let (mut requests, mut skipped) = (Vec::new(), Vec::new());
+        for failure in self.filter.failures(inbox).await?.into_iter().filter_map(|event| event.failure) {
+            let (request, failure) = (failure.request.clone(), Failure::from(*failure));
+            match request.filter(|_| failure.can_replay()) {
+                Some(request) => requests.push((request.received_at, Target::of(&request))),
+                None => skipped.push(failure.kind),
+            }
+        }
+        requests.sort_by_key(|(received_at, _)| *received_at);
+        let mut targets: Vec<_> = requests.into_iter().map(|(_, target)| target).collect();
+        refuse_corrected(inbox, &mut targets).await?;
+        Ok((targets, skipped))
+    }
+
+    async fn select_named(&self, store: &Store, inbox: &Inbox) -> Result<Vec<Target>, BoxError> {
+        if self.filter != Filter::default() {
+            return Err("filters need --all instead of keys".into());
+        }
+        let named = target::Target::resolve_all(&self.store, store, &self.targets).await?;
+        let is_key = |named: &&target::Target| matches!(named, target::Target::Key(_));
+        let keys: Vec<_> = named.iter().filter(is_key).filter_map(target::Target::key).cloned().collect();
+        let requests = match self.from_start && !keys.is_empty() {
+            // A key doesn't name the events of its earlier work.
+            true => inbox.requests_of(&keys).await?,
+            false => inbox.current_requests_of(&keys).await?,
+        };
+        let mut targets = Vec::new();
+        for named in named {
+            match named {
+                target::Target::Unknown(id, why) => {
+                    targets.push(Target { id, refusal: Some(why), ..Target::default() });
+                }
+                target::Target::Event(event) => {
+                    targets.push(Target {
+                        id: event.id.unwrap_or_default(),
+                        key: event.key,
+                        ..Target::default()
+                    });
+                }
+                target::Target::Key(key) => {
+                    let own = requests.iter().filter(|request| request.named_key().as_ref() == Some(&key));
+                    let mut own: Vec<_> = own.map(Target::of).collect();
+                    refuse_corrected(inbox, &mut own).await?;
+                    if own.is_empty() {
+                        own.push(Target { id: Marker::of_key(&key).id, key: Some(key), ..Target::default() });
+                    }
+                    targets.extend(own);
+                }
+            }
+        }
+        Ok(targets)
+    }
+
+    /// The events whose timers still call the old path, which is that of the failures if there are any.
+    pub(super) async fn select_waiting(
+        &self,
+        inbox: &Inbox,
+        path: &str,
+        failures: &[Target],
+    ) -> Result<Vec<Target>, BoxError> {
+        let convert = |Waiting { key, request, .. }| {
+            let path = request.route().map(|(_, path)| path.to_owned());
+            Target { id: request.id, key: Some(key), is_stored: true, path, ..Target::default() }
+        };
+        let mut waiting = inbox.next_waiting(self.filter.consumer.as_deref(), usize::MAX, convert).await?;
+        let old = failures.iter().find_map(|failure| failure.path.as_deref()).filter(|old| *old != path);
+        let listed: HashSet<_> = failures.iter().map(|failure| &failure.id).collect();
+        waiting.retain(|target| {
+            target.path.as_deref().is_some_and(|own| own != path && old.is_none_or(|old| old == own))
+                && !listed.contains(&target.id)
+        });
+        check_one_path(&waiting)?;
+        Ok(waiting)
+    }
+}

@@ -1,0 +1,141 @@
+//! Prints lists page by page, as a table or as one JSON object per line.
+
+use std::io::{self, Write as _};
+use std::ops::ControlFlow;
+
+use clap::Args;
+use indicatif::ProgressBar;
+use pushonce::store::{Page, StoreError};
+use serde::Serialize;
+
+use crate::output::{chain, escape, line, unless_closed};
+use crate::progress;
+use crate::store::retry;
+use crate::table::PagedTable;
+use crate::{BoxError, Output};
+
+/// How many records the store reads for a page.
+const MAX_PAGE_SIZE: usize = 500;
+/// The smallest page. The filter may match only a few of its records.
+const MIN_PAGE_SIZE: usize = 50;
+
+#[derive(Debug, Args)]
+pub(crate) struct Limit {
+    /// Maximum count
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+}
+
+impl Limit {
+    pub(crate) fn get(&self) -> usize {
+        self.limit.unwrap_or(usize::MAX)
+    }
+}
+
+/// One line of a list.
+pub(crate) trait Row: Serialize {
+    /// The names of the columns.
+    const HEAD: &'static [&'static str];
+    fn cells(&self) -> Vec<String>;
+}
+
+/// One page of rows.
+pub(crate) struct Listed<R> {
+    /// An unreadable record is an error of its own, and the others still appear.
+    pub(crate) rows: Vec<Result<R, String>>,
+    pub(crate) next: Option<String>,
+}
+
+impl<R> Listed<R> {
+    /// Converts a page of tasks or dead letters. `what` names one in errors, and `row` may omit it.
+    pub(crate) fn select<T>(
+        page: pushonce_submit::Listed<T>,
+        what: &str,
+        row: impl Fn(T) -> Option<R>,
+    ) -> Self {
+        let describe = |error: StoreError| format!("{what}: {}", chain(&error));
+        let rows = page.found.into_iter().filter_map(|found| found.map(&row).map_err(describe).transpose());
+        Self { rows: rows.collect(), next: page.next }
+    }
+}
+
+/// Prints the rows of all pages.
+///
+/// # Errors
+/// The store failed, or a record was unreadable. The second error comes after all other rows.
+pub(crate) async fn list<R: Row>(
+    json: bool,
+    limit: &Limit,
+    mut pages: impl AsyncFnMut(&Page) -> Result<Listed<R>, StoreError>,
+) -> Result<Output, BoxError> {
+    let mut left = limit.get();
+    let mut page = Page { after: None, limit: left.clamp(MIN_PAGE_SIZE, MAX_PAGE_SIZE) };
+    let mut table = PagedTable::new(R::HEAD);
+    let (mut found, mut unreadable) = (0, 0);
+    // Starts after the first page, because most lists are short.
+    let mut progress = None;
+    while left > 0 {
+        let listed = retry(async || pages(&page).await).await?;
+        let mut rows = Vec::new();
+        for row in listed.rows {
+            match row {
+                Ok(row) if rows.len() < left => rows.push(row),
+                Ok(_) => break,
+                Err(what) => {
+                    unreadable += 1;
+                    let say = || writeln!(io::stderr(), "pushonce: {}", escape(&what));
+                    // If stderr fails, there is nowhere to report it.
+                    let _ =
+                        progress.as_ref().map_or_else(say, |progress: &ProgressBar| progress.suspend(say));
+                }
+            }
+        }
+        (left, found) = (left - rows.len(), found + rows.len());
+        let text = page_text(json, &mut table, &rows)?;
+        let write = || unless_closed(io::stdout().write_all(text.as_bytes()));
+        if progress.as_ref().map_or_else(write, |progress| progress.suspend(write))? == ControlFlow::Break(())
+        {
+            return Ok(Output::default());
+        }
+        let Some(next) = listed.next else { break };
+        page.after = Some(next);
+        progress.get_or_insert_with(|| progress::start(None, "found")).inc(rows.len() as u64);
+    }
+    drop(progress);
+    match unreadable {
+        0 if found == 0 && !json => Ok(Output { text: "Nothing found.\n".to_owned(), refused: false }),
+        0 => Ok(Output::default()),
+        1 => Err("one record is unreadable".into()),
+        many => Err(format!("{many} records are unreadable").into()),
+    }
+}
+
+/// Prints rows that are already read, or `nothing` if there are none.
+pub(crate) fn print_rows<R: Row>(json: bool, rows: &[R], nothing: &str) -> Result<Output, BoxError> {
+    let text = match rows {
+        [] if !json => nothing.to_owned(),
+        _ => page_text(json, &mut PagedTable::new(R::HEAD), rows)?,
+    };
+    Ok(Output { text, refused: false })
+}
+
+/// Like [`print_rows`], a page at a time, because the text of many rows takes more memory than they do.
+pub(crate) fn print_many<R: Row>(json: bool, rows: &[R], nothing: &str) -> Result<Output, BoxError> {
+    if rows.len() <= MAX_PAGE_SIZE {
+        return print_rows(json, rows, nothing);
+    }
+    let mut table = PagedTable::new(R::HEAD);
+    for rows in rows.chunks(MAX_PAGE_SIZE) {
+        if unless_closed(io::stdout().write_all(page_text(json, &mut table, rows)?.as_bytes()))?.is_break() {
+            break;
+        }
+    }
+    Ok(Output::default())
+}
+
+fn page_text<R: Row>(json: bool, table: &mut PagedTable, rows: &[R]) -> Result<String, BoxError> {
+    match json {
+        true => rows.iter().map(line).collect(),
+        false => Ok(table.page(&rows.iter().map(Row::cells).collect::<Vec<_>>())),
+    }
+}

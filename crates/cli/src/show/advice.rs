@@ -1,0 +1,65 @@
+//! The commands that fit an event's status.
+
+use pushonce::inbox::{EventStatus, Summary, WaitReason};
+
+use crate::event_row::{awaited_signal, can_replay, name_of};
+
+/// If the key `has_others`, a command for one event names its request.
+pub(super) fn advise(event: &Summary, has_others: bool) -> Vec<String> {
+    let key = quote(&name_of(event));
+    let own = event.id.clone().filter(|_| has_others).unwrap_or_else(|| key.clone());
+    let id = event.id.as_deref().unwrap_or_default();
+    let rerun = match event.failure.as_ref().is_some_and(|failure| failure.needs_from_start) {
+        _ if !event.is_open => {
+            "its request isn't stored, so it runs only if its sender delivers it again".to_owned()
+        }
+        _ if !can_replay(event) => format!("`pushonce redrive {id} --topic TOPIC` publishes it again"),
+        true => format!(
+            "`pushonce replay --from-start {own}` runs it again, and repeats any steps that it had finished"
+        ),
+        false => format!("`pushonce replay {own}` runs it again, after its finished steps"),
+    };
+    let cancel = event.key.as_ref().map(|_| format!("`pushonce cancel {key}` gives up on it"));
+    let discard = event.is_open.then(|| format!("`pushonce discard {own}` gives up on it"));
+    let advice = match event.status {
+        EventStatus::Failing | EventStatus::Stuck => vec![Some(rerun), cancel.or(discard)],
+        EventStatus::DeadLettered if !event.is_open => {
+            vec![Some(format!("its request isn't stored: `pushonce reset {key}` lets its next delivery run"))]
+        }
+        EventStatus::Incomplete if !event.is_open => {
+            vec![Some("its steps aren't kept, so do the missing one by hand".to_owned())]
+        }
+        EventStatus::DeadLettered | EventStatus::Incomplete => vec![Some(rerun), discard],
+        EventStatus::Lost => {
+            vec![
+                Some(format!(
+                    "check downstream. If it had no effect, `pushonce reset {key}` lets it run again"
+                )),
+                discard,
+            ]
+        }
+        EventStatus::Waiting => {
+            let effect = match event.wait {
+                Some((WaitReason::Signal, _)) => "lets its wait time out",
+                _ => "runs it at once",
+            };
+            vec![
+                awaited_signal(event)
+                    .map(|name| format!("`pushonce signal {key} {}` sends its signal", quote(name))),
+                Some(format!("`pushonce replay --now {own}` {effect}")),
+                cancel,
+            ]
+        }
+        EventStatus::Stale => vec![discard],
+        _ => Vec::new(),
+    };
+    advice.into_iter().flatten().collect()
+}
+
+/// For a POSIX shell.
+fn quote(word: &str) -> String {
+    match word.chars().all(|c| c.is_ascii_alphanumeric() || "_.:/@=-".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}

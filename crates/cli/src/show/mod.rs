@@ -1,0 +1,134 @@
+//! `pushonce show`.
+
+mod advice;
+mod attempt;
+pub(crate) mod page;
+pub(crate) mod record;
+pub(crate) mod request;
+mod signals;
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+use clap::Args;
+use pushonce::Store;
+use pushonce::inbox::{Inbox, Summary};
+
+use self::page::{Extras, Page};
+use self::request::{is_stdout, write_data};
+use crate::event_row::{EventRow, FIELDS};
+use crate::key_text::{entity_named, full_readings};
+use crate::lookup::{Hits, Lookup};
+use crate::output::{line, refuse};
+use crate::rows::print_rows;
+use crate::scan::Scan;
+use crate::store::StoreArgs;
+use crate::target::{self, NO_REQUEST, Target, describe_unknown_consumer, first_recorded, is_request_id};
+use crate::{BoxError, Output};
+
+const MAX_SIMILAR: usize = 100;
+
+/// Shows an event or a key: did it come, and what happened to it?
+///
+/// It takes a key with or without its consumer. If nothing has that name, it lists the keys that contain the text.
+#[derive(Debug, Args)]
+#[command(after_long_help = format!("With --json it prints one object per line:\n  {FIELDS}\n{HELP}"))]
+pub(crate) struct Show {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[arg(value_name = "TARGET", help = target::ABOUT)]
+    target: String,
+    #[command(flatten)]
+    extras: Extras,
+    /// Writes the event's data to this file; - writes only the data to stdout
+    #[arg(long, value_name = "FILE")]
+    data: Option<PathBuf>,
+    /// Names an entity of `serialize` as CONSUMER:ENTITY, with the version that `newest` remembers
+    #[arg(long)]
+    entity: bool,
+    #[command(flatten)]
+    scan: Scan,
+}
+
+const HELP: &str = "  is_partial      true for a key that only contains the text, which has no further fields
+  record          null, or the key's record: steps, attempts, signals, receipt, fence, verb, lease_seconds and more
+  request         null, or its stored request: route, omitted, attributes, data_len and more
+  other_events    those with the same key
+
+Exit codes: 0 it is found; 1 it isn't, or only a scan could tell; 2 an error.";
+
+impl Show {
+    pub(crate) fn writes_a_file(&self) -> bool {
+        self.data.as_deref().is_some_and(|file| !is_stdout(file))
+    }
+
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let store = self.store.open()?;
+        let (mut pages, mut hits) = (Vec::from_iter(self.read_named(&store).await?), Hits::default());
+        if is_request_id(&self.target) && pages.is_empty() {
+            return Ok(refuse(NO_REQUEST));
+        }
+        if pages.is_empty() && !self.entity {
+            let lookup = Lookup { text: &self.target, limit: MAX_SIMILAR, scan: &self.scan };
+            hits = lookup.run(&self.store, &store).await?;
+            for target in Target::all(&Inbox::new(&store), &hits).await? {
+                pages.extend(
+                    Page::read(&store, target, self.extras).await?.map(|page| page.about(self.target.trim())),
+                );
+            }
+        }
+        if pages.is_empty() {
+            return self.print_similar(&store, hits).await;
+        }
+        if let Some(to) = &self.data {
+            let [Page { request: Some(request), .. }] = &pages[..] else {
+                return Ok(refuse("--data needs one event with a stored request"));
+            };
+            if let Some(output) = write_data(request.data.as_deref(), to)? {
+                return Ok(output);
+            }
+        }
+        let text = match self.store.json {
+            true => pages.iter().map(line).collect::<Result<_, _>>()?,
+            false => pages.iter().map(Page::text).collect::<Vec<_>>().join("\n"),
+        };
+        Ok(Output { text, refused: false })
+    }
+
+    /// The page of a whole key or of a request's id.
+    async fn read_named(&self, store: &Store) -> Result<Option<Page>, BoxError> {
+        let target = match Inbox::new(store).event(self.target.trim()).await? {
+            _ if self.entity => Some(Target::Key(entity_named(store, &self.target).await?)),
+            Some(event) => Some(Target::Event(Box::new(event))),
+            None => first_recorded(store, full_readings(&self.target)).await?.map(Target::Key),
+        };
+        let Some(target) = target else { return Ok(None) };
+        Page::read(store, target, self.extras).await
+    }
+
+    async fn print_similar(&self, store: &Store, hits: Hits) -> Result<Output, BoxError> {
+        let mut verdict = hits.verdict();
+        if let Some(key) = full_readings(&self.target).pop()
+            && let Some(mistyped) = describe_unknown_consumer(store, key.consumer().as_str()).await?
+        {
+            verdict = format!("{verdict} Also, {mistyped}.");
+        }
+        let (inbox, mut rows) = (Inbox::new(store), Vec::new());
+        for key in hits.similar.keys() {
+            let found = inbox.events_of(key, |_| false).await?;
+            rows.extend(found.summary().cloned().map(<EventRow as From<Summary>>::from));
+        }
+        if !self.store.json {
+            let table = print_rows(false, &rows, "")?.text;
+            return Ok(Output {
+                text: format!("{verdict}\n{}{table}", if rows.is_empty() { "" } else { "\n" }),
+                refused: true,
+            });
+        }
+        writeln!(io::stderr(), "{verdict}")?;
+        Ok(Output {
+            text: rows.iter().map(|row| line(&page::Partial::of(row))).collect::<Result<_, _>>()?,
+            refused: true,
+        })
+    }
+}

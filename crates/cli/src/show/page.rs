@@ -1,0 +1,186 @@
+//! All that the store knows about one event or key.
+
+use clap::Args;
+use pushonce::inbox::{EventStatus, Inbox, KeyEvents, Summary};
+use pushonce::{Key, Store};
+use serde::Serialize;
+use serde::ser::{SerializeMap as _, Serializer};
+
+use super::advice::advise;
+use super::record::KeyReport;
+use super::request::LetterReport;
+use super::signals::SignalReport;
+use crate::event_row::{EventRow, name_of};
+use crate::key_text::display;
+use crate::output::format_time;
+use crate::target::Target;
+use crate::{BoxError, table};
+
+const NO_STATUS: &str = "none: no event has run under it, or its TTL has ended. A delivery would run";
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct Extras {
+    /// Includes step values and results, which may be confidential
+    #[arg(long)]
+    pub(crate) values: bool,
+    /// Includes the request's headers and query, which may be confidential
+    #[arg(long)]
+    pub(crate) request: bool,
+}
+
+/// Scripts depend on the names of these fields.
+#[derive(Debug, Serialize)]
+pub(crate) struct Page {
+    #[serde(flatten)]
+    subject: Subject,
+    is_partial: bool,
+    pub(crate) record: Option<KeyReport>,
+    pub(crate) request: Option<LetterReport>,
+    other_events: Vec<EventRow>,
+    /// The key's last run, by its record alone.
+    #[serde(skip)]
+    own: Option<Summary>,
+    /// Those of a key without a record.
+    #[serde(skip)]
+    early_signals: Vec<SignalReport>,
+}
+
+#[derive(Debug)]
+enum Subject {
+    Event(Box<EventRow>),
+    /// A key that has no status.
+    Key(Key),
+}
+
+impl Serialize for Subject {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let key = match self {
+            Self::Event(row) => return row.serialize(serializer),
+            Self::Key(key) => key,
+        };
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("event_status", &None::<()>)?;
+        map.serialize_entry("consumer", key.consumer().as_str())?;
+        map.serialize_entry("key", key.text())?;
+        map.serialize_entry("display", &display(key.consumer().as_str(), key.text()))?;
+        map.serialize_entry("detail", NO_STATUS)?;
+        map.end()
+    }
+}
+
+/// A key that only contains the text.
+#[derive(Serialize)]
+pub(super) struct Partial<'a> {
+    #[serde(flatten)]
+    row: &'a EventRow,
+    is_partial: bool,
+}
+
+impl<'a> Partial<'a> {
+    pub(super) fn of(row: &'a EventRow) -> Self {
+        Self { row, is_partial: true }
+    }
+}
+
+impl Page {
+    /// `None` if the store has nothing about it.
+    pub(crate) async fn read(
+        store: &Store,
+        target: Target,
+        extras: Extras,
+    ) -> Result<Option<Self>, BoxError> {
+        let (inbox, key) = (Inbox::new(store), target.key().cloned());
+        let lists =
+            if matches!(target, Target::Key(_)) { KeyEvents::is_undecided } else { |_: &KeyEvents| false };
+        let (mut found, mut signals) = (KeyEvents::default(), Vec::new());
+        if let Some(key) = &key {
+            (found, signals) =
+                (Box::pin(inbox.events_of(key, lists)).await?, SignalReport::all(store, key).await?);
+        }
+        let event = if let Target::Event(event) = target { Some(*event) } else { found.summary().cloned() };
+        let id = event.as_ref().and_then(|event| event.id.clone());
+        let mut record = None;
+        if let Some(key) = &key
+            && let Some(report) = KeyReport::read(store, key, extras.values).await?
+        {
+            record = Some(report.with_event(found.summary(), std::mem::take(&mut signals)));
+        }
+        let subject = match (event, key) {
+            (Some(event), _) => Subject::Event(Box::new(event.into())),
+            (None, Some(key)) if record.is_some() || !signals.is_empty() => Subject::Key(key),
+            (None, _) => return Ok(None),
+        };
+        let request = match &id {
+            Some(id) => inbox.show(id).await?.map(|request| LetterReport::new(request, extras.request)),
+            None => None,
+        };
+        let other_events =
+            found.events.into_iter().filter(|event| event.id != id).map(EventRow::from).collect();
+        Ok(Some(Self {
+            subject,
+            is_partial: false,
+            record,
+            request,
+            other_events,
+            own: found.own,
+            early_signals: signals,
+        }))
+    }
+
+    /// If this event has completed the key, the page is about that, and not about another event of the key.
+    pub(super) fn about(mut self, event_id: &str) -> Self {
+        let is_it =
+            |own: &mut Summary| own.status == EventStatus::Done && own.event_id.as_deref() == Some(event_id);
+        if let Subject::Event(row) = &mut self.subject
+            && row.event.id.is_some()
+            && row.event.event_id.as_deref() != Some(event_id)
+            && let Some(own) = self.own.take_if(is_it)
+        {
+            self.other_events.insert(0, std::mem::replace(row, own.into()));
+            self.request = None;
+        }
+        self
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let (name, event) = match &self.subject {
+            Subject::Event(row) => (row.event.key.as_ref().map(|_| name_of(&row.event)), Some(&row.event)),
+            Subject::Key(key) => (Some(display(key.consumer().as_str(), key.text())), None),
+        };
+        let status =
+            event.map_or_else(|| NO_STATUS.to_owned(), |event| format!("{}: {}", event.status, event.detail));
+        let failure = event.and_then(|event| event.failure.as_ref());
+        let mut lines = vec![
+            ("key", name),
+            ("status", Some(status)),
+            ("event", event.and_then(|event| event.event_id.clone())),
+            (
+                "updated",
+                event
+                    .filter(|event| event.status > EventStatus::Waiting)
+                    .map(|event| format_time(event.last_at)),
+            ),
+            (
+                "running",
+                failure.filter(|failure| failure.is_running).map(|_| "another attempt has begun".to_owned()),
+            ),
+            ("retry", failure.and_then(|failure| failure.retry_at).map(|at| format_time(Some(at)))),
+        ];
+        lines.extend(self.request.iter().flat_map(LetterReport::lines));
+        lines.extend(self.record.iter().flat_map(KeyReport::lines));
+        lines.extend(self.early_signals.iter().map(|signal| ("signal", Some(signal.description()))));
+        lines.extend(self.other_events.iter().map(|EventRow { event, .. }| {
+            let sent_as = event.event_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
+            let id = event.id.as_deref().unwrap_or_default();
+            ("other event", Some(format!("{id}{sent_as}, {}: {}", event.status, event.detail)))
+        }));
+        let has_others = self.other_events.iter().any(|other| other.event.is_open);
+        lines.extend(
+            event
+                .into_iter()
+                .flat_map(|event| advise(event, has_others))
+                .map(|advice| ("next", Some(advice))),
+        );
+        table::details(lines)
+    }
+}

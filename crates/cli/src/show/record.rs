@@ -1,0 +1,259 @@
+//! A key's record, with its steps and attempts.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use pushonce::inbox::{OpenFailure, Summary};
+use pushonce::store::record::{Ended, Progress, Receipt, State, Verb};
+use pushonce::store::{Inspected, Status, Step, StoreError, Stored, Version};
+use pushonce::{Consumer, Key, Store};
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::attempt::AttemptReport;
+use super::signals::SignalReport;
+use crate::BoxError;
+use crate::event_row::awaited_signal;
+use crate::failures::failure::Failure;
+use crate::key_text::display;
+use crate::output::{format_time, time};
+use crate::rows::Row;
+
+/// Scripts depend on the names of these fields.
+#[derive(Debug, Serialize)]
+pub(crate) struct KeyReport {
+    consumer: String,
+    key: String,
+    display: String,
+    event_status: Option<&'static str>,
+    status: &'static str,
+    left_seconds: Option<f64>,
+    state: State,
+    verb: Verb,
+    fence: u64,
+    runs: u32,
+    ended: Ended,
+    age_seconds: f64,
+    lease_seconds: f64,
+    ttl_seconds: f64,
+    receipt: Option<ReceiptReport>,
+    written_at: Option<DateTime<Utc>>,
+    expires_at: Option<DateTime<Utc>>,
+    data_bytes: usize,
+    steps: Vec<StepReport>,
+    attempts: Vec<AttemptReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_at: Option<DateTime<Utc>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signal: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    signals: Vec<SignalReport>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_cancelled: bool,
+    /// Whether it only contains the text of a search.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_partial: bool,
+    /// Only `keys get` looks for it.
+    failure: Option<Failure>,
+    #[serde(skip)]
+    description: String,
+}
+
+#[derive(Debug, Serialize)]
+struct ReceiptReport {
+    progress: Progress,
+    at: Option<DateTime<Utc>>,
+    message: Option<String>,
+    delivery: Option<String>,
+    /// Whether the work has left a result.
+    has_result: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<Value>,
+}
+
+/// A step that the next run need not run again.
+#[derive(Debug, Serialize)]
+struct StepReport {
+    name: String,
+    at: Option<DateTime<Utc>>,
+    /// Whether it ended. Only a step of `step_at_most_once` can be recorded before its end.
+    finished: bool,
+    /// The deadline of a sleep or a wait, which is recorded when that begins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sleep_until: Option<DateTime<Utc>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_signalled: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Box<RawValue>>,
+    /// The value again, for the console: a browser would round its large numbers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    json: Option<String>,
+}
+
+impl KeyReport {
+    pub(super) async fn read(store: &Store, key: &Key, has_values: bool) -> Result<Option<Self>, BoxError> {
+        let Some(found) = store.inspect(key).await? else { return Ok(None) };
+        let steps = match found.record.steps() {
+            // They are in chunks.
+            Err(StoreError::Refused { .. }) => store.steps(key, &found.record).await?,
+            steps => steps.unwrap_or_default(),
+        };
+        let report = Self {
+            steps: steps.iter().map(StepReport::of).collect(),
+            ..Self::of(key.consumer().as_str(), key.text(), &found)
+        };
+        Ok(Some(if has_values { report.with_values(&found, steps) } else { report }))
+    }
+
+    pub(crate) fn with_failure(self, failure: Option<OpenFailure>) -> Self {
+        Self { failure: failure.map(Into::into), ..self }
+    }
+
+    /// The same report with the values of those steps, and the result.
+    fn with_values(mut self, found: &Inspected, kept: Vec<Step>) -> Self {
+        self.steps.iter_mut().zip(kept).for_each(|(step, kept)| step.value = kept.value);
+        self.steps.iter_mut().for_each(|step| step.json = step.value.as_ref().map(ToString::to_string));
+        if let Some((report, receipt)) = self.receipt.as_mut().zip(found.record.receipt.as_ref()) {
+            report.result = receipt.result.clone();
+        }
+        self
+    }
+
+    /// Takes its status from the event that stands for the key.
+    pub(crate) fn with_event(self, event: Option<&Summary>, signals: Vec<SignalReport>) -> Self {
+        Self {
+            event_status: event.map(|event| event.status.name()),
+            description: event.map(|event| event.detail.clone()).unwrap_or_default(),
+            signal: event.and_then(awaited_signal).map(str::to_owned),
+            signals,
+            ..self
+        }
+    }
+
+    pub(crate) fn of(consumer: &str, key: &str, found: &Inspected) -> Self {
+        let (status, left) = describe_status(found.status);
+        let record = &found.record;
+        let due_at = record.parked().and_then(|parked| time(parked.due_us));
+        let stored = Stored {
+            record: record.clone(),
+            version: Version::number(0),
+            age: found.age.saturating_sub(record.aged),
+        };
+        let named = Consumer::new(consumer).and_then(|consumer| Key::new(consumer, key));
+        let own = named.ok().and_then(|key| Summary::of_key(&key, &stored));
+        Self {
+            event_status: own.as_ref().map(|own| own.status.name()),
+            consumer: consumer.to_owned(),
+            key: key.to_owned(),
+            display: display(consumer, key),
+            status,
+            left_seconds: left.map(|left| left.as_secs_f64()),
+            state: record.state,
+            verb: record.verb,
+            fence: record.fence,
+            runs: record.runs,
+            ended: record.ended,
+            age_seconds: found.age.as_secs_f64(),
+            lease_seconds: record.lease.as_secs_f64(),
+            ttl_seconds: record.ttl.as_secs_f64(),
+            receipt: record.receipt.as_ref().map(ReceiptReport::of),
+            written_at: time(record.written),
+            expires_at: time(record.expires),
+            data_bytes: record.data.len(),
+            steps: record.steps().unwrap_or_default().iter().map(StepReport::of).collect(),
+            attempts: AttemptReport::all(found),
+            version: record.newest_version(),
+            due_at,
+            signal: None,
+            signals: Vec::new(),
+            is_cancelled: record.is_cancelled(),
+            failure: None,
+            is_partial: false,
+            description: own.map(|own| own.detail).unwrap_or_default(),
+        }
+    }
+
+    /// What people want to know of it.
+    pub(super) fn lines(&self) -> Vec<(&'static str, Option<String>)> {
+        let receipt = self.receipt.as_ref();
+        let mut lines = vec![
+            ("version", self.version.clone()),
+            ("result", receipt.and_then(ReceiptReport::describe_result)),
+        ];
+        lines.extend(self.steps.iter().map(|step| ("step", Some(step.description(self.signal.as_deref())))));
+        lines.extend(self.signals.iter().map(|signal| ("signal", Some(signal.description()))));
+        lines.extend(self.attempts.iter().map(|attempt| ("attempt", Some(attempt.description()))));
+        lines
+    }
+}
+
+impl StepReport {
+    fn of(step: &Step) -> Self {
+        Self {
+            name: step.name.clone(),
+            at: time(step.at),
+            finished: step.value.is_some(),
+            sleep_until: step.deadline().map(|(deadline, _)| deadline),
+            is_signalled: step.deadline().is_some_and(|(_, is_signalled)| is_signalled),
+            value: None,
+            json: None,
+        }
+    }
+
+    fn description(&self, awaited: Option<&str>) -> String {
+        let (at, until) = (format_time(self.at), format_time(self.sleep_until));
+        let state = match self.sleep_until {
+            _ if self.is_signalled => format!("got its signal at {at}"),
+            Some(_) if awaited == Some(&self.name) => format!("waits for its signal until {until}"),
+            Some(deadline) if deadline > Utc::now() => format!("sleeps until {until}"),
+            Some(_) => format!("waited until {until}"),
+            None if self.finished => format!("finished at {at}"),
+            None => format!("began at {at}, with an unknown end"),
+        };
+        let value = self.value.as_ref().map(|value| format!(": {value}")).unwrap_or_default();
+        format!("{}, {state}{value}", self.name)
+    }
+}
+
+impl ReceiptReport {
+    fn of(receipt: &Receipt) -> Self {
+        let owned = |text: &Option<std::sync::Arc<str>>| text.as_deref().map(str::to_owned);
+        Self {
+            progress: receipt.progress,
+            at: time(receipt.at),
+            message: owned(&receipt.message),
+            delivery: owned(&receipt.delivery),
+            has_result: receipt.result.is_some(),
+            result: None,
+        }
+    }
+
+    fn describe_result(&self) -> Option<String> {
+        let hidden = || "kept; --values shows it".to_owned();
+        self.has_result.then(|| self.result.as_ref().map_or_else(hidden, Value::to_string))
+    }
+}
+
+/// The name of a status, and the remaining lease or ttl.
+pub(crate) fn describe_status(status: Status) -> (&'static str, Option<Duration>) {
+    match status {
+        Status::Held { left } => ("held", Some(left)),
+        Status::Lapsed => ("lapsed", None),
+        Status::Released => ("released", None),
+        Status::Started { left } => ("started", Some(left)),
+        Status::Done { left } => ("done", Some(left)),
+        Status::Expired => ("expired", None),
+    }
+}
+
+impl Row for KeyReport {
+    const HEAD: &'static [&'static str] = &["STATUS", "UPDATED", "KEY", "DETAIL"];
+
+    fn cells(&self) -> Vec<String> {
+        let status = self.event_status.unwrap_or("-").to_owned();
+        vec![status, format_time(self.written_at), self.display.clone(), self.description.clone()]
+    }
+}

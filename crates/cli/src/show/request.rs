@@ -1,0 +1,105 @@
+//! A stored request or a dead letter, and its data.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use bytes::Bytes;
+use pushonce::dead_letter::DeadLetterEntry;
+use serde::Serialize;
+
+use crate::output::{format_time, refuse, unless_closed};
+use crate::{BoxError, Output};
+
+/// Scripts depend on the names of these fields.
+#[derive(Debug, Serialize)]
+pub(crate) struct LetterReport {
+    #[serde(flatten)]
+    pub(crate) entry: DeadLetterEntry,
+    #[serde(skip)]
+    pub(crate) data: Option<Bytes>,
+    whole: bool,
+    /// The method and the path, if `replay` can run it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    route: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    omitted: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    headers: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    query: Option<String>,
+}
+
+impl LetterReport {
+    pub(crate) fn new(entry: DeadLetterEntry, has_headers: bool) -> Self {
+        let data = entry.data.clone();
+        Self { data, ..if has_headers { Self::with_request(entry) } else { Self::of(entry) } }
+    }
+
+    pub(crate) fn of(entry: DeadLetterEntry) -> Self {
+        let (whole, route) =
+            (entry.has_data(), entry.route().map(|(method, path)| format!("{method} {path}")));
+        let omitted = entry.omitted().to_vec();
+        Self {
+            data: None,
+            omitted,
+            entry: entry.without_payload(),
+            whole,
+            route,
+            headers: Vec::new(),
+            query: None,
+        }
+    }
+
+    fn with_request(entry: DeadLetterEntry) -> Self {
+        // Most senders write UTF-8.
+        let decode = |value: &str| {
+            let bytes = value.chars().filter_map(|byte| u8::try_from(byte).ok()).collect();
+            String::from_utf8(bytes).unwrap_or_else(|_| value.to_owned())
+        };
+        let headers = entry.headers().iter().map(|(name, value)| (name.clone(), decode(value))).collect();
+        Self { headers, query: entry.query().map(str::to_owned), ..Self::of(entry) }
+    }
+
+    /// What people want to know of it.
+    pub(super) fn lines(&self) -> Vec<(&'static str, Option<String>)> {
+        let entry = &self.entry;
+        let (data, redriven) = (if self.whole { "" } else { ", not kept" }, entry.redriven.as_ref());
+        let route = self.route.as_ref().map(|route| format!(", {route}")).unwrap_or_default();
+        let mut lines = vec![
+            ("received", Some(format_time(Some(entry.received_at)))),
+            ("request", Some(format!("{}{route}, {} bytes{data}", entry.id, entry.data_len))),
+            ("query", self.query.clone()),
+            ("not stored", Some(self.omitted.join(", ")).filter(|names| !names.is_empty())),
+            ("subscription", entry.subscription.clone()),
+            ("deliveries", entry.attempts.map(|attempts| attempts.to_string())),
+            ("ordering key", entry.ordering_key.clone()),
+            ("redriven to", redriven.map(|redriven| redriven.topic.clone())),
+        ];
+        // The attributes of a webhook are its headers.
+        let attributes =
+            entry.attributes.iter().filter(|_| entry.subscription.is_some() || self.route.is_none());
+        lines.extend(attributes.map(|(name, value)| ("attribute", Some(format!("{name} = {value}")))));
+        lines.extend(self.headers.iter().map(|(name, value)| ("header", Some(format!("{name}: {value}")))));
+        lines
+    }
+}
+
+pub(crate) fn is_stdout(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+/// Returns the output, unless the data is in a file now and the command can print its report.
+pub(crate) fn write_data(data: Option<&[u8]>, to: &Path) -> Result<Option<Output>, BoxError> {
+    let Some(data) = data else {
+        return Ok(Some(refuse("the data isn't kept: it was too large, or the event was discarded")));
+    };
+    if is_stdout(to) {
+        let mut out = io::stdout();
+        let written = unless_closed(out.write_all(data).and_then(|()| out.flush()));
+        return Ok(written.map(|_| Some(Output::default()))?);
+    }
+    let named = |error: io::Error| format!("{}: {error}", to.display());
+    File::create(to).and_then(|mut file| file.write_all(data)).map_err(named)?;
+    Ok(None)
+}

@@ -1,0 +1,183 @@
+//! Finds what an operator means by a key, an event's id or a request's id.
+
+use std::collections::BTreeSet;
+
+use pushonce::inbox::{Inbox, Summary};
+use pushonce::store::{self, Page};
+use pushonce::{Key, Store};
+use pushonce_core::__private::MAX_CONSUMERS;
+
+use crate::event_row::name_of;
+use crate::filter::Filter;
+use crate::key_text::{display, full_readings, spell_out};
+use crate::lookup::{Hits, Lookup};
+use crate::output::{escape, refuse};
+use crate::scan::{Scan, parse_key};
+use crate::store::{StoreArgs, retry};
+use crate::{BoxError, Output};
+
+pub(crate) const ABOUT: &str =
+    "A key as it is displayed (CONSUMER:KEY), an event's id, or a stored request's id";
+pub(crate) const NO_REQUEST: &str = "no stored request has this id; it is deleted once its event is done";
+
+#[derive(Debug)]
+pub(crate) enum Target {
+    /// It may have no record yet.
+    Key(Key),
+    Event(Box<Summary>),
+    /// With what was typed, and the reason.
+    Unknown(String, String),
+}
+
+impl Target {
+    /// Fails if the text stands for several things, so resolve all targets before changing one.
+    pub(crate) async fn resolve(args: &StoreArgs, store: &Store, text: &str) -> Result<Self, BoxError> {
+        let (inbox, unknown) = (Inbox::new(store), |why: &str| Self::Unknown(escape(text), why.to_owned()));
+        if let Some(event) = inbox.event(text.trim()).await? {
+            return Ok(Self::Event(Box::new(event)));
+        }
+        if is_request_id(text) {
+            return Ok(unknown(NO_REQUEST));
+        }
+        let mut mistyped = None;
+        if let Some(key) = first_recorded(store, full_readings(text)).await? {
+            reject_lookalike(store, &key, text).await?;
+            if retry(async || store.read(&key).await).await?.is_none() {
+                mistyped = describe_unknown_consumer(store, key.consumer().as_str()).await?;
+            }
+            if mistyped.is_none() {
+                return Ok(Self::Key(key));
+            }
+        }
+        let hits = Lookup { text, limit: 0, scan: &Scan::default() }.run(args, store).await?;
+        let mut found = Self::all(&inbox, &hits).await?;
+        if found.len() > 1 {
+            let names: Vec<_> = found.iter().map(Self::exact_name).collect();
+            return Err(format!("{text:?} may be any of these, so name one: {}", names.join(", ")).into());
+        }
+        let missing = "no key or unfinished event has this id. `pushonce show --scan` searches every record";
+        Ok(found.pop().unwrap_or_else(|| unknown(mistyped.as_deref().unwrap_or(missing))))
+    }
+
+    pub(crate) async fn resolve_all(
+        args: &StoreArgs,
+        store: &Store,
+        texts: &[String],
+    ) -> Result<Vec<Self>, BoxError> {
+        if let [first, _, ..] = texts
+            && store.consumers().await?.iter().any(|known| known.as_str() == first)
+        {
+            return Err(format!("`{first}` is a consumer: write each key as {first}:KEY").into());
+        }
+        let mut targets = Vec::new();
+        for text in texts {
+            targets.push(Box::pin(Self::resolve(args, store, text)).await?);
+        }
+        Ok(targets)
+    }
+
+    /// The stored events of a lookup, and the keys that none of them names.
+    pub(crate) async fn all(inbox: &Inbox, hits: &Hits) -> Result<Vec<Self>, BoxError> {
+        let mut found = Vec::new();
+        for (event, _) in &hits.events {
+            found.extend(inbox.event(&event.id).await?.map(|event| Self::Event(Box::new(event))));
+        }
+        let keys: Vec<_> =
+            hits.exact.keys().filter(|key| found.iter().all(|event| event.key() != Some(key))).collect();
+        found.extend(keys.into_iter().cloned().map(Self::Key));
+        Ok(found)
+    }
+
+    pub(crate) fn key(&self) -> Option<&Key> {
+        match self {
+            Self::Key(key) => Some(key),
+            Self::Event(event) => event.key.as_ref(),
+            Self::Unknown(..) => None,
+        }
+    }
+
+    /// For a command that acts on keys. Otherwise its name, and why it has none.
+    pub(crate) fn into_key(self) -> Result<Key, (String, String)> {
+        match self {
+            Self::Key(key) => Ok(key),
+            Self::Event(event) => event
+                .key
+                .clone()
+                .ok_or_else(|| (name_of(&event), "it has no key: use `pushonce discard`".to_owned())),
+            Self::Unknown(text, why) => Err((text, why)),
+        }
+    }
+
+    fn exact_name(&self) -> String {
+        match self {
+            Self::Key(key) => display(key.consumer().as_str(), key.text()),
+            Self::Event(event) => format!("{} ({})", event.id.as_deref().unwrap_or_default(), name_of(event)),
+            Self::Unknown(text, _) => text.clone(),
+        }
+    }
+}
+
+pub(crate) fn is_request_id(text: &str) -> bool {
+    text.trim().strip_prefix("dl-").is_some_and(|digits| digits.len() == 32)
+}
+
+/// `None` if the store knows the consumer. Its directory has those of a running service, and its first records those of
+/// an older release.
+pub(crate) async fn describe_unknown_consumer(
+    store: &Store,
+    consumer: &str,
+) -> Result<Option<String>, BoxError> {
+    let mut names: BTreeSet<_> = store.consumers().await?.iter().map(ToString::to_string).collect();
+    if names.contains(consumer) || names.len() >= MAX_CONSUMERS {
+        return Ok(None);
+    }
+    for prefix in [format!("{consumer}:"), String::new()] {
+        let filter = store::Filter { prefix, state: None };
+        let listing = retry(async || store.list(&filter, &Page::default()).await).await?;
+        names.extend(
+            listing.found.iter().filter_map(|found| Some(parse_key(&found.key)?.consumer().to_string())),
+        );
+    }
+    let known = match names.iter().map(String::as_str).collect::<Vec<_>>().join(", ") {
+        known if known.is_empty() => String::new(),
+        known => format!(", but {known}"),
+    };
+    Ok((!names.contains(consumer))
+        .then(|| format!("the store knows no consumer `{}`{known}", escape(consumer))))
+}
+
+/// Call it if a filter has matched nothing.
+pub(crate) async fn refuse_unknown_consumer(
+    store: &Store,
+    filter: &Filter,
+) -> Result<Option<Output>, BoxError> {
+    let Some(consumer) = &filter.consumer else { return Ok(None) };
+    Ok(describe_unknown_consumer(store, consumer).await?.map(|why| refuse(&why)))
+}
+
+/// Fails if two keys are displayed as this text, before a change that can't be undone.
+pub(crate) async fn reject_lookalike(store: &Store, key: &Key, typed: &str) -> Result<(), BoxError> {
+    let show = |key: &Key| display(key.consumer().as_str(), key.text());
+    let shown = show(key);
+    if !typed.trim().ends_with(shown.split_once(':').unwrap_or_default().1) {
+        return Ok(());
+    }
+    for other in full_readings(&shown).into_iter().filter(|other| other != key && show(other) == shown) {
+        if retry(async || store.read(&other).await).await?.is_some() {
+            let (one, other) = (spell_out(key), spell_out(&other));
+            return Err(format!("two keys are displayed like this: name one as '{one}' or '{other}'").into());
+        }
+    }
+    Ok(())
+}
+
+/// The first of these readings that has a record, or else the last, which is the most interpreted.
+pub(crate) async fn first_recorded(store: &Store, mut readings: Vec<Key>) -> Result<Option<Key>, BoxError> {
+    let last = readings.pop();
+    for key in readings {
+        if retry(async || store.read(&key).await).await?.is_some() {
+            return Ok(Some(key));
+        }
+    }
+    Ok(last)
+}

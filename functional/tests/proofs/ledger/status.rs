@@ -1,0 +1,110 @@
+//! Compares the status that an operator is told of each event and key with the book.
+
+use std::collections::BTreeMap;
+
+use pushonce::inbox::EventStatus::{self, *};
+use pushonce::inbox::Inbox;
+use pushonce::{IntoKey as _, Store};
+
+use super::audit::RawRequest;
+use super::book::{Book, Invariant, SLACK};
+use super::world::World;
+
+impl World {
+    /// Every lease has expired by now. `listed` has what the operator's listing has called each request.
+    pub(super) async fn audit_statuses(
+        &self,
+        open: &[RawRequest],
+        listed: Option<&BTreeMap<String, String>>,
+    ) {
+        let inbox = Inbox::new(Store::from(self.memory.clone()).with_clock(self.clock.clone()));
+        self.book().requests.extend(open.iter().map(|request| (request.id.clone(), request.event)));
+        let requests = self.book().requests.clone();
+        for (id, event) in requests {
+            let (status, mut book) = (inbox.status(&id).await.unwrap(), self.book());
+            let request = open.iter().find(|request| request.id == id);
+            let is_only = open.iter().filter(|request| request.event == event).count() == 1;
+            let is_true = match (status, request) {
+                (Some(status), Some(request)) => {
+                    listed.and_then(|listed| listed.get(&id)).is_none_or(|name| name == status.name())
+                        && book.allows_open(event, request, status, is_only)
+                }
+                (Some(status), None) => book.allows_closed(event, status),
+                (None, request) => request.is_none(),
+            };
+            book.note_status(event, &format!("its request {id}"), status, is_true);
+        }
+        let keys: BTreeMap<_, _> = (self.book().accounts.iter())
+            .flat_map(|account| account.keys.iter().map(|key| (key.clone(), account.event.number)))
+            .collect();
+        for (key, event) in keys {
+            let status = inbox.key_status(&("shop", &*key).into_key().unwrap()).await.unwrap();
+            let mut book = self.book();
+            let is_true = book.allows_key(&key, status, open);
+            book.note_status(event, &format!("its key {key}"), status, is_true);
+        }
+    }
+}
+
+impl Book {
+    fn note_status(&mut self, event: usize, what: &str, status: Option<EventStatus>, is_true: bool) {
+        self.seen.extend(status.map(|status| format!("status {status}")));
+        if !is_true {
+            self.violate(Invariant::TrueStatus, event, &format!("has the status {status:?} for {what}"));
+        }
+    }
+
+    fn allows_open(
+        &mut self,
+        event: usize,
+        request: &RawRequest,
+        status: EventStatus,
+        is_only: bool,
+    ) -> bool {
+        match status {
+            Done | Cancelled => !(is_only && self.is_open(event)) && self.allows_closed(event, status),
+            Stale => self.is_outdated(event),
+            Waiting => self.route.timers.is_some() && !request.is_given_up,
+            Failing | Stuck => !request.is_given_up,
+            Lost => self.route.at_most_once,
+            Incomplete => !self.route.is_strict,
+            DeadLettered => {
+                request.is_given_up || self.accounts[event].keys.iter().any(|key| self.rejected.contains(key))
+            }
+            _ => false,
+        }
+    }
+
+    fn allows_closed(&self, event: usize, status: EventStatus) -> bool {
+        let account = &self.accounts[event];
+        let was_cancelled = account.keys.iter().any(|key| self.cancelled.contains(key));
+        match status {
+            Done => account.settled_at.is_some() || account.keys.iter().any(|key| self.has_succeeded(key)),
+            Cancelled => was_cancelled,
+            Stale => self.is_outdated(event),
+            Discarded => account.settled_at.is_some(),
+            _ => false,
+        }
+    }
+
+    fn allows_key(&self, key: &str, status: Option<EventStatus>, open: &[RawRequest]) -> bool {
+        let mut accounts = self.accounts.iter().filter(|account| account.keys.contains(key));
+        let has_request = open.iter().any(|request| request.key.as_deref() == Some(key));
+        let is_deduplicated = accounts.clone().any(|account| {
+            account.keys.len() == 1
+                && account.deduplicated.is_some_and(|(at, _)| self.now() + SLACK < at + self.route.ttl)
+        });
+        match status {
+            Some(Done) => self.has_succeeded(key),
+            Some(Cancelled) => self.cancelled.contains(key),
+            Some(Incomplete) => !self.route.is_strict,
+            _ if is_deduplicated && !has_request => false,
+            Some(Stale) => accounts.any(|account| self.is_outdated(account.event.number)),
+            Some(Waiting) => self.route.timers.is_some(),
+            Some(Lost) => self.route.at_most_once,
+            Some(Running) => false,
+            Some(Discarded) | None => !has_request,
+            Some(_) => true,
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! An operator's commands against a real proxy, and the incident that opens the runbook.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use functional::site::Site;
+use http::{Request, StatusCode};
+use serde_json::{Value, json};
+
+use super::timers::call;
+use super::{Pair, header, outcome, request, status, wait_until};
+use crate::command::fixture::Asked;
+
+const RUNBOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/runbook.md");
+const ROUTES: &str = "\
+[[route]]\npath = '/payments'\nconsumer = 'payments'\nsender = 'header:x-id'\nkeep-requests = true\nlease = 3\n\
+[[route]]\npath = '/orders'\nconsumer = 'orders'\nsender = 'header:x-id'\nkey = '/id'\nmax-failures = 1\n\
+[[route]]\npath = '/plain'\nconsumer = 'plain'\nkey = '/id'\n\
+[[route]]\npath = '/trials'\nconsumer = 'trials'\nkey = '/id'\ntimers = true\n\
+[[route]]\npath = '/sync'\nconsumer = 'sync'\nkey = '/id'\nkeep-requests = true\nserialize = '/sub'\nnewest = '/created'";
+
+/// A service that charges, may sleep, and sends a receipt. Until it is fixed, that fails.
+#[derive(Clone, Default)]
+struct Shop {
+    is_fixed: Arc<AtomicBool>,
+    charges: Arc<Mutex<Vec<String>>>,
+}
+
+impl Shop {
+    async fn handle(self, run: Request<Bytes>) -> Response {
+        let (event, is_fixed): (Value, _) =
+            (serde_json::from_slice(run.body()).unwrap(), self.is_fixed.load(SeqCst));
+        if event["sub"].is_null() && call(&run, "POST", "charge", "").await == Some(201) {
+            call(&run, "PUT", "charge", "null").await;
+            let id = event["id"].as_str().unwrap_or_else(|| header(&run, "x-id"));
+            self.charges.lock().unwrap().push(id.to_owned());
+        }
+        if event["sleeps"] == true
+            && call(&run, "POST", "trial?sleep", r#"{"seconds":86400}"#).await != Some(204)
+        {
+            return status(200);
+        }
+        if event["hangs"] == true && !is_fixed {
+            std::future::pending::<()>().await;
+        }
+        call(&run, "POST", "send-receipt", "").await;
+        let error = match event["error"].as_str() {
+            _ if !is_fixed => "template receipt_v2 is missing",
+            Some(error) => error,
+            None => {
+                call(&run, "PUT", "send-receipt", "null").await;
+                return status(200);
+            }
+        };
+        (StatusCode::INTERNAL_SERVER_ERROR, error.to_owned()).into_response()
+    }
+
+    async fn deploy(&self, asked: &mut Asked) -> Pair {
+        let (shop, store) = (self.clone(), asked.variables[0].1.clone());
+        let variables = [("PUSHONCE_STORE", &*store), ("PUSHONCE_ROUTES", ROUTES)];
+        let pair = Pair::start(&variables, move |run| shop.clone().handle(run)).await;
+        asked.variables.push(("PUSHONCE_SERVICE_URL", pair.proxy.url("")));
+        pair
+    }
+
+    fn charges(&self) -> Vec<String> {
+        let mut charges = self.charges.lock().unwrap().clone();
+        charges.sort();
+        charges
+    }
+}
+
+fn event(path: &str, id: &str, body: &Value) -> Request<Bytes> {
+    request("POST", path, &[("x-id", id), ("content-type", "application/json")], &body.to_string())
+}
+
+async fn start() -> (Site, Asked, Shop, Pair) {
+    let (site, shop) = (Site::sqlite().await, Shop::default());
+    let mut asked = Asked::of(&site);
+    let pair = shop.deploy(&mut asked).await;
+    (site, asked, shop, pair)
+}
+
+/// The exit code, and each line of JSON.
+async fn run(asked: &Asked, line: &str) -> (i32, Vec<Value>) {
+    let ran = asked.run(&line.split(' ').chain(["--json"]).collect::<Vec<_>>()).await;
+    (ran.code, ran.out.lines().map(|line| serde_json::from_str(line).expect(line)).collect())
+}
+
+async fn status_of(asked: &Asked, target: &str) -> Value {
+    run(asked, &format!("show {target}"))
+        .await
+        .1
+        .first()
+        .map_or(Value::Null, |page| page["event_status"].clone())
+}
+
+/// Runs the command after its dry run, which must change nothing and predict it. Returns its one report.
+async fn change(asked: &Asked, line: &str) -> (i32, Value) {
+    let before = run(asked, "list").await;
+    let (predicted_code, predicted) = run(asked, &format!("{line} --dry-run")).await;
+    assert_eq!(run(asked, "list").await, before, "{line}");
+    let (code, done) = run(asked, line).await;
+    let ([predicted], [done]) = (&predicted[..], &done[..]) else { panic!("{line}: {predicted:?} {done:?}") };
+    assert_eq!(
+        (predicted_code, predicted["outcome"].as_str().unwrap().replace("would-change", "changed")),
+        (code, done["outcome"].as_str().unwrap().to_owned()),
+        "{line}"
+    );
+    for field in ["display", "previous_status", "deleted_steps", "deleted_requests"] {
+        assert_eq!(predicted[field], done[field], "{line}: {field}");
+    }
+    (code, done.clone())
+}
+
+/// Without times, durations and the order of concurrent replays.
+fn normalize(output: &str) -> Vec<String> {
+    let is_stable = |word: &&str| !word.starts_with(|c: char| c.is_ascii_digit()) || word.len() == 1;
+    let line =
+        |line: &str| line.split_whitespace().filter(is_stable).collect::<Vec<_>>().join(" ").replace('─', "");
+    let mut lines: Vec<_> = output.lines().map(line).collect();
+    lines.sort();
+    lines
+}
+
+/// `PUSHONCE_WRITE_DOCS=1` puts the real output into the page.
+#[tokio::test]
+async fn the_runbook_shows_a_real_incident() {
+    let (_site, mut asked, shop, mut pair) = start().await;
+    for (id, body) in
+        [("evt_1", json!({})), ("evt_2", json!({})), ("evt_3", json!({ "error": "the customer is deleted" }))]
+    {
+        assert_eq!(outcome(&pair.send(event("/payments", id, &body)).await), (500, "failed"));
+    }
+    let hung = tokio::spawn(functional::client::send(
+        functional::client::local(pair.proxy.port),
+        event("/payments", "evt_4", &json!({ "hangs": true })),
+    ));
+    wait_until("the last charge", async || shop.charges().len() == 4).await;
+    pair.proxy.process.kill_9().await;
+    hung.await.unwrap().unwrap_err();
+    wait_until("the crash is listed", async || status_of(&asked, "evt_4").await == "stuck").await;
+    shop.is_fixed.store(true, SeqCst);
+    let _pair = shop.deploy(&mut asked).await;
+
+    let page = std::fs::read_to_string(RUNBOOK).unwrap();
+    let mut real = page.clone();
+    let blocks: Vec<_> =
+        page.split("```text\n$ pushonce ").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
+    assert!((5..=10).contains(&blocks.len()));
+    for block in blocks {
+        let (command, shown) = block.split_once('\n').unwrap();
+        let output = asked.run(&command.split(' ').collect::<Vec<_>>()).await.out;
+        if std::env::var_os("PUSHONCE_WRITE_DOCS").is_some() {
+            real = real.replacen(
+                &format!("$ pushonce {block}```"),
+                &format!("$ pushonce {command}\n{output}```"),
+                1,
+            );
+            std::fs::write(RUNBOOK, &real).unwrap();
+        } else {
+            assert_eq!(normalize(&output), normalize(shown), "pushonce {command}");
+        }
+    }
+    assert_eq!(run(&asked, "list --scan").await, (0, Vec::new()));
+    assert_eq!(shop.charges(), ["evt_1", "evt_2", "evt_3", "evt_4"]);
+}
+
+#[tokio::test]
+async fn each_command_calls_an_event_the_same_and_each_status_is_a_filter() {
+    let (_site, asked, shop, pair) = start().await;
+    for (path, id) in [
+        ("/payments", "failing"),
+        ("/orders", "dead-lettered"),
+        ("/orders", "discarded"),
+        ("/plain", "cancelled"),
+    ] {
+        pair.send(event(path, id, &json!({ "id": id }))).await;
+    }
+    pair.send(event("/trials", "-", &json!({ "id": "waiting", "sleeps": true }))).await;
+    shop.is_fixed.store(true, SeqCst);
+    for (id, created) in [("done", 2), ("stale", 1)] {
+        pair.send(event("/sync", "-", &json!({ "id": id, "sub": "s", "created": created }))).await;
+    }
+    assert_eq!((run(&asked, "discard discarded").await.0, run(&asked, "cancel cancelled").await.0), (0, 0));
+    for name in ["failing", "dead-lettered", "discarded", "cancelled", "waiting", "done", "stale"] {
+        assert_eq!(status_of(&asked, name).await, name);
+        assert_eq!(run(&asked, &format!("keys find {name}")).await.1[0]["event_status"], name);
+        let (_, listed) = run(&asked, &format!("list --status {name}")).await;
+        assert_eq!(listed.iter().map(|row| &row["key"]).collect::<Vec<_>>(), [name]);
+        assert!(!run(&asked, &format!("keys list --state {name}")).await.1.is_empty(), "{name}");
+    }
+    let (_, open) = run(&asked, "list").await;
+    assert_eq!(
+        open.iter().map(|row| &row["key"]).collect::<Vec<_>>(),
+        ["dead-lettered", "failing", "waiting"]
+    );
+    assert!(asked.run(&["dead-letters", "list"]).await.out.contains("payments:failing"));
+    assert_eq!(run(&asked, "keys find dead-lettered").await.1[0]["status"], "done", "a released field");
+}
+
+#[tokio::test]
+async fn a_sleeper_is_neither_finished_nor_replayed_nor_reset() {
+    let (_site, asked, _shop, pair) = start().await;
+    pair.send(event("/trials", "-", &json!({ "id": "ada", "sleeps": true }))).await;
+    let shown = asked.run(&["show", "ada"]).await.out;
+    assert!(shown.contains("trial, sleeps until") && !shown.contains("fence"), "{shown}");
+    for line in ["replay trials:ada --dry-run", "replay trials:ada"] {
+        assert_eq!(run(&asked, line).await.1[0]["outcome"], "waiting", "{line}");
+    }
+    assert_eq!(change(&asked, "reset trials:ada").await.0, 1);
+    assert!(run(&asked, "cancel --all --consumer trials").await.1.is_empty(), "only failures by default");
+    let (code, cancelled) = change(&asked, "cancel --all --status waiting").await;
+    assert_eq!(
+        (code, &cancelled["deleted_steps"], &cancelled["deleted_requests"]),
+        (0, &json!(["charge", "trial"]), &json!(1))
+    );
+    assert_eq!(change(&asked, "cancel ada").await.1["outcome"], "unchanged");
+}
+
+#[tokio::test]
+async fn a_script_can_trust_the_exit_code() {
+    let (_site, asked, shop, pair) = start().await;
+    shop.is_fixed.store(true, SeqCst);
+    for path in ["/orders", "/plain"] {
+        pair.send(event(path, "m-1", &json!({ "id": "po-420" }))).await;
+    }
+    for line in ["show po-42", "keys find po-42"] {
+        let (code, rows) = run(&asked, line).await;
+        assert_eq!((code, &rows[0]["is_partial"]), (1, &json!(true)), "{line}");
+    }
+    for (line, code) in [
+        ("show m-1", 0),
+        ("failures --consumer orders", 0),
+        ("failures --consumer odrers", 1),
+        ("list --consumer odrers", 1),
+        ("replay --all --consumer odrers", 1),
+        ("discard --all --consumer odrers", 1),
+        ("discard --all", 2),
+        ("cancel odrers:po-1", 1),
+        ("show odrers:po-1", 1),
+        ("cancel orders:po-420", 1),
+        ("reset po-420", 2),
+        ("cancel orders po-1", 2),
+        ("erase po-42", 1),
+        ("cancel orders:po-1", 0),
+        ("cancel --force later:po-1", 0),
+    ] {
+        assert_eq!(run(&asked, line).await.0, code, "{line}");
+    }
+    let released = asked.run(&["keys", "cancel", "other:po-1"]).await;
+    assert!(released.code == 0 && released.err.contains("knows no consumer `other`"), "{}", released.err);
+    assert_eq!(status_of(&asked, "other:po-1").await, "cancelled");
+}
+
+#[tokio::test]
+async fn each_change_says_what_it_deletes_and_what_can_still_run() {
+    let (_site, asked, shop, pair) = start().await;
+    for (path, id) in [("/orders", "a"), ("/orders", "b"), ("/payments", "c"), ("/plain", "d")] {
+        pair.send(event(path, &format!("evt-{id}"), &json!({ "id": id }))).await;
+    }
+    let says = async |line: &str, code: i32, words: &str| {
+        let (found, report) = change(&asked, line).await;
+        assert!(found == code && report["detail"].as_str().unwrap().contains(words), "{line}: {report}");
+    };
+    says("cancel evt-a", 0, "Deleted the step `charge` and 1 stored request").await;
+    says("reset orders:a", 0, "repeats every step").await;
+    says("discard orders:b", 0, "until `pushonce reset`").await;
+    says("reset b", 0, "skips the step `charge`").await;
+    says("discard --all --consumer payments", 0, "retry still runs").await;
+    says("discard plain:d", 1, "use `pushonce cancel`").await;
+    says("reset plain:d --step charge", 0, "Deleted the step `charge`").await;
+    shop.is_fixed.store(true, SeqCst);
+    for (path, id) in [("/orders", "a"), ("/orders", "b"), ("/payments", "c"), ("/plain", "d")] {
+        assert_eq!(
+            outcome(&pair.send(event(path, &format!("evt-{id}"), &json!({ "id": id }))).await),
+            (200, "ran")
+        );
+    }
+    assert_eq!(shop.charges(), ["a", "a", "b", "c", "d", "d"]);
+    says("erase orders:b", 0, "Late copies are skipped").await;
+}
+
+#[tokio::test]
+async fn a_dry_run_knows_a_stale_event_and_a_replay_does_not_guess_at_a_correction() {
+    let (_site, asked, shop, pair) = start().await;
+    for (id, created) in [("old", 1), ("new", 2)] {
+        pair.send(event("/sync", "-", &json!({ "id": id, "sub": "s", "created": created }))).await;
+    }
+    for cents in [-1, 1] {
+        pair.send(event("/orders", &format!("evt{cents}"), &json!({ "id": "po-1", "cents": cents }))).await;
+    }
+    shop.is_fixed.store(true, SeqCst);
+    for (line, replayed) in [("replay --all --dry-run", "would-replay"), ("replay --all", "succeeded")] {
+        let (code, reports) = run(&asked, line).await;
+        assert_eq!((code, reports.len()), (1, 4));
+        for report in reports {
+            assert_eq!(
+                report["outcome"],
+                if report["key"] == "new" { replayed } else { "refused" },
+                "{report}"
+            );
+        }
+    }
+    assert_eq!(run(&asked, "replay evt1").await.1[0]["outcome"], "succeeded");
+    assert_eq!(run(&asked, "failures").await.1[0]["event_status"], "stale");
+    assert_eq!(change(&asked, "discard --all --status stale").await.0, 0);
+    assert_eq!(run(&asked, "failures").await, (0, Vec::new()));
+}

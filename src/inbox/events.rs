@@ -1,0 +1,222 @@
+//! Lists events of any status, and gathers those of one key.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use chrono::{DateTime, Utc};
+use futures_util::future::try_join_all;
+
+use super::close::{erase_event, read_work_key};
+use super::operator::Inbox;
+use super::sources::{self, retry};
+use super::status::{EventStatus, status};
+use super::storage::backlog::Backlogs;
+use super::storage::records::{self, RequestRecord, Space};
+use super::storage::restarts::Restarts;
+use super::summary::Summary;
+use crate::document::read_key;
+use pushonce_core::key::{Consumer, Key};
+use pushonce_core::store::{Filter, Found, Page, StoreError, Stored};
+
+const PAGE_SIZE: usize = 500;
+
+/// Which events to list.
+#[doc(hidden)]
+#[expect(missing_debug_implementations)]
+pub struct Query {
+    pub is_wanted: Box<dyn Fn(&Summary) -> bool + Send + Sync>,
+    /// It doesn't count failures.
+    pub limit: usize,
+    /// Whether to look for failures in every record, and not only in the index.
+    pub scans: bool,
+    /// How many records to read for the keys that have neither failed nor a stored request.
+    pub max_records: usize,
+}
+
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Events {
+    /// Failures, then running, waiting and closed events. The next to wake, or else the newest, is the first of each.
+    pub found: Vec<Summary>,
+    /// By consumer and status, including those beyond the limit.
+    pub counts: BTreeMap<(Option<String>, EventStatus), usize>,
+    /// Whether it has stopped before the last record.
+    pub has_unread_keys: bool,
+    pub unreadable: Vec<StoreError>,
+}
+
+/// Keeps the first events of a listing, whose pages come in any order.
+pub(super) struct Collector {
+    query: Query,
+    /// With the keys that a request or a failure accounts for, if keys are read too.
+    state: Mutex<(Events, HashSet<Key>)>,
+}
+
+impl Collector {
+    pub(super) fn add(&self, event: Summary) {
+        let (events, keys) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_failure = event.failure.is_some();
+        let is_open = event.is_open || is_failure;
+        let is_wanted = (self.query.is_wanted)(&event);
+        keys.extend(event.key.clone().filter(|_| self.query.max_records > 0 && (is_open || is_wanted)));
+        if is_wanted {
+            *events.counts.entry((event.consumer.clone(), event.status)).or_default() += 1;
+            events.found.push(event);
+        }
+        if !is_failure && events.found.len() / 2 > self.query.limit.max(PAGE_SIZE) {
+            keep_first(&mut events.found, self.query.limit);
+        }
+    }
+}
+
+fn keep_first(found: &mut Vec<Summary>, limit: usize) {
+    fn place(event: &Summary) -> impl Ord + '_ {
+        let rank = event.status.clamp(EventStatus::Failing, EventStatus::Stale);
+        let due: Option<DateTime<Utc>> = event.wait.filter(|_| event.failure.is_none()).map(|(_, due)| due);
+        (event.failure.is_none().then_some(rank), due, Reverse(event.last_at), &event.key, &event.id)
+    }
+    found.sort_by(|one, other| place(one).cmp(&place(other)));
+    found.truncate(found.partition_point(|event| event.failure.is_some()).saturating_add(limit));
+}
+
+/// A key with its stored events.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct KeyEvents {
+    pub stored: Option<Stored>,
+    /// Its last run, by its record alone.
+    pub own: Option<Summary>,
+    /// In the order of their arrival.
+    pub events: Vec<Summary>,
+}
+
+impl KeyEvents {
+    /// Whether an event that the key doesn't name could decide its status.
+    pub fn is_undecided(&self) -> bool {
+        !self.events.iter().any(|event| event.is_open)
+            && self
+                .own
+                .as_ref()
+                .is_none_or(|own| !matches!(own.status, EventStatus::Done | EventStatus::Cancelled))
+    }
+
+    /// What stands for the key: its most urgent open event, the closing of its failure, or else its last run.
+    pub fn summary(&self) -> Option<&Summary> {
+        let open = self.events.iter().filter(|event| event.is_open && event.status <= EventStatus::Stale);
+        let closed = self.events.iter().filter(|event| !event.is_open).max_by_key(|event| event.last_at);
+        let closed = closed.filter(|closed| {
+            self.own.as_ref().is_none_or(|own| match own.status {
+                EventStatus::Discarded => closed.status == EventStatus::Stale,
+                status => status.needs_attention() && closed.last_at >= own.last_at,
+            })
+        });
+        open.min_by_key(|event| event.status).or(closed).or(self.own.as_ref())
+    }
+}
+
+#[doc(hidden)]
+impl Inbox {
+    /// `on_page` gets the number of records that a scan has read.
+    pub async fn events(&self, query: Query, on_page: impl FnMut(u64) + Send) -> Result<Events, StoreError> {
+        let collector = Arc::new(Collector { query, state: Mutex::default() });
+        let (Query { scans, max_records, limit, .. }, others) = (&collector.query, Some(collector.clone()));
+        let failures = self.list(scans.then_some(on_page), others).await?;
+        failures.found.into_iter().for_each(|failure| collector.add(failure.into()));
+        let state = || collector.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (all, mut after, mut left) = (Filter::default(), None, *max_records);
+        let mut has_unread_keys = left > 0;
+        while has_unread_keys
+            && left > 0
+            && state().0.found.iter().filter(|event| event.failure.is_none()).count() < *limit
+        {
+            let page = Page { after, limit: left.min(PAGE_SIZE) };
+            let listing = retry(|| self.store().list(&all, &page)).await?;
+            (left, has_unread_keys, after) = (left - page.limit, listing.next.is_some(), listing.next);
+            for event in listing.found.into_iter().filter_map(|found| self.unlisted(found)) {
+                if event.id.is_some() || event.key.as_ref().is_none_or(|key| !state().1.contains(key)) {
+                    collector.add(event);
+                }
+            }
+        }
+        let mut events = std::mem::take(&mut state().0);
+        keep_first(&mut events.found, *limit);
+        Ok(Events { has_unread_keys, unreadable: failures.unreadable, ..events })
+    }
+
+    /// The event of a record that no listing of failures leads to: a key without a failure, or a closed dead letter of a
+    /// topic.
+    fn unlisted(&self, Found { key, stored, .. }: Found) -> Option<Summary> {
+        let ((consumer, text), stored) = (key.split_once(':')?, stored.ok()?);
+        if consumer == Space::Letters.consumer().as_str() {
+            let letter =
+                RequestRecord::of(Space::Letters.entry(self.store(), text)?, Some(stored)).ok()??;
+            return Summary::of(letter.named_key(), None, Some(&letter)).filter(|event| !event.is_open);
+        }
+        let event = Summary::of_key(&Key::new(Consumer::new(consumer).ok()?, text).ok()?, &stored)?;
+        (event.failure.is_none() && event.status != EventStatus::Waiting).then_some(event)
+    }
+
+    /// The event with this id, if it is stored.
+    pub async fn event(&self, id: &str) -> Result<Option<Summary>, StoreError> {
+        match records::find(self.store(), id).await? {
+            Some(found) => Summary::read(found, &Backlogs::default()).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Whether these stored events differ in more than the formatting of their data.
+    pub async fn have_different_data(&self, ids: &[&str]) -> Result<bool, StoreError> {
+        let mut first: Option<RequestRecord> = None;
+        for id in ids.iter().filter(|_| ids.len() > 1) {
+            let Some(found) = records::find(self.store(), id).await? else { continue };
+            let Some(found) = found.with_payload().await? else { continue };
+            if first.as_ref().is_some_and(|first| first.data != found.data && !first.has_same_value(&found)) {
+                return Ok(true);
+            }
+            first.get_or_insert(found);
+        }
+        Ok(false)
+    }
+
+    /// Deletes a request that the cancel of its key has not found. Returns whether the event is closed.
+    pub async fn close_if_cancelled(&self, id: &str) -> Result<bool, StoreError> {
+        let Some(found) = records::find(self.store(), id).await?.filter(|found| found.is_open()) else {
+            return Ok(true);
+        };
+        let is_cancelled =
+            status(read_work_key(&found).await?.as_ref(), Some(&found)) == Some(EventStatus::Cancelled);
+        if is_cancelled {
+            erase_event(&found).await?;
+        }
+        Ok(is_cancelled)
+    }
+
+    /// A key doesn't name an event that has never claimed it. To find those, it reads every stored request if `lists`
+    /// says so about the key's record and the events that it names.
+    pub async fn events_of(&self, key: &Key, lists: fn(&KeyEvents) -> bool) -> Result<KeyEvents, StoreError> {
+        let store = self.store();
+        let stored = read_key(store, key).await?;
+        let own = stored.as_ref().and_then(|stored| Summary::of_key(key, stored));
+        let mut ids = Restarts::ids(store, key).await?;
+        ids.extend(
+            stored.as_ref().and_then(|stored| stored.record.parked()).map(|parked| parked.waiter.request),
+        );
+        let letter = Space::Letters.read(store, &records::id_of_key(key)).await?;
+        let summarize = async |mut requests: Vec<RequestRecord>| {
+            requests.extend(letter.clone());
+            requests.sort_by(|one, other| (one.received_at, &one.id).cmp(&(other.received_at, &other.id)));
+            requests.dedup_by(|one, other| one.id == other.id);
+            let backlogs = Backlogs::default();
+            let events =
+                try_join_all(requests.into_iter().map(|request| Summary::read(request, &backlogs))).await?;
+            Ok::<_, StoreError>(events.into_iter().flatten().collect())
+        };
+        let mut found = KeyEvents { stored, own, events: summarize(self.named_by(key, ids).await?).await? };
+        if lists(&found) {
+            let requests = sources::find_requests(store, |request| request.named_key().as_ref() == Some(key));
+            found.events = summarize(requests.await?).await?;
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,132 @@
+//! `EventStatus`: the one word that an operator is told about an event or a key.
+
+use std::fmt;
+
+use super::state::{EventState, assess};
+use super::storage::records::RequestRecord;
+use super::storage::request::{ClosedAs, Closure, RequestState};
+use pushonce_core::store::Stored;
+use pushonce_core::store::record::{State, Verb};
+
+/// The status of an event or a key, in the words of the CLI and the console.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum EventStatus {
+    /// It is acked, and runs only after a replay or a redrive.
+    DeadLettered,
+    /// Its at-most-once run began, and has no success.
+    Lost,
+    /// It was acked as a success, although one of its steps had failed.
+    Incomplete,
+    /// Its last run never reported back, none began, or its timer is overdue.
+    Stuck,
+    /// Its last run failed. Its sender or its timer may retry it.
+    Failing,
+    /// Its first run has not ended.
+    Running,
+    /// It is acked, and a timer or a signal runs it.
+    Waiting,
+    /// Under [`newest`](crate::IdempotentLayer::newest), a newer event has replaced it.
+    Stale,
+    /// Its work has succeeded.
+    Done,
+    /// Its key was cancelled, so the rest of its work never runs.
+    Cancelled,
+    /// An operator has discarded or redriven it, or has reset its key.
+    Discarded,
+}
+
+impl EventStatus {
+    /// Every status, the most urgent first.
+    pub const ALL: &[Self] = &[
+        Self::DeadLettered,
+        Self::Lost,
+        Self::Incomplete,
+        Self::Stuck,
+        Self::Failing,
+        Self::Running,
+        Self::Waiting,
+        Self::Stale,
+        Self::Done,
+        Self::Cancelled,
+        Self::Discarded,
+    ];
+
+    /// Its name in the CLI, such as `dead-lettered`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::DeadLettered => "dead-lettered",
+            Self::Lost => "lost",
+            Self::Incomplete => "incomplete",
+            Self::Stuck => "stuck",
+            Self::Failing => "failing",
+            Self::Running => "running",
+            Self::Waiting => "waiting",
+            Self::Stale => "stale",
+            Self::Done => "done",
+            Self::Cancelled => "cancelled",
+            Self::Discarded => "discarded",
+        }
+    }
+
+    /// Whether it is a failure.
+    pub fn needs_attention(self) -> bool {
+        self <= Self::Failing
+    }
+}
+
+impl fmt::Display for EventStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// Without a request, the event is the key's last run. `None` if the key has none, or has forgotten a failure with the end
+/// of its ttl.
+pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> Option<EventStatus> {
+    let is_cancelled = key.is_some_and(|key| key.record.is_cancelled());
+    if let Some(request) = request
+        && let RequestState::Closed(closure) = request.state()
+    {
+        return Some(match request.closed_as {
+            Some(ClosedAs::Stale) => EventStatus::Stale,
+            Some(ClosedAs::Cancelled) => EventStatus::Cancelled,
+            _ if closure != Closure::Done => EventStatus::Discarded,
+            _ if is_cancelled => EventStatus::Cancelled,
+            _ => EventStatus::Done,
+        });
+    }
+    let is_bare_mutex = request.is_none() && key.is_some_and(|key| key.record.verb == Verb::Mutex);
+    Some(match assess(key, request).state {
+        EventState::Failing | EventState::Closed if is_replaced(key, request) => EventStatus::Stale,
+        EventState::InProgress => EventStatus::Running,
+        EventState::Waiting => EventStatus::Waiting,
+        EventState::Failing => EventStatus::Failing,
+        EventState::Stuck => EventStatus::Stuck,
+        EventState::DeadLettered => EventStatus::DeadLettered,
+        EventState::Lost => EventStatus::Lost,
+        EventState::Incomplete => EventStatus::Incomplete,
+        EventState::Done if is_cancelled => EventStatus::Cancelled,
+        EventState::Done => EventStatus::Done,
+        EventState::Closed if request.is_some() => EventStatus::Discarded,
+        EventState::Closed if is_bare_mutex => EventStatus::Done,
+        EventState::Closed => return key.and_then(status_of_free_key),
+    })
+}
+
+/// A half-done event is not, because its next run makes it a dead letter, unless its route supersedes.
+fn is_replaced(key: Option<&Stored>, request: Option<&RequestRecord>) -> bool {
+    let Some(request) = request else { return key.is_some_and(|key| key.record.is_stale()) };
+    let supersedes = request.version.as_ref().is_some_and(|version| version.supersedes);
+    request.is_overtaken && (supersedes || key.is_none_or(|key| !key.record.has_effects()))
+}
+
+fn status_of_free_key(key: &Stored) -> Option<EventStatus> {
+    match key.record.holder {
+        _ if key.is_past_ttl() => None,
+        None => Some(EventStatus::Discarded),
+        // It is between two slices.
+        Some(_) => (key.record.state == State::Released && !key.record.data.is_empty())
+            .then_some(EventStatus::Running),
+    }
+}

@@ -1,0 +1,194 @@
+//! `Summary`: an event of any status, as a row of a list.
+
+use chrono::{DateTime, Utc};
+
+use super::close::read_work_key;
+use super::failure::OpenFailure;
+use super::state::{EventState, assess, pending_wait};
+use super::status::{EventStatus, status};
+use super::storage::backlog::Backlogs;
+use super::storage::letter::DeadLetterEntry;
+use super::storage::records::RequestRecord;
+use super::storage::wait::WaitReason;
+use super::waiting::Waiting;
+use crate::document::time;
+use pushonce_core::key::Key;
+use pushonce_core::store::record::Verb;
+use pushonce_core::store::{StoreError, Stored};
+
+/// There may be very many, so only a failure keeps its request.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Summary {
+    pub status: EventStatus,
+    pub consumer: Option<String>,
+    pub key: Option<Key>,
+    /// The id of its stored request.
+    pub id: Option<String>,
+    /// The id that its sender gave it.
+    pub event_id: Option<String>,
+    /// Its error, or else its status in a sentence.
+    pub detail: String,
+    /// The step that failed, or the name of its sleep or signal.
+    pub step: Option<String>,
+    pub since: Option<DateTime<Utc>>,
+    pub last_at: Option<DateTime<Utc>>,
+    /// Why and until when it waits for a timer, which a failing event may do too.
+    pub wait: Option<(WaitReason, DateTime<Utc>)>,
+    /// Whether its request is stored with its data.
+    pub is_open: bool,
+    pub failure: Option<Box<OpenFailure>>,
+}
+
+impl Summary {
+    /// The summary of a key's last run, whatever its requests.
+    pub fn of_key(key: &Key, stored: &Stored) -> Option<Self> {
+        Self::of(Some(key.clone()), Some(stored), None)
+    }
+
+    pub(super) async fn read(
+        mut request: RequestRecord,
+        backlogs: &Backlogs,
+    ) -> Result<Option<Self>, StoreError> {
+        backlogs.check(&mut request).await?;
+        let stored = read_work_key(&request).await?;
+        check_if_failing(stored.as_ref(), &mut request).await?;
+        Ok(Self::of(request.named_key(), stored.as_ref(), Some(&request)))
+    }
+
+    pub(super) fn of(
+        key: Option<Key>,
+        stored: Option<&Stored>,
+        request: Option<&RequestRecord>,
+    ) -> Option<Self> {
+        if let Some(failure) = OpenFailure::of(key.clone(), stored, request) {
+            return Some(failure.into());
+        }
+        let (status, record) = (status(stored, request)?, stored.map(|stored| &stored.record));
+        let parked = record.and_then(|record| record.parked()).filter(|_| status == EventStatus::Waiting);
+        let (wait, step) = match request.and_then(|request| Some((request, pending_wait(stored, request)?))) {
+            Some((request, wait)) => (Some((request.reason_of(wait), time(wait.due_us))), wait.step.clone()),
+            None => (parked.map(|parked| (WaitReason::Unknown, time(parked.due_us))), None),
+        };
+        let receipt = record.and_then(|record| record.receipt.as_ref());
+        let closed_at =
+            request.and_then(|request| request.discarded_at.or(Some(request.redriven.as_ref()?.at)));
+        let received = request.map(|request| request.received_at);
+        let last_at = closed_at.or(record.map(|record| time(record.written))).or(received);
+        Some(Self {
+            status,
+            consumer: consumer_of(key.as_ref(), request.map(|request| &request.letter)),
+            key,
+            id: request.map(|request| request.id.clone()),
+            event_id: match request {
+                Some(request) => request.source_message_id.clone(),
+                None => receipt.and_then(|receipt| receipt.message.as_deref()).map(str::to_owned),
+            },
+            detail: wait.map_or_else(
+                || describe(status, stored, request),
+                |wait| describe_wait(wait, step.as_deref()),
+            ),
+            step,
+            since: received.or(last_at),
+            last_at,
+            wait,
+            is_open: request.is_some_and(|request| request.is_open()),
+            failure: None,
+        })
+    }
+}
+
+/// Only a failing event's status depends on its entity, so no other costs that read.
+pub(super) async fn check_if_failing(
+    key: Option<&Stored>,
+    request: &mut RequestRecord,
+) -> Result<(), StoreError> {
+    if request.version.is_some() && assess(key, Some(request)).state == EventState::Failing {
+        request.check_version().await?;
+    }
+    Ok(())
+}
+
+impl From<OpenFailure> for Summary {
+    fn from(failure: OpenFailure) -> Self {
+        let request = failure.request.as_ref();
+        Self {
+            status: failure.status,
+            consumer: consumer_of(failure.key.as_ref(), request),
+            key: failure.key.clone(),
+            id: request.map(|request| request.id.clone()),
+            event_id: request.and_then(|request| request.source_message_id.clone()),
+            detail: failure.error.clone(),
+            step: failure.step.clone(),
+            since: failure.since,
+            last_at: failure.last_at,
+            wait: failure.retry_at.map(|at| (WaitReason::Backoff, at)),
+            is_open: request.is_some(),
+            failure: Some(Box::new(failure)),
+        }
+    }
+}
+
+/// It has no error, so it doesn't describe an event that waits after a failure.
+impl From<Waiting> for Summary {
+    fn from(Waiting { key, due_at, reason, step, request }: Waiting) -> Self {
+        Self {
+            status: if reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting },
+            consumer: request.consumer,
+            key: Some(key),
+            id: Some(request.id),
+            event_id: request.source_message_id,
+            detail: describe_wait((reason, due_at), step.as_deref()),
+            step,
+            since: Some(request.received_at),
+            last_at: Some(request.received_at),
+            wait: Some((reason, due_at)),
+            is_open: true,
+            failure: None,
+        }
+    }
+}
+
+fn consumer_of(key: Option<&Key>, request: Option<&DeadLetterEntry>) -> Option<String> {
+    key.map(|key| key.consumer().to_string()).or_else(|| request?.consumer.clone())
+}
+
+/// The one format of a time that people read.
+pub fn format_time(time: DateTime<Utc>) -> String {
+    time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
+}
+
+fn describe_wait((reason, due_at): (WaitReason, DateTime<Utc>), step: Option<&str>) -> String {
+    let (due, name) = (format_time(due_at), step.unwrap_or_default());
+    match reason {
+        WaitReason::Sleep => format!("sleeps in `{name}` until {due}"),
+        WaitReason::Signal => format!("waits for the signal `{name}` until {due}"),
+        WaitReason::Deferred => format!("deferred, and due since {due}"),
+        WaitReason::RetryAfter => format!("its handler has asked for a retry at {due}"),
+        WaitReason::Duplicate => format!("waits behind another event with its key until {due}"),
+        _ => format!("waits for its timer until {due}"),
+    }
+}
+
+fn describe(status: EventStatus, key: Option<&Stored>, request: Option<&RequestRecord>) -> String {
+    let copies = match key {
+        Some(key) if key.is_past_ttl() => "; its TTL is over, so a copy would run".to_owned(),
+        Some(key) => format!("; duplicates are skipped until {}", format_time(time(key.record.window_end()))),
+        None => String::new(),
+    };
+    match (status, request.map(|request| request.redriven.as_ref())) {
+        (EventStatus::Running, _) => "its first run has not ended".to_owned(),
+        (EventStatus::Stale, _) => "a newer event of its entity has replaced it".to_owned(),
+        (EventStatus::Cancelled, _) => format!("the rest of its work never runs{copies}"),
+        (EventStatus::Discarded, Some(Some(copy))) => {
+            format!("redriven: the message {} replaces it", copy.message_id)
+        }
+        (EventStatus::Discarded, Some(None)) => "its data is deleted, so it can't be replayed".to_owned(),
+        (EventStatus::Discarded, None) => "its key is free again, so its next delivery runs".to_owned(),
+        _ if key.is_some_and(|key| key.record.verb == Verb::Mutex) => "its mutex is free".to_owned(),
+        _ if key.is_some_and(|key| key.record.is_erased()) => {
+            format!("it has succeeded, and is erased{copies}")
+        }
+        _ => format!("it has succeeded{copies}"),
+    }
+}
