@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use chrono::{DateTime, Utc};
 use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 
 use super::close::{erase_event, read_work_key};
 use super::operator::Inbox;
@@ -80,6 +81,16 @@ fn keep_first(found: &mut Vec<Summary>, limit: usize) {
     found.truncate(found.partition_point(|event| event.failure.is_some()).saturating_add(limit));
 }
 
+/// Where to look for the events of a key. Its record names neither those that have never claimed it, nor those of its
+/// earlier work.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Depth {
+    Named,
+    /// Also in the first page of stored requests, and in all of them if the key is neither done nor names an open one.
+    Search,
+}
+
 /// A key with its stored events.
 #[doc(hidden)]
 #[derive(Debug, Default)]
@@ -92,13 +103,14 @@ pub struct KeyEvents {
 }
 
 impl KeyEvents {
-    /// Whether an event that the key doesn't name could decide its status.
-    pub fn is_undecided(&self) -> bool {
-        !self.events.iter().any(|event| event.is_open)
-            && self
-                .own
-                .as_ref()
-                .is_none_or(|own| !matches!(own.status, EventStatus::Done | EventStatus::Cancelled))
+    /// Whether an event that the key doesn't name is likely to decide its status.
+    fn is_undecided(&self) -> bool {
+        let is_closed = self
+            .own
+            .as_ref()
+            .is_some_and(|own| matches!(own.status, EventStatus::Done | EventStatus::Cancelled));
+        let is_remembered = self.stored.as_ref().is_some_and(|stored| !stored.is_past_ttl());
+        !(self.events.iter().any(|event| event.is_open) || (is_closed && is_remembered))
     }
 
     /// What stands for the key: its most urgent open event, the closing of its failure, or else its last run.
@@ -108,6 +120,7 @@ impl KeyEvents {
         let closed = closed.filter(|closed| {
             self.own.as_ref().is_none_or(|own| match own.status {
                 EventStatus::Discarded => closed.status == EventStatus::Stale,
+                _ if closed.status == EventStatus::Done => false,
                 status => status.needs_attention() && closed.last_at >= own.last_at,
             })
         });
@@ -192,9 +205,7 @@ impl Inbox {
         Ok(is_cancelled)
     }
 
-    /// A key doesn't name an event that has never claimed it. To find those, it reads every stored request if `lists`
-    /// says so about the key's record and the events that it names.
-    pub async fn events_of(&self, key: &Key, lists: fn(&KeyEvents) -> bool) -> Result<KeyEvents, StoreError> {
+    pub async fn events_of(&self, key: &Key, depth: Depth) -> Result<KeyEvents, StoreError> {
         let store = self.store();
         let stored = read_key(store, key).await?;
         let own = stored.as_ref().and_then(|stored| Summary::of_key(key, stored));
@@ -212,10 +223,19 @@ impl Inbox {
                 try_join_all(requests.into_iter().map(|request| Summary::read(request, &backlogs))).await?;
             Ok::<_, StoreError>(events.into_iter().flatten().collect())
         };
-        let mut found = KeyEvents { stored, own, events: summarize(self.named_by(key, ids).await?).await? };
-        if lists(&found) {
-            let requests = sources::find_requests(store, |request| request.named_key().as_ref() == Some(key));
-            found.events = summarize(requests.await?).await?;
+        let mut requests = self.named_by(key, ids).await?;
+        let mut found = KeyEvents { stored, own, events: summarize(requests.clone()).await? };
+        if depth == Depth::Search {
+            let (count, limit) = (requests.len(), if found.is_undecided() { usize::MAX } else { 1 });
+            let mut pages = sources::requests(store).take(limit).boxed();
+            while let Some(page) = pages.try_next().await? {
+                requests.extend(
+                    page.requests.into_iter().filter(|request| request.named_key().as_ref() == Some(key)),
+                );
+            }
+            if requests.len() > count {
+                found.events = summarize(requests).await?;
+            }
         }
         Ok(found)
     }

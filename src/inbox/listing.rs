@@ -120,7 +120,7 @@ async fn read_case(
     }
     let is_tombstone = request.as_ref().is_some_and(|request| request.state == DeadLetterState::Discarded);
     let stored = match (&request, &key) {
-        (Some(request), _) if request.is_in(Space::Requests) && is_tombstone => None,
+        (Some(request), _) if request.is_in(Space::Requests) && is_tombstone && others.is_none() => None,
         (Some(request), _) if request.is_in(Space::Requests) => read_work_key(request).await?,
         (_, Some(key)) => read_key(store, key).await?,
         _ => None,

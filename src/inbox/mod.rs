@@ -41,7 +41,7 @@ mod waiting;
 pub use self::cancel::Cancelled;
 pub use self::erase::Erased;
 #[doc(hidden)]
-pub use self::events::{Events, KeyEvents, Query};
+pub use self::events::{Depth, Events, KeyEvents, Query};
 pub use self::failure::OpenFailure;
 pub use self::listing::Failures;
 pub use self::operator::Inbox;

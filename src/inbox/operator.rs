@@ -11,7 +11,7 @@ use super::cancel::{Cancelled, cancel};
 use super::close::{self, Discarded, read_work_key, sweep};
 use super::erase::{Erased, erase_all};
 use super::error::DiscardError;
-use super::events::{Collector, KeyEvents};
+use super::events::{Collector, Depth};
 use super::failure::OpenFailure;
 use super::listing::{self, Failures, Lister};
 use super::reopen;
@@ -171,9 +171,10 @@ impl Inbox {
     }
 
     /// The status of a key: that of its most urgent stored event, or else of its last run. `None` if the store has
-    /// neither. Unless the key is done or names an open event, this reads every stored request.
+    /// neither. Unless the key is done or names an open event, this reads every stored request. Otherwise it reads the first
+    /// 500, and may miss an event from before the key was reused.
     pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
-        Ok(self.events_of(key, KeyEvents::is_undecided).await?.summary().map(|event| event.status))
+        Ok(self.events_of(key, Depth::Search).await?.summary().map(|event| event.status))
     }
 
     #[doc(hidden)]

@@ -5,8 +5,9 @@ use std::fmt;
 use super::state::{EventState, assess};
 use super::storage::records::RequestRecord;
 use super::storage::request::{ClosedAs, Closure, RequestState};
+use crate::document::time;
 use pushonce_core::store::Stored;
-use pushonce_core::store::record::{State, Verb};
+use pushonce_core::store::record::{Progress, Verb};
 
 /// The status of an event or a key, in the words of the CLI and the console.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -81,18 +82,20 @@ impl fmt::Display for EventStatus {
     }
 }
 
-/// Without a request, the event is the key's last run. `None` if the key has none, or has forgotten a failure with the end
-/// of its ttl.
+/// Without a request, the event is the key's last run. `None` if that has neither failed nor finished the work, as
+/// between two slices, or if the key has forgotten a failure with the end of its ttl.
 pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> Option<EventStatus> {
     let is_cancelled = key.is_some_and(|key| key.record.is_cancelled());
     if let Some(request) = request
         && let RequestState::Closed(closure) = request.state()
     {
         return Some(match request.closed_as {
+            _ if key.is_some_and(|key| has_succeeded_since(key, request)) => EventStatus::Done,
             Some(ClosedAs::Stale) => EventStatus::Stale,
             Some(ClosedAs::Cancelled) => EventStatus::Cancelled,
             _ if closure != Closure::Done => EventStatus::Discarded,
             _ if is_cancelled => EventStatus::Cancelled,
+            _ if is_replaced(key, None) => EventStatus::Stale,
             _ => EventStatus::Done,
         });
     }
@@ -114,6 +117,16 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
     })
 }
 
+/// After a reset, a copy can run without replacing its tombstone.
+fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
+    key.record.receipt.as_ref().is_some_and(|receipt| {
+        receipt.progress == Progress::Finished
+            && receipt.message.is_some()
+            && receipt.message.as_deref() == tombstone.source_message_id.as_deref()
+            && tombstone.discarded_at < Some(time(receipt.at))
+    })
+}
+
 /// A half-done event is not, because its next run makes it a dead letter, unless its route supersedes.
 fn is_replaced(key: Option<&Stored>, request: Option<&RequestRecord>) -> bool {
     let Some(request) = request else { return key.is_some_and(|key| key.record.is_stale()) };
@@ -121,12 +134,7 @@ fn is_replaced(key: Option<&Stored>, request: Option<&RequestRecord>) -> bool {
     request.is_overtaken && (supersedes || key.is_none_or(|key| !key.record.has_effects()))
 }
 
+/// Only a reset or a discard leaves no holder.
 fn status_of_free_key(key: &Stored) -> Option<EventStatus> {
-    match key.record.holder {
-        _ if key.is_past_ttl() => None,
-        None => Some(EventStatus::Discarded),
-        // It is between two slices.
-        Some(_) => (key.record.state == State::Released && !key.record.data.is_empty())
-            .then_some(EventStatus::Running),
-    }
+    (key.record.holder.is_none() && !key.is_past_ttl()).then_some(EventStatus::Discarded)
 }

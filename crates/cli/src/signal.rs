@@ -2,7 +2,7 @@
 
 use clap::Args;
 use pushonce::Key;
-use pushonce::inbox::{EventStatus, Inbox};
+use pushonce::inbox::{Depth, EventStatus, Inbox};
 use pushonce::signal::{DELAYED, Signalled};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -79,7 +79,7 @@ impl Signal {
 
     /// Why no handler may run now.
     async fn explain(&self, inbox: &Inbox, key: &Key) -> Result<String, BoxError> {
-        let found = inbox.events_of(key, |_| false).await?;
+        let found = inbox.events_of(key, Depth::Named).await?;
         let awaited = found.summary().and_then(awaited_signal).filter(|awaited| *awaited != self.name);
         Ok(match (found.summary().map(|event| event.status), awaited) {
             (None, _) => ", which has no run yet. If you expected one, check its spelling".to_owned(),

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use pushonce::inbox::{Cancelled, EventStatus, Inbox, KeyEvents};
+use pushonce::inbox::{Cancelled, Depth, EventStatus, Inbox, KeyEvents};
 use pushonce::{Key, Store};
 
 use super::{
@@ -48,24 +48,23 @@ impl Cancel {
             }
         }
         // A filter may select very many, and none of them must cost a listing of its own.
-        let lists = if self.selection.all { |_: &KeyEvents| false } else { KeyEvents::is_undecided };
+        let depth = if self.selection.all { Depth::Named } else { Depth::Search };
         let changes = stream::iter(into_keys(targets)).map(async |key| match key {
-            Ok(key) => Ok(Box::pin(cancel(&store, &key, lists, self.dry_run)).await?.1),
+            Ok(key) => Ok(Box::pin(cancel(&store, &key, depth, self.dry_run)).await?.1),
             Err(unknown) => Ok(Change::refusal(unknown)),
         });
         print_all(self.store.json, changes.buffered(CONCURRENT_CHANGES)).await
     }
 }
 
-/// `lists` is that of [`Inbox::events_of`].
 pub(crate) async fn cancel(
     store: &Store,
     key: &Key,
-    lists: fn(&KeyEvents) -> bool,
+    depth: Depth,
     is_dry_run: bool,
 ) -> Result<(Cancelled, Change), BoxError> {
     let inbox = Inbox::new(store);
-    let before = inbox.events_of(key, lists).await?;
+    let before = inbox.events_of(key, depth).await?;
     let deleted_steps = step_names(store, key, before.stored.as_ref()).await;
     let found = if is_dry_run { predict(&before) } else { inbox.cancel(key).await? };
     let (mut deleted_requests, mut left) = (0, 0);

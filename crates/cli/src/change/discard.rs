@@ -4,7 +4,7 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
 use pushonce::dead_letter::{DiscardError, Discarded, Source};
-use pushonce::inbox::{EventStatus, Inbox, Summary};
+use pushonce::inbox::{Depth, EventStatus, Inbox, Summary};
 
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
 use crate::store::StoreArgs;
@@ -75,7 +75,7 @@ pub(crate) async fn into_events(
             events.extend(inbox.event(&request.id).await?.map(Ok));
         }
         if events.len() == before {
-            let found = inbox.events_of(&key, |_| false).await?;
+            let found = inbox.events_of(&key, Depth::Named).await?;
             let unknown =
                 || Change::of_key(&key, &found).with(Outcome::Refused, "the store has nothing about it.");
             events.push(found.summary().cloned().ok_or_else(unknown));

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 
 use clap::Args;
 use futures_util::stream;
-use pushonce::inbox::{Cancelled, Erased, Inbox, KeyEvents};
+use pushonce::inbox::{Cancelled, Depth, Erased, Inbox, KeyEvents};
 use pushonce::{Key, Store};
 
 use super::cancel::predict;
@@ -64,14 +64,10 @@ pub(crate) async fn erase(
     keys: &[Key],
     forgets: bool,
 ) -> Result<Vec<(Erased, Change)>, BoxError> {
-    let (inbox, mut changes) = (Inbox::new(store), Vec::new());
-    for key in keys {
-        changes.push(read(store, key).await?.1);
-    }
+    let (inbox, before) = (Inbox::new(store), read_all(store, keys).await?);
     let erased = if forgets { inbox.forget(keys).await? } else { inbox.erase(keys).await? };
-    let describe = |(erased, change): (Erased, Change)| {
-        let mut change =
-            describe(Change { deleted_requests: erased.requests, ..change }, erased.found, forgets, false);
+    let describe = |(erased, (_, change)): (Erased, (KeyEvents, Change))| {
+        let mut change = describe(change, erased.found, forgets, false);
         if forgets && erased.has_record && erased.found != Cancelled::Running {
             change.detail +=
                 " This store or role can't delete, so the key's text stays until its empty record expires.";
@@ -85,32 +81,38 @@ pub(crate) async fn erase(
         }
         (erased, change)
     };
-    Ok(erased.into_iter().zip(changes).map(describe).collect())
+    Ok(erased.into_iter().zip(before).map(describe).collect())
 }
 
 async fn predict_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Change>, BoxError> {
-    let (requests, mut changes) = (Inbox::new(store).requests_of(keys).await?, Vec::new());
-    for key in keys {
-        let (found, change) = read(store, key).await?;
-        let deleted_requests =
-            requests.iter().filter(|request| request.named_key().as_ref() == Some(key)).count();
+    let predict_one = |(found, change): (KeyEvents, Change)| {
         let found = match predict(&found) {
-            Cancelled::NotBegun if deleted_requests > 0 => Cancelled::Unfinished,
+            Cancelled::NotBegun if change.deleted_requests > 0 => Cancelled::Unfinished,
             Cancelled::NotBegun if found.stored.is_some() => Cancelled::AlreadyDone,
             found => found,
         };
-        changes.push(describe(Change { deleted_requests, ..change }, found, forgets, true));
-    }
-    Ok(changes)
+        describe(change, found, forgets, true)
+    };
+    Ok(read_all(store, keys).await?.into_iter().map(predict_one).collect())
 }
 
-async fn read(store: &Store, key: &Key) -> Result<(KeyEvents, Change), BoxError> {
-    let found = Inbox::new(store).events_of(key, |_| false).await?;
-    let change = Change {
-        deleted_steps: step_names(store, key, found.stored.as_ref()).await,
-        ..Change::of_key(key, &found)
-    };
-    Ok((found, change))
+/// What each key has before its erasure.
+async fn read_all(store: &Store, keys: &[Key]) -> Result<Vec<(KeyEvents, Change)>, BoxError> {
+    let (inbox, mut all) = (Inbox::new(store), Vec::new());
+    let requests = inbox.requests_of(keys).await?;
+    for key in keys {
+        let found = inbox.events_of(key, Depth::Named).await?;
+        let change = Change {
+            deleted_steps: step_names(store, key, found.stored.as_ref()).await,
+            deleted_requests: requests
+                .iter()
+                .filter(|request| request.named_key().as_ref() == Some(key))
+                .count(),
+            ..Change::of_key(key, &found)
+        };
+        all.push((found, change));
+    }
+    Ok(all)
 }
 
 fn describe(change: Change, found: Cancelled, forgets: bool, is_dry_run: bool) -> Change {

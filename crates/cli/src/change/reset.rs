@@ -2,7 +2,7 @@
 
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use pushonce::inbox::{EventStatus, Inbox, KeyEvents};
+use pushonce::inbox::{Depth, EventStatus, Inbox, KeyEvents};
 use pushonce::store::{self, Force, Status};
 use pushonce::{Key, Store};
 use pushonce_core::__private::is_step_or_item;
@@ -83,7 +83,7 @@ impl Options {
         is_dry_run: bool,
     ) -> Result<(Option<Freed>, Change), BoxError> {
         let inbox = Inbox::new(store);
-        let before = inbox.events_of(key, |_| false).await?;
+        let before = inbox.events_of(key, Depth::Named).await?;
         let change = Change::of_key(key, &before);
         let Some(stored) = &before.stored else {
             return Ok((

@@ -34,7 +34,7 @@ pub(super) fn group(failures: Vec<Failure>) -> Vec<Group> {
     for failure in failures {
         let can_replay = failure.can_replay();
         let Failure { consumer, kind, status, step, error, pattern, since, last_at, .. } = failure;
-        let name = (consumer.clone(), status, step.clone(), pattern.clone());
+        let name = (consumer.clone(), kind, status, step.clone(), pattern.clone());
         let first = Group {
             event_status: status,
             error: String::new(),

@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 
 use clap::Args;
-use pushonce::inbox::Inbox;
+use pushonce::inbox::{Depth, Inbox};
 use pushonce::store::Inspected;
 
 use super::event_report::EventReport;
@@ -35,7 +35,8 @@ impl Find {
         }
         for (key, stored) in hits.exact.iter().chain(&hits.similar).take(self.limit - events.len()) {
             let report = KeyReport::of(key.consumer().as_str(), key.text(), &Inspected::from(stored.clone()));
-            let mut report = report.with_event(inbox.events_of(key, |_| false).await?.summary(), Vec::new());
+            let mut report =
+                report.with_event(inbox.events_of(key, Depth::Named).await?.summary(), Vec::new());
             report.is_partial = !hits.exact.contains_key(key);
             keys.push(report);
         }

@@ -7,7 +7,7 @@ mod list;
 use std::io::{self, Write as _};
 
 use clap::{Args, Subcommand};
-use pushonce::inbox::Inbox;
+use pushonce::inbox::{Depth, Inbox};
 use pushonce::store::Reset;
 use pushonce::{IntoKey as _, Key, Store};
 use serde_json::json;
@@ -186,7 +186,7 @@ impl Keys {
         {
             writeln!(io::stderr(), "pushonce: warning: {mistyped}")?;
         }
-        let (found, change) = cancel::cancel(&store, &key, |_| false, false).await?;
+        let (found, change) = cancel::cancel(&store, &key, Depth::Named, false).await?;
         let report =
             json!({ "consumer": key.consumer().as_str(), "key": key.text(), "found": cancel::name(found) });
         render(self.store.json, &report, || change.text(), false)

@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use http::uri::PathAndQuery;
-use pushonce::inbox::{EventStatus, Inbox, ReplayOutcome as Outcome};
+use pushonce::inbox::{Depth, EventStatus, Inbox, ReplayOutcome as Outcome};
 use tokio::time::{Instant, sleep_until};
 
 use self::report::{Report, describe};
@@ -181,7 +181,7 @@ impl Replay {
         let Some(key) = key.filter(|_| replayed.key.is_none()) else {
             return Ok(Report::of(id, key, replayed));
         };
-        let status = inbox.events_of(key, |_| false).await?.summary().map(|event| event.status);
+        let status = inbox.events_of(key, Depth::Named).await?.summary().map(|event| event.status);
         let (outcome, detail) = match status {
             Some(status @ (EventStatus::Cancelled | EventStatus::Stale)) => {
                 (Outcome::AlreadyDone, Some(format!("it is {status}")))

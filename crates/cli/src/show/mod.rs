@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pushonce::Store;
-use pushonce::inbox::{Inbox, Summary};
+use pushonce::inbox::{Depth, Inbox, Summary};
 
 use self::page::{Extras, Page};
 use self::request::{is_stdout, write_data};
@@ -115,7 +115,7 @@ impl Show {
         }
         let (inbox, mut rows) = (Inbox::new(store), Vec::new());
         for key in hits.similar.keys() {
-            let found = inbox.events_of(key, |_| false).await?;
+            let found = inbox.events_of(key, Depth::Named).await?;
             rows.extend(found.summary().cloned().map(<EventRow as From<Summary>>::from));
         }
         if !self.store.json {

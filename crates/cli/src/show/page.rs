@@ -1,7 +1,7 @@
 //! All that the store knows about one event or key.
 
 use clap::Args;
-use pushonce::inbox::{EventStatus, Inbox, KeyEvents, Summary};
+use pushonce::inbox::{Depth, EventStatus, Inbox, KeyEvents, Summary};
 use pushonce::{Key, Store};
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
@@ -16,7 +16,8 @@ use crate::output::format_time;
 use crate::target::Target;
 use crate::{BoxError, table};
 
-const NO_STATUS: &str = "none: no event has run under it, or its TTL has ended. A delivery would run";
+const NO_STATUS: &str =
+    "none: nothing has failed or finished under it within its TTL, so a delivery would run";
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct Extras {
@@ -90,12 +91,11 @@ impl Page {
         extras: Extras,
     ) -> Result<Option<Self>, BoxError> {
         let (inbox, key) = (Inbox::new(store), target.key().cloned());
-        let lists =
-            if matches!(target, Target::Key(_)) { KeyEvents::is_undecided } else { |_: &KeyEvents| false };
+        let depth = if matches!(target, Target::Key(_)) { Depth::Search } else { Depth::Named };
         let (mut found, mut signals) = (KeyEvents::default(), Vec::new());
         if let Some(key) = &key {
             (found, signals) =
-                (Box::pin(inbox.events_of(key, lists)).await?, SignalReport::all(store, key).await?);
+                (Box::pin(inbox.events_of(key, depth)).await?, SignalReport::all(store, key).await?);
         }
         let event = if let Target::Event(event) = target { Some(*event) } else { found.summary().cloned() };
         let id = event.as_ref().and_then(|event| event.id.clone());

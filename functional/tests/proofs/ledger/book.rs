@@ -111,11 +111,11 @@ pub(super) struct Book {
     pub(super) accounts: Vec<Account>,
     /// The times at which each key has succeeded.
     successes: BTreeMap<String, Vec<Duration>>,
-    /// The keys that were ever cancelled, and ever rejected.
+    /// The keys that were ever cancelled or erased, and ever rejected.
     pub(super) cancelled: BTreeSet<String>,
     pub(super) rejected: BTreeSet<String>,
-    /// The event of each request that an audit has found.
-    pub(super) requests: BTreeMap<String, usize>,
+    /// The event and the last key of each request that an audit has found.
+    pub(super) requests: BTreeMap<String, (usize, Option<String>)>,
     /// When each key's unfinished work first waited.
     first_parked: BTreeMap<String, Duration>,
     /// From that time to the success, by key. Such work stands for the events that arrive meanwhile, whatever the ttl.

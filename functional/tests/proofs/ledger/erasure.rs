@@ -28,6 +28,7 @@ impl World {
         let (after, _) = read_raw(&self.memory).await;
         let mut book = self.book();
         book.log(format!("    erased {key}: {found:?}"));
+        book.cancelled.insert(key.to_owned());
         book.seen.extend(found.map(|found| format!("erase {found:?}")));
         let now = book.now();
         for (event, account) in book.accounts.iter_mut().enumerate() {

@@ -18,9 +18,11 @@ impl World {
         listed: Option<&BTreeMap<String, String>>,
     ) {
         let inbox = Inbox::new(Store::from(self.memory.clone()).with_clock(self.clock.clone()));
-        self.book().requests.extend(open.iter().map(|request| (request.id.clone(), request.event)));
+        self.book()
+            .requests
+            .extend(open.iter().map(|request| (request.id.clone(), (request.event, request.key.clone()))));
         let requests = self.book().requests.clone();
-        for (id, event) in requests {
+        for (id, (event, key)) in requests {
             let (status, mut book) = (inbox.status(&id).await.unwrap(), self.book());
             let request = open.iter().find(|request| request.id == id);
             let is_only = open.iter().filter(|request| request.event == event).count() == 1;
@@ -29,7 +31,7 @@ impl World {
                     listed.and_then(|listed| listed.get(&id)).is_none_or(|name| name == status.name())
                         && book.allows_open(event, request, status, is_only)
                 }
-                (Some(status), None) => book.allows_closed(event, status),
+                (Some(status), None) => book.allows_closed(event, key.as_ref(), status),
                 (None, request) => request.is_none(),
             };
             book.note_status(event, &format!("its request {id}"), status, is_true);
@@ -62,49 +64,54 @@ impl Book {
         is_only: bool,
     ) -> bool {
         match status {
-            Done | Cancelled => !(is_only && self.is_open(event)) && self.allows_closed(event, status),
+            Done | Cancelled => {
+                !(is_only && self.is_open(event)) && self.allows_closed(event, request.key.as_ref(), status)
+            }
             Stale => self.is_outdated(event),
             Waiting => self.route.timers.is_some() && !request.is_given_up,
             Failing | Stuck => !request.is_given_up,
             Lost => self.route.at_most_once,
             Incomplete => !self.route.is_strict,
-            DeadLettered => {
-                request.is_given_up || self.accounts[event].keys.iter().any(|key| self.rejected.contains(key))
-            }
+            DeadLettered => request.is_given_up || request.key.iter().any(|key| self.rejected.contains(key)),
             _ => false,
         }
     }
 
-    fn allows_closed(&self, event: usize, status: EventStatus) -> bool {
+    fn allows_closed(&self, event: usize, key: Option<&String>, status: EventStatus) -> bool {
         let account = &self.accounts[event];
-        let was_cancelled = account.keys.iter().any(|key| self.cancelled.contains(key));
+        // Another tenant's event with the same id may have taken over the request's id.
+        let namesakes = self.accounts.iter().filter(|other| other.event.id == account.event.id);
+        let mut keys = namesakes.flat_map(|account| &account.keys).chain(key);
         match status {
-            Done => account.settled_at.is_some() || account.keys.iter().any(|key| self.has_succeeded(key)),
-            Cancelled => was_cancelled,
+            Done => account.settled_at.is_some() || keys.any(|key| self.has_succeeded(key)),
+            Cancelled => keys.any(|key| self.cancelled.contains(key)),
             Stale => self.is_outdated(event),
             Discarded => account.settled_at.is_some(),
             _ => false,
         }
     }
 
-    fn allows_key(&self, key: &str, status: Option<EventStatus>, open: &[RawRequest]) -> bool {
+    fn allows_key(&mut self, key: &str, status: Option<EventStatus>, open: &[RawRequest]) -> bool {
+        let own: Vec<_> = open.iter().filter(|request| request.key.as_deref() == Some(key)).collect();
+        let is_only = |event| open.iter().filter(|request| request.event == event).count() == 1;
+        let is_owed = own.iter().any(|request| is_only(request.event) && self.is_open(request.event));
         let mut accounts = self.accounts.iter().filter(|account| account.keys.contains(key));
-        let has_request = open.iter().any(|request| request.key.as_deref() == Some(key));
         let is_deduplicated = accounts.clone().any(|account| {
             account.keys.len() == 1
                 && account.deduplicated.is_some_and(|(at, _)| self.now() + SLACK < at + self.route.ttl)
         });
         match status {
-            Some(Done) => self.has_succeeded(key),
-            Some(Cancelled) => self.cancelled.contains(key),
+            Some(Done | Cancelled | Discarded) | None if is_owed => false,
+            // After a new rule, its event may be done under another key.
+            Some(Done) => accounts.any(|account| account.keys.iter().any(|key| self.has_succeeded(key))),
+            Some(Cancelled) => accounts.any(|account| self.allows_closed(account.event.number, None, Cancelled)),
             Some(Incomplete) => !self.route.is_strict,
-            _ if is_deduplicated && !has_request => false,
+            _ if is_deduplicated && own.is_empty() => false,
             Some(Stale) => accounts.any(|account| self.is_outdated(account.event.number)),
             Some(Waiting) => self.route.timers.is_some(),
             Some(Lost) => self.route.at_most_once,
             Some(Running) => false,
-            Some(Discarded) | None => !has_request,
-            Some(_) => true,
+            _ => true,
         }
     }
 }

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use functional::site::Site;
-use http::{Request, StatusCode};
+use http::Request;
 use serde_json::{Value, json};
 
 use super::timers::call;
@@ -54,7 +54,8 @@ impl Shop {
                 return status(200);
             }
         };
-        (StatusCode::INTERNAL_SERVER_ERROR, error.to_owned()).into_response()
+        call(&run, "DELETE", "send-receipt", error).await;
+        status(500)
     }
 
     async fn deploy(&self, asked: &mut Asked) -> Pair {
@@ -280,6 +281,7 @@ async fn each_change_says_what_it_deletes_and_what_can_still_run() {
         );
     }
     assert_eq!(shop.charges(), ["a", "a", "b", "c", "d", "d"]);
+    assert_eq!(status_of(&asked, "evt-b").await, "done", "although it has a tombstone");
     says("erase orders:b", 0, "Late copies are skipped").await;
 }
 

@@ -230,7 +230,7 @@ async fn an_unknown_or_expired_key_stays_free() {
     };
     run("expired").await.unwrap();
     let ran = asked.run(&["keys", "erase", "orders", "expired", "mistyped"]).await;
-    assert!(ran.code == 1 && ran.out.contains("orders:mistyped has nothing stored"), "{}", ran.out);
+    assert!(ran.code == 1 && ran.out.contains("orders:mistyped: it has nothing stored"), "{}", ran.out);
     assert!(!dump(&asked.store).await.contains("mistyped"));
     run("expired").await.unwrap();
     run("mistyped").await.unwrap();

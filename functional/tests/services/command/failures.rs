@@ -107,11 +107,22 @@ async fn a_key_is_found_as_it_is_displayed_logged_or_known() {
         ("done-1", true, "orders:acme | done-1"),
         (&hashed, true, "mail:ada@example.com"),
     ] {
-        let found = asked.lines(&[&["keys", "find", text], &["--scan"][..usize::from(scan)]].concat()).await;
-        assert_eq!(column(&found, "display"), [expected], "{text}");
+        for command in [&["keys", "find"][..], &["show"]] {
+            let ran =
+                asked.run(&[command, &[text, "--json"], &["--scan"][..usize::from(scan)]].concat()).await;
+            let found: serde_json::Value = serde_json::from_str(&ran.out).expect(text);
+            let is_partial = ["acme po-77", "done-1"].contains(&text);
+            assert_eq!((&found["display"], ran.code), (&json!(expected), is_partial.into()), "{text}");
+        }
     }
     assert_eq!(asked.run(&["keys", "find", "nothing"]).await.code, 1);
-    for arguments in [&["failures"][..], &["keys", "list", "--state", "failed"], &["keys", "get", failed]] {
+    for arguments in [
+        &["failures"][..],
+        &["keys", "list", "--state", "failed"],
+        &["keys", "get", failed],
+        &["list"],
+        &["show", failed],
+    ] {
         let printed = asked.run(arguments).await.out;
         assert!(printed.contains("\\u{1b}[") && !printed.contains(['\u{1b}', '\u{202e}']), "{printed}");
     }

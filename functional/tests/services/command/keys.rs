@@ -26,6 +26,7 @@ async fn a_key_is_shown_with_its_record() {
         "data_bytes",
         "display",
         "ended",
+        "event_status",
         "expires_at",
         "failure",
         "fence",
@@ -56,10 +57,8 @@ async fn a_key_is_shown_with_its_record() {
 
     let printed = asked.run(&["keys", "get", "orders", "po-1"]).await;
     assert_eq!((printed.code, &*printed.err), (0, ""));
-    let fence = format!("{:<10}{}", "fence", shown["fence"]);
-    for line in ["consumer  orders", "key       po-1", "status    done for another 7 d", &fence] {
-        assert!(printed.out.lines().any(|printed| printed == line), "{line}\n{}", printed.out);
-    }
+    let start = "key      orders:po-1\nstatus   done: it has succeeded; duplicates are skipped until ";
+    assert!(printed.out.starts_with(start), "{}", printed.out);
 }
 
 #[tokio::test]
@@ -80,10 +79,10 @@ async fn after_a_reset_the_work_runs_again() {
 
     let printed = asked.run(&["keys", "reset", "orders", "po-1"]).await;
     assert_eq!((printed.code, &*printed.err), (0, ""));
-    assert_eq!(
-        printed.out,
-        "orders:po-1 is free: its work runs again with the next delivery or replay. If its message was acked and is \
-         not stored, publish it again.\n"
+    assert!(
+        printed.out.starts_with("orders:po-1: reset (it was done). It runs with its next delivery"),
+        "{}",
+        printed.out
     );
     let again = asked.json(&["keys", "reset", "orders", "po-1"]).await;
     let free =
@@ -115,7 +114,7 @@ async fn a_reset_names_the_steps_that_it_keeps() {
     assert!(printed.out.contains(": \"receipt 7\""), "{}", printed.out);
 
     let printed = asked.run(&["keys", "reset", "orders", "po-1"]).await;
-    assert!(printed.out.contains("will not run again: charge. "), "{}", printed.out);
+    assert!(printed.out.contains("skips the step `charge`"), "{}", printed.out);
     let (code, printed) = asked.json(&["keys", "reset", "orders", "po-1", "--from-start"]).await;
     assert_eq!((code, &printed["reset"], &printed["steps"]), (0, &json!("freed"), &json!([])));
 }
@@ -133,7 +132,7 @@ async fn a_held_key_is_reset_only_by_force() {
     let printed = asked.run(&["keys", "reset", "orders", "po-1"]).await;
     assert_eq!((printed.code, &*printed.err), (1, ""));
     assert!(
-        printed.out.starts_with("orders:po-1 is held for another ") && printed.out.contains("--force"),
+        printed.out.starts_with("orders:po-1: it is running") && printed.out.contains("--force"),
         "{}",
         printed.out
     );

@@ -100,7 +100,7 @@ async fn a_list_of_several_pages_is_one_table() {
     assert_eq!((printed.code, &*printed.err), (0, ""));
     let mut lines = printed.out.lines();
     let head = lines.next().unwrap();
-    assert!(head.starts_with("STATUS  LEFT ") && head.ends_with("KEY"), "{head}");
+    assert!(head.starts_with("STATUS  UPDATED ") && head.ends_with("DETAIL"), "{head}");
     assert!(lines.next().unwrap().chars().all(|c| c == '─'));
     let (at, mut rows) = (head.find("KEY").unwrap(), 0);
     for line in lines {

@@ -173,7 +173,7 @@ async fn mistakes_name_their_remedy() {
         (&["replay", "hooks:e1", "--url", &elsewhere], 1, "is --url the base URL"),
         (&["replay", "hooks:e1", "--url", &shop.url, "--header", "s3cr3t"], 2, "expected 'NAME: VALUE'"),
         (&["replay", "hooks:e1", "--dry-run", "--since", "1h"], 2, "filters need --all"),
-        (&["replay", "e1", "--dry-run"], 2, "neither CONSUMER:KEY nor"),
+        (&["replay", "e2", "--dry-run"], 1, "no key or unfinished event has this id"),
         (&["replay", "hooks:e2", "--dry-run"], 1, "no such dead letter or key"),
         (&["replay", "--all", "--rate", "0"], 2, "expected a number"),
     ] {

@@ -42,6 +42,10 @@ async fn commands_print_the_recorded_json_for_old_records() {
             for request in recorded.stdout.iter_mut().filter(|printed| printed["source"] == "duplicate") {
                 request.as_object_mut().unwrap().remove("reason");
             }
+            // 0.1.2 has reported a success although the event slept on.
+            if recorded.arguments == "replay trials:to-wake --json" {
+                recorded.stdout[0]["outcome"] = "waiting".into();
+            }
             let current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
             assert_eq!(current.effects, recorded.effects, "{}", recorded.arguments);
             breaks.extend(find_breaks(&recorded.arguments, &json!(recorded), &json!(current), VOLATILE));

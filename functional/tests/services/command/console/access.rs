@@ -57,7 +57,7 @@ async fn only_the_files_of_the_page_are_served_under_a_strict_policy() {
     let policy = index.headers()["content-security-policy"].to_str().unwrap();
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
     assert!(!String::from_utf8_lossy(index.body()).contains(&console.token));
-    assert_eq!(get("/page/views/key.js").await.status(), 200);
+    assert_eq!(get("/page/views/event.js").await.status(), 200);
     assert_eq!(get("/page/../mod.rs").await.status(), 404);
 }
 
@@ -66,12 +66,12 @@ async fn only_the_files_of_the_page_are_served_under_a_strict_policy() {
 async fn a_stop_ends_a_scan_without_a_disconnect_but_no_write() {
     let site = Site::sqlite().await;
     let asked = Asked::of(&site);
-    asked.many(20_000).await;
+    asked.done("orders", "po-1").await;
     let console = Console::start(&asked.variables, &["--write"]).await;
     let id = [("pushonce-run", "7")];
     assert_eq!(console.post("/stop", &[], &[id[0], ("pushonce-token", "wrong")]).await.0, 403);
-    assert!(console.run(&["show", "po-7"], &id).await.1.contains("\"code\":0"));
+    assert!(console.run(&["show", "po-1"], &id).await.1.contains("\"code\":0"));
     assert_eq!(console.post("/stop", &[], &id).await.0, 204);
     assert_eq!(console.run(&["failures", "--scan", "--progress"], &id).await, (200, String::new()));
-    assert!(console.run(&["reset", "orders:po-7"], &id).await.1.contains("\"code\":0"));
+    assert!(console.run(&["reset", "orders:po-1"], &id).await.1.contains("\"code\":0"));
 }

@@ -21,7 +21,11 @@ pub(super) async fn assert_is_plain_text(page: &Page) {
         page.texts("title, main, dialog").await.concat(),
         page.eval(TOOLTIPS).await.as_str().unwrap().to_owned(),
     ];
-    assert!(!shown.concat().contains(is_unseen), "{shown:?}");
+    // Only a block of code keeps its line breaks.
+    let blocks = page.texts("pre").await;
+    let shown =
+        blocks.iter().fold(shown.concat(), |shown, block| shown.replace(block, &block.replace('\n', "")));
+    assert!(!shown.contains(is_unseen), "{shown:?}");
     for width in [500, 1280] {
         page.resize(width, 800).await;
         assert_eq!(page.eval(OVERFLOWING).await, json!([]), "at {width} pixels");
