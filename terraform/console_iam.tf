@@ -10,12 +10,25 @@ locals {
 resource "google_iap_web_cloud_run_service_iam_member" "console" {
   for_each = local.console_members
 
-  # The number, as gcloud sends it. Grants under the id are reported to have no effect (terraform-provider-google#23092).
+  project                = var.project
+  location               = var.region
+  cloud_run_service_name = google_cloud_run_service.console[0].name
+  role                   = "roles/iap.httpsResourceAccessor"
+  member                 = each.key
+}
+
+# Grants under the project's id are reported to have no effect (terraform-provider-google#23092), and gcloud sends its
+# number. If both name the same policy, the second grant changes nothing.
+resource "google_iap_web_cloud_run_service_iam_member" "console_by_number" {
+  for_each = local.console_members
+
   project                = local.project_number
   location               = var.region
   cloud_run_service_name = google_cloud_run_service.console[0].name
   role                   = "roles/iap.httpsResourceAccessor"
   member                 = each.key
+
+  depends_on = [google_iap_web_cloud_run_service_iam_member.console]
 }
 
 # A project has no agent for IAP until it asks for one, so this doesn't depend on create_service_agents.

@@ -81,8 +81,8 @@ run "the_console_runs_behind_iap" {
     error_message = "IAP lets in readers and writers, with one grant each"
   }
   assert {
-    condition     = alltrue([for grant in google_iap_web_cloud_run_service_iam_member.console : grant.project == "123456789012"])
-    error_message = "IAP's grants name the project by its number"
+    condition     = [for grant in google_iap_web_cloud_run_service_iam_member.console_by_number : grant.project] == ["123456789012", "123456789012", "123456789012"]
+    error_message = "each grant is also made under the project's number"
   }
   assert {
     condition = [

@@ -25,14 +25,7 @@ const WORDS_PER_ENTRY: usize = 200;
 /// It comes before the command runs, so that no write goes unlogged.
 pub(super) fn log_write(operator: &Operator, arguments: &[String]) {
     let Some(email) = &operator.email else { return };
-    let is_group = ["dead-letters", "keys", "tasks"].contains(&&*arguments[0]);
-    let (name, mut rest) = arguments.split_at(if is_group { 2.min(arguments.len()) } else { 1 });
-    if name[0] == "signal" {
-        // Its target is the first operand, and its value must not be logged even as a hash.
-        rest = &rest[..rest.iter().position(|word| !word.starts_with("--")).map_or(0, |at| at + 1)];
-    }
-    let (command, words) =
-        (name.iter().map(|word| redact_name(word)).collect::<Vec<_>>().join(" "), redact(rest));
+    let (command, words) = describe(arguments);
     let entries: Vec<_> = words.chunks(WORDS_PER_ENTRY).map(|words| words.join(" ")).collect();
     for arguments in if entries.is_empty() { vec![String::new()] } else { entries } {
         match operator.may_write {
@@ -54,6 +47,17 @@ pub(super) fn log_write(operator: &Operator, arguments: &[String]) {
             }
         }
     }
+}
+
+/// The command's name, and what may be logged of its arguments.
+fn describe(arguments: &[String]) -> (String, Vec<String>) {
+    let is_group = ["dead-letters", "keys", "tasks"].contains(&&*arguments[0]);
+    let (name, mut rest) = arguments.split_at(if is_group { 2.min(arguments.len()) } else { 1 });
+    if name[0] == "signal" {
+        // Its target is the first operand, and its value must not be logged even as a hash.
+        rest = &rest[..rest.iter().position(|word| !word.starts_with("--")).map_or(0, |at| at + 1)];
+    }
+    (name.iter().map(|word| redact_name(word)).collect::<Vec<_>>().join(" "), redact(rest))
 }
 
 /// An option may stand before the subcommand.
@@ -115,5 +119,7 @@ mod tests {
         for line in ["-- orders:po-123", "orders:po-123", "orders po-123"] {
             assert!(redact(line).starts_with("orders:#d6089526"), "{line}");
         }
+        let (command, words) = describe(&["signal", "--", "orders:po-123", "paid", "7"].map(str::to_owned));
+        assert_eq!((&*command, words.join(" ")), ("signal", redact("orders:po-123")));
     }
 }

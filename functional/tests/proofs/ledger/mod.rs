@@ -28,7 +28,7 @@ use crate::simulation::number;
 
 const QUICK_HISTORIES: u64 = 400;
 /// What the histories must have reached, or they prove little.
-const EXPECTED: [&str; 21] = [
+const EXPECTED: [&str; 29] = [
     "delivery conflict",
     "delivery crash",
     "delivery dead-lettered",
@@ -50,14 +50,24 @@ const EXPECTED: [&str; 21] = [
     "replay failed",
     "replay refused",
     "replay succeeded",
+    "status dead-lettered",
+    "status discarded",
+    "status done",
+    "status failing",
+    "status incomplete",
+    "status lost",
+    "status stale",
+    "status stuck",
 ];
 
-const EXPECTED_WITH_TIMERS: [&str; 16] = [
+const EXPECTED_WITH_TIMERS: [&str; 18] = [
     "cancel Unfinished",
     "delivery waiting",
     "listed stuck",
     "listed waiting",
     "replay succeeded",
+    "status cancelled",
+    "status waiting",
     "wake Down unavailable",
     "wake Unreachable waiting",
     "wake crash",

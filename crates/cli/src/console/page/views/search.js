@@ -33,11 +33,12 @@ export async function searchView(context) {
     const found = await readRows(['show', '--scan', '--progress', '--', text], { ...options, warn });
     scanned = { text, at: new Date(), found: /** @type {EventPage[]} */ (found), verdict };
   });
-  const isUnknown = verdict.startsWith('Unknown.');
+  const answer = verdict.startsWith('Unknown.') ? 'Unknown without a scan' : 'No event has this key or id';
   const content = [
     heading({ title: h('span', {}, 'Search: ', mono(text)), actions: [scanAll] }),
-    !isExact && emptyState(isUnknown ? 'Unknown without a scan' : 'No event has this key or id', verdict.replace(/^Unknown\. /, '')),
+    !isExact && found.length > 0 && h('p', { class: 'note' }, 'These keys only contain the text.'),
     found.length > 0 && pagedTable(EVENT_COLUMNS, found, context.params),
+    !isExact && emptyState(answer, verdict.replace(/^Unknown\. | These keys only contain the text\.$/g, '')),
     scan && h('p', { class: 'soft small' }, `All keys were scanned at ${formatTime(scan.at)}.`),
   ];
   return { title: `Search: ${text}`, content };
