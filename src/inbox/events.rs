@@ -52,15 +52,34 @@ pub(super) struct Collector {
     query: Query,
     /// With the keys that a request or a failure accounts for, if keys are read too.
     state: Mutex<(Events, HashSet<Key>)>,
+    /// The running keys that a scan has found. Their requests may come later.
+    running: Mutex<Vec<Summary>>,
 }
 
 impl Collector {
+    pub(super) fn add_running(&self, keys: Vec<Summary>) {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
+    }
+
+    /// Adds an event unless it is a key that a request accounts for.
+    fn add_unlisted(&self, event: Summary) {
+        let is_listed = |key| self.state.lock().unwrap_or_else(PoisonError::into_inner).1.contains(key);
+        if event.id.is_some() || !event.key.as_ref().is_some_and(is_listed) {
+            self.add(event);
+        }
+    }
+
     pub(super) fn add(&self, event: Summary) {
         let (events, keys) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let is_failure = event.failure.is_some();
         let is_open = event.is_open || is_failure;
         let is_wanted = (self.query.is_wanted)(&event);
-        keys.extend(event.key.clone().filter(|_| self.query.max_records > 0 && (is_open || is_wanted)));
+        keys.extend(
+            event
+                .key
+                .clone()
+                .filter(|_| (self.query.scans || self.query.max_records > 0) && (is_open || is_wanted)),
+        );
         if is_wanted {
             *events.counts.entry((event.consumer.clone(), event.status)).or_default() += 1;
             events.found.push(event);
@@ -120,6 +139,7 @@ impl KeyEvents {
         let closed = closed.filter(|closed| {
             self.own.as_ref().is_none_or(|own| match own.status {
                 EventStatus::Discarded => closed.status == EventStatus::Stale,
+                EventStatus::Cancelled => closed.status == EventStatus::Cancelled,
                 _ if closed.status == EventStatus::Done => false,
                 status => status.needs_attention() && closed.last_at >= own.last_at,
             })
@@ -132,10 +152,12 @@ impl KeyEvents {
 impl Inbox {
     /// `on_page` gets the number of records that a scan has read.
     pub async fn events(&self, query: Query, on_page: impl FnMut(u64) + Send) -> Result<Events, StoreError> {
-        let collector = Arc::new(Collector { query, state: Mutex::default() });
+        let collector = Arc::new(Collector { query, state: Mutex::default(), running: Mutex::default() });
         let (Query { scans, max_records, limit, .. }, others) = (&collector.query, Some(collector.clone()));
         let failures = self.list(scans.then_some(on_page), others).await?;
         failures.found.into_iter().for_each(|failure| collector.add(failure.into()));
+        let running = std::mem::take(&mut *collector.running.lock().unwrap_or_else(PoisonError::into_inner));
+        running.into_iter().for_each(|event| collector.add_unlisted(event));
         let state = || collector.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (all, mut after, mut left) = (Filter::default(), None, *max_records);
         let mut has_unread_keys = left > 0;
@@ -146,11 +168,11 @@ impl Inbox {
             let page = Page { after, limit: left.min(PAGE_SIZE) };
             let listing = retry(|| self.store().list(&all, &page)).await?;
             (left, has_unread_keys, after) = (left - page.limit, listing.next.is_some(), listing.next);
-            for event in listing.found.into_iter().filter_map(|found| self.unlisted(found)) {
-                if event.id.is_some() || event.key.as_ref().is_none_or(|key| !state().1.contains(key)) {
-                    collector.add(event);
-                }
-            }
+            listing
+                .found
+                .into_iter()
+                .filter_map(|found| self.unlisted(found))
+                .for_each(|event| collector.add_unlisted(event));
         }
         let mut events = std::mem::take(&mut state().0);
         keep_first(&mut events.found, *limit);

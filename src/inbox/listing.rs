@@ -88,9 +88,12 @@ pub(super) async fn failures(
 /// Leaves out what says nothing.
 async fn read_page(
     store: Store,
-    Sources { requests, markers, unreadable, .. }: Sources,
+    Sources { requests, markers, running, unreadable, .. }: Sources,
     lister: Arc<Lister>,
 ) -> Result<Vec<Result<(Option<Key>, Case), StoreError>>, StoreError> {
+    if let Some(others) = &lister.others {
+        others.add_running(running);
+    }
     let sources = requests.into_iter().map(Ok).chain(markers.into_iter().map(Err));
     let cases = stream::iter(sources).map(|source| read_case(&store, source, &lister));
     let mut cases: Vec<_> = cases.buffer_unordered(CONCURRENT_READS).boxed().collect().await;

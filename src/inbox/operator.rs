@@ -165,7 +165,8 @@ impl Inbox {
         Ok(letters)
     }
 
-    /// The status of the stored event with this id. `None` if it isn't stored, as once it is done.
+    /// The status of the stored request with this id, such as `dl-3f0c…`. `None` if it isn't stored, as once it is done.
+    /// For a key, use [`key_status`](Self::key_status).
     pub async fn status(&self, id: &str) -> Result<Option<EventStatus>, StoreError> {
         Ok(self.event(id).await?.map(|event| event.status))
     }

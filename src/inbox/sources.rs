@@ -7,9 +7,10 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use tokio::sync::oneshot;
 
-use super::state::assess;
+use super::state::{EventState, assess};
 use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
+use super::summary::Summary;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Filter, Found, Page, Store, StoreError};
 use pushonce_core::task;
@@ -28,6 +29,8 @@ pub(super) struct Sources {
     /// Without their payloads, which may not fit the memory.
     pub(super) requests: Vec<RequestRecord>,
     pub(super) markers: Vec<Marker>,
+    /// The keys in their first run, which only a scan finds.
+    pub(super) running: Vec<Summary>,
     pub(super) unreadable: Vec<StoreError>,
     /// Whether no page of its kind follows.
     pub(super) is_last: bool,
@@ -160,6 +163,9 @@ impl Sources {
             (Ok(stored), Some(key)) if assess(Some(&stored), None).state.needs_attention() => {
                 let marker = Marker::of_key(&key);
                 markers.insert(marker.id.clone(), marker);
+            }
+            (Ok(stored), Some(key)) if assess(Some(&stored), None).state == EventState::InProgress => {
+                self.running.extend(Summary::of_key(&key, &stored));
             }
             (Ok(stored), _) if consumer == Space::Requests.consumer().as_str() => {
                 let record = Space::Requests.entry(store, text).map(|at| RequestRecord::of(at, Some(stored)));

@@ -86,10 +86,12 @@ impl Summary {
             },
             detail: wait.map_or_else(
                 || describe(status, stored, request),
-                |wait| describe_wait(wait, step.as_deref()),
+                |wait| describe_wait(wait, step.as_deref(), request.map(|request| time(request.now_us()))),
             ),
             step,
-            since: received.or(last_at),
+            since: received
+                .or(record.and_then(|record| Some(time(record.attempts().first()?.at))))
+                .or(last_at),
             last_at,
             wait,
             is_open: request.is_some_and(|request| request.is_open()),
@@ -129,16 +131,16 @@ impl From<OpenFailure> for Summary {
     }
 }
 
-/// It has no error, so it doesn't describe an event that waits after a failure.
-impl From<Waiting> for Summary {
-    fn from(Waiting { key, due_at, reason, step, request }: Waiting) -> Self {
+impl Summary {
+    /// It has no error, so it doesn't describe an event that waits after a failure.
+    pub fn of_waiting(Waiting { key, due_at, reason, step, request }: Waiting, now: DateTime<Utc>) -> Self {
         Self {
             status: if reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting },
             consumer: request.consumer,
             key: Some(key),
             id: Some(request.id),
             event_id: request.source_message_id,
-            detail: describe_wait((reason, due_at), step.as_deref()),
+            detail: describe_wait((reason, due_at), step.as_deref(), Some(now)),
             step,
             since: Some(request.received_at),
             last_at: Some(request.received_at),
@@ -158,12 +160,16 @@ pub fn format_time(time: DateTime<Utc>) -> String {
     time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
-fn describe_wait((reason, due_at): (WaitReason, DateTime<Utc>), step: Option<&str>) -> String {
+fn describe_wait(
+    (reason, due_at): (WaitReason, DateTime<Utc>),
+    step: Option<&str>,
+    now: Option<DateTime<Utc>>,
+) -> String {
     let (due, name) = (format_time(due_at), step.unwrap_or_default());
     match reason {
+        _ if Some(due_at) <= now => format!("waits for its turn, and has been due since {due}"),
         WaitReason::Sleep => format!("sleeps in `{name}` until {due}"),
         WaitReason::Signal => format!("waits for the signal `{name}` until {due}"),
-        WaitReason::Deferred => format!("deferred, and due since {due}"),
         WaitReason::RetryAfter => format!("its handler has asked for a retry at {due}"),
         WaitReason::Duplicate => format!("waits behind another event with its key until {due}"),
         _ => format!("waits for its timer until {due}"),
@@ -183,7 +189,7 @@ fn describe(status: EventStatus, key: Option<&Stored>, request: Option<&RequestR
         (EventStatus::Discarded, Some(Some(copy))) => {
             format!("redriven: the message {} replaces it", copy.message_id)
         }
-        (EventStatus::Discarded, Some(None)) => "its data is deleted, so it can't be replayed".to_owned(),
+        (EventStatus::Discarded, Some(None)) => "its request is deleted, so it can't be replayed".to_owned(),
         (EventStatus::Discarded, None) => "its key is free again, so its next delivery runs".to_owned(),
         _ if key.is_some_and(|key| key.record.verb == Verb::Mutex) => "its mutex is free".to_owned(),
         _ if key.is_some_and(|key| key.record.is_erased()) => {

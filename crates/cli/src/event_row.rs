@@ -69,7 +69,10 @@ pub(crate) fn can_replay(event: &Summary) -> bool {
 }
 
 pub(crate) fn awaited_signal(event: &Summary) -> Option<&str> {
-    event.step.as_deref().filter(|_| matches!(event.wait, Some((WaitReason::Signal, _))))
+    event
+        .step
+        .as_deref()
+        .filter(|_| matches!(event.wait, Some((WaitReason::Signal, due_at)) if due_at > Utc::now()))
 }
 
 pub(crate) fn due_at(event: &Summary) -> Option<DateTime<Utc>> {

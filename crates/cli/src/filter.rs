@@ -10,7 +10,8 @@ use crate::output::print_error;
 use crate::scan::Scan;
 use crate::{BoxError, duration};
 
-pub(crate) const SCAN_HINT: &str = "--scan also finds crashed runs without a stored request.";
+const SCAN_HINT: &str =
+    "A crashed run is stuck once its lease expires. --scan also finds those without a stored request.";
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Filter {
@@ -89,6 +90,8 @@ impl Filter {
             true => max_records,
             false => 0,
         };
+        let scans = scans
+            && (self.statuses.is_empty() || self.statuses.iter().any(|status| status.needs_attention()));
         let query = Query { is_wanted: Box::new(is_wanted), limit, scans, max_records };
         let events = inbox.events(query, self.details.scan.show_progress()).await?;
         events.unreadable.iter().for_each(|error| print_error(error));

@@ -116,7 +116,9 @@ async fn next_waiting(
     if filter.statuses != [EventStatus::Waiting] || !filter.details.is_empty() || limit == usize::MAX {
         return Ok(None);
     }
-    let next = inbox.next_waiting(filter.consumer.as_deref(), limit, Summary::from).await?;
+    let next = inbox
+        .next_waiting(filter.consumer.as_deref(), limit, |waiting| Summary::of_waiting(waiting, Utc::now()))
+        .await?;
     Ok((next.len() == limit && next.iter().all(|event| event.status == EventStatus::Waiting)).then_some(next))
 }
 

@@ -42,21 +42,18 @@ impl Target {
         let mut mistyped = None;
         if let Some(key) = first_recorded(store, full_readings(text)).await? {
             reject_lookalike(store, &key, text).await?;
-            if retry(async || store.read(&key).await).await?.is_none() {
-                mistyped = describe_unknown_consumer(store, key.consumer().as_str()).await?;
-            }
-            if mistyped.is_none() {
+            if retry(async || store.read(&key).await).await?.is_some() {
                 return Ok(Self::Key(key));
+            }
+            mistyped = describe_unknown_consumer(store, key.consumer().as_str()).await?;
+            if mistyped.is_none() {
+                return Ok(only(text, Self::by_event_id(args, store, &key).await?)?.unwrap_or(Self::Key(key)));
             }
         }
         let hits = Lookup { text, limit: 0, scan: &Scan::default() }.run(args, store).await?;
-        let mut found = Self::all(&inbox, &hits).await?;
-        if found.len() > 1 {
-            let names: Vec<_> = found.iter().map(Self::exact_name).collect();
-            return Err(format!("{text:?} may be any of these, so name one: {}", names.join(", ")).into());
-        }
+        let found = only(text, Self::all(&inbox, &hits).await?)?;
         let missing = "no key or unfinished event has this id. `pushonce show --scan` searches every record";
-        Ok(found.pop().unwrap_or_else(|| unknown(mistyped.as_deref().unwrap_or(missing))))
+        Ok(found.unwrap_or_else(|| unknown(mistyped.as_deref().unwrap_or(missing))))
     }
 
     pub(crate) async fn resolve_all(
@@ -74,6 +71,20 @@ impl Target {
             targets.push(Box::pin(Self::resolve(args, store, text)).await?);
         }
         Ok(targets)
+    }
+
+    /// What `CONSUMER:ID` stands for if the consumer's keys are not its events' ids.
+    pub(crate) async fn by_event_id(
+        args: &StoreArgs,
+        store: &Store,
+        named: &Key,
+    ) -> Result<Vec<Self>, BoxError> {
+        let hits = Lookup { text: named.text(), limit: 0, scan: &Scan::default() }.run(args, store).await?;
+        let mut found = Self::all(&Inbox::new(store), &hits).await?;
+        found.retain(|target| {
+            target.key().is_some_and(|key| key != named && key.consumer() == named.consumer())
+        });
+        Ok(found)
     }
 
     /// The stored events of a lookup, and the keys that none of them names.
@@ -115,6 +126,14 @@ impl Target {
             Self::Unknown(text, _) => text.clone(),
         }
     }
+}
+
+fn only(text: &str, mut found: Vec<Target>) -> Result<Option<Target>, BoxError> {
+    if found.len() > 1 {
+        let names: Vec<_> = found.iter().map(Target::exact_name).collect();
+        return Err(format!("{text:?} may be any of these, so name one: {}", names.join(", ")).into());
+    }
+    Ok(found.pop())
 }
 
 pub(crate) fn is_request_id(text: &str) -> bool {

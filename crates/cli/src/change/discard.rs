@@ -11,10 +11,11 @@ use crate::store::StoreArgs;
 use crate::target::{NO_REQUEST, Target};
 use crate::{BoxError, Output};
 
-/// Gives up on stored events, and deletes their data
+/// Gives up on stored events, and deletes their requests
 ///
 /// For a key, it discards each of its stored events. A late copy of a dead letter is then skipped. The sender of an event
-/// that is only failing may still retry it, which `cancel` rules out.
+/// that is only failing may still retry it, which `cancel` rules out. The key keeps its steps and attempts, which `erase`
+/// removes.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Discard {

@@ -143,6 +143,9 @@ impl Replay {
             }
         }
         let refused = counts.contains_key(&Outcome::Failed) || counts.contains_key(&Outcome::Refused);
+        if self.store.json {
+            write!(io::stderr(), "{}", describe_skipped(&skipped))?;
+        }
         let text = if self.store.json { String::new() } else { self.summarize(&counts, &skipped) };
         Ok(Output { text, refused })
     }
@@ -196,8 +199,6 @@ impl Replay {
     }
 
     fn summarize(&self, counts: &BTreeMap<Outcome, usize>, skipped: &[Kind]) -> String {
-        let incomplete = skipped.iter().filter(|kind| **kind == Kind::Incomplete).count();
-        let without_request = skipped.len() - incomplete;
         let counts: Vec<_> =
             counts.iter().map(|(outcome, count)| format!("{count} {}", describe(*outcome))).collect();
         let total = match counts.is_empty() {
@@ -205,15 +206,21 @@ impl Replay {
             true => String::new(),
             false => format!("{}.\n", counts.join(", ")),
         };
-        let skipped = (without_request > 0).then(|| {
-            format!(
-                "{without_request} more have no stored request, and need their sender's retry or a redrive.\n"
-            )
-        });
-        let incomplete = (incomplete > 0)
-            .then(|| format!("{incomplete} more are incomplete, and run only if you name their keys.\n"));
         let coverage = if self.all { self.filter.coverage() } else { String::new() };
         let limits = if self.dry_run { DRY_RUN_LIMITS } else { "" };
-        total + &skipped.unwrap_or_default() + &incomplete.unwrap_or_default() + &coverage + limits
+        total + &describe_skipped(skipped) + &coverage + limits
     }
+}
+
+fn describe_skipped(skipped: &[Kind]) -> String {
+    let incomplete = skipped.iter().filter(|kind| **kind == Kind::Incomplete).count();
+    let without_request = skipped.len() - incomplete;
+    let skipped = (without_request > 0).then(|| {
+        format!(
+            "{without_request} more have no stored request, and need their sender's retry or a redrive.\n"
+        )
+    });
+    let incomplete = (incomplete > 0)
+        .then(|| format!("{incomplete} more are incomplete, and run only if you name their keys.\n"));
+    skipped.unwrap_or_default() + &incomplete.unwrap_or_default()
 }

@@ -1,6 +1,6 @@
 //! The commands that fit an event's status.
 
-use pushonce::inbox::{EventStatus, Summary, WaitReason};
+use pushonce::inbox::{EventStatus, Summary};
 
 use crate::event_row::{awaited_signal, can_replay, name_of};
 
@@ -39,10 +39,7 @@ pub(super) fn advise(event: &Summary, has_others: bool) -> Vec<String> {
             ]
         }
         EventStatus::Waiting => {
-            let effect = match event.wait {
-                Some((WaitReason::Signal, _)) => "lets its wait time out",
-                _ => "runs it at once",
-            };
+            let effect = awaited_signal(event).map_or("runs it at once", |_| "lets its wait time out");
             vec![
                 awaited_signal(event)
                     .map(|name| format!("`pushonce signal {key} {}` sends its signal", quote(name))),

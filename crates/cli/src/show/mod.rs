@@ -71,7 +71,11 @@ impl Show {
         if pages.is_empty() && !self.entity {
             let lookup = Lookup { text: &self.target, limit: MAX_SIMILAR, scan: &self.scan };
             hits = lookup.run(&self.store, &store).await?;
-            for target in Target::all(&Inbox::new(&store), &hits).await? {
+            let mut targets = Target::all(&Inbox::new(&store), &hits).await?;
+            if let Some(named) = full_readings(&self.target).pop().filter(|_| targets.is_empty()) {
+                targets = Box::pin(Target::by_event_id(&self.store, &store, &named)).await?;
+            }
+            for target in targets {
                 pages.extend(
                     Page::read(&store, target, self.extras).await?.map(|page| page.about(self.target.trim())),
                 );

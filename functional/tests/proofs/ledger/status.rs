@@ -104,7 +104,9 @@ impl Book {
             Some(Done | Cancelled | Discarded) | None if is_owed => false,
             // After a new rule, its event may be done under another key.
             Some(Done) => accounts.any(|account| account.keys.iter().any(|key| self.has_succeeded(key))),
-            Some(Cancelled) => accounts.any(|account| self.allows_closed(account.event.number, None, Cancelled)),
+            Some(Cancelled) => {
+                accounts.any(|account| self.allows_closed(account.event.number, None, Cancelled))
+            }
             Some(Incomplete) => !self.route.is_strict,
             _ if is_deduplicated && own.is_empty() => false,
             Some(Stale) => accounts.any(|account| self.is_outdated(account.event.number)),

@@ -266,7 +266,9 @@ async fn each_change_says_what_it_deletes_and_what_can_still_run() {
         let (found, report) = change(&asked, line).await;
         assert!(found == code && report["detail"].as_str().unwrap().contains(words), "{line}: {report}");
     };
-    says("cancel evt-a", 0, "Deleted the step `charge` and 1 stored request").await;
+    assert_eq!(run(&asked, "show orders:evt-a").await.1[0]["display"], "orders:a");
+    says("cancel orders:evt-a", 0, "Deleted the step `charge` and 1 stored request").await;
+    assert_eq!(run(&asked, "show orders:a").await.1[0]["other_events"], json!([]));
     says("reset orders:a", 0, "repeats every step").await;
     says("discard orders:b", 0, "until `pushonce reset`").await;
     says("reset b", 0, "skips the step `charge`").await;
@@ -310,4 +312,19 @@ async fn a_dry_run_knows_a_stale_event_and_a_replay_does_not_guess_at_a_correcti
     assert_eq!(run(&asked, "failures").await.1[0]["event_status"], "stale");
     assert_eq!(change(&asked, "discard --all --status stale").await.0, 0);
     assert_eq!(run(&asked, "failures").await, (0, Vec::new()));
+}
+
+#[tokio::test]
+async fn a_scan_lists_each_running_event_once() {
+    let (_site, asked, shop, pair) = start().await;
+    for (path, id) in [("/payments", "kept"), ("/plain", "plain")] {
+        let hung = event(path, id, &json!({ "id": id, "hangs": true }));
+        drop(tokio::spawn(functional::client::send(functional::client::local(pair.proxy.port), hung)));
+    }
+    wait_until("both run", async || shop.charges().len() == 2).await;
+    for (line, count) in [("list", 1), ("list --scan", 2), ("list --scan --status running,stuck", 2)] {
+        let statuses: Vec<_> =
+            run(&asked, line).await.1.iter().map(|row| row["event_status"].clone()).collect();
+        assert_eq!(statuses, vec!["running"; count], "{line}");
+    }
 }

@@ -85,7 +85,7 @@ async function discard(ids) {
 /** @param {string[]} ids */
 function discardButton(ids) {
   const warning =
-    "Their data will be deleted, and they can't be replayed or redriven any more. If an event was only failing, its sender's retry still runs.";
+    "Their requests will be deleted, and they can't be replayed or redriven any more. If an event was only failing, its sender's retry still runs.";
   const title = `Discard ${count(ids.length, 'event')}?`;
   return button(`Discard ${number(ids.length)}…`, () =>
     confirm({ title, body: [h('p', {}, warning)], verb: 'Discard', style: 'danger', submit: () => discard(ids) }),

@@ -25,7 +25,7 @@ function advice(event) {
 }
 
 /** @param {EventPage} event */
-function details({ consumer, event_id: eventId, id, due_at: due, since, record, request }) {
+function details({ consumer, event_id: eventId, id, due_at: due, record, request }) {
   const redriven = request?.redriven;
   return facts([
     ['Handler', consumer && h('a', { href: href('events', { consumer }) }, consumer)],
@@ -38,7 +38,7 @@ function details({ consumer, event_id: eventId, id, due_at: due, since, record, 
     ['Deliveries', request?.attempts?.toString()],
     ['Size', request?.data_len !== undefined && count(request.data_len, 'byte')],
     ['Published', timestamp(request?.published_at)],
-    ['Received', timestamp(request ? request.received_at : since)],
+    ['Received', timestamp(request?.received_at)],
     ['Due', timestamp(due)],
     ['Signals', mono(record?.signals?.map(({ name }) => name).join(', '))],
     ['Redriven', redriven && h('span', {}, timestamp(redriven.at), ` to ${redriven.topic}`)],

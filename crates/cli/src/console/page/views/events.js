@@ -146,10 +146,10 @@ export async function eventsView(context) {
   const content = [
     top,
     !isGroup && h('div', { class: 'controls' }, tabs, filterForm(params)),
+    unstored > 0 && h('p', { class: 'note' }, note),
     matching.length
       ? h('div', { class: 'card' }, selectable.length > 0 && selectionBar(), list, pager)
       : emptyState(nothing, isCut ? 'Not every record was read.' : '', more, isGroup && h('a', { href: href('') }, 'Overview')),
-    unstored > 0 && h('p', { class: 'note' }, note),
     (!status || status === 'stuck') &&
       h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, describeCoverage()), scanForFailuresButton()),
   ];

@@ -1,12 +1,12 @@
 // The first page: whether all is well, what fails, and what each handler has done.
 
-/** @import { Column, EventRow, Handler, View } from '../types.ts' */
+/** @import { Column, EventRow, Handler, Status, View } from '../types.ts' */
 import { chart, scaleOf } from '../chart.js';
 import { h } from '../dom.js';
 import { describeCoverage, firstSince, groupBy, groupHref, readOpen, scanForFailuresButton } from '../events.js';
 import { count, formatTime, number, timestamp } from '../format.js';
 import { href } from '../router.js';
-import { statusBadge } from '../status.js';
+import { STATUSES, statusBadge } from '../status.js';
 import { paginate, rowLink, table } from '../table.js';
 import { clipped, heading, pattern } from '../widgets.js';
 
@@ -79,21 +79,20 @@ export async function overview(context) {
   const title = failures.length
     ? `${count(failures.length, 'event')} need${failures.length === 1 ? 's' : ''} attention`
     : 'Nothing needs attention';
-  const byStatus = [...groupBy(failures, (failure) => failure.event_status).values()];
-  const waiting = sum((handler) => handler.counts.waiting ?? 0);
+  const link = (/** @type {Status} */ status, /** @type {number} */ size) =>
+    size > 0 && h('a', { href: href('events', { status }) }, statusBadge(status, `${number(size)} ${status}`));
   const summary = [
-    ...byStatus.map(([{ event_status: status }, ...rest]) =>
-      h('a', { href: href('events', { status }) }, statusBadge(status, `${number(rest.length + 1)} ${status}`)),
-    ),
-    waiting > 0 && h('a', { href: href('events', { status: 'waiting' }) }, statusBadge('waiting', `${number(waiting)} waiting`)),
+    ...STATUSES.map((status) => link(status, failures.filter((failure) => failure.event_status === status).length)),
+    link('running', sum((handler) => handler.counts.running ?? 0)),
+    link('waiting', sum((handler) => handler.counts.waiting ?? 0)),
   ];
   const content = [
     heading({ title, summary }),
     failures.length > 0 && groupTable(failures, context.params),
+    h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, describeCoverage()), scanForFailuresButton()),
     handlers.length > 0 && handlerTable(handlers, failures),
     h('p', { class: 'soft small' }, describeFreshness(handlers)),
     failures.length > 0 && h('div', { class: 'card' }, chart(failures, scaleOf(failures))),
-    h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, describeCoverage()), scanForFailuresButton()),
   ];
   return { title, content };
 }
