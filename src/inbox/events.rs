@@ -13,6 +13,7 @@ use super::operator::Inbox;
 use super::sources::{self, retry};
 use super::status::{EventStatus, status};
 use super::storage::backlog::Backlogs;
+use super::storage::letter::Source;
 use super::storage::records::{self, RequestRecord, Space};
 use super::storage::restarts::Restarts;
 use super::summary::Summary;
@@ -200,18 +201,16 @@ impl Inbox {
         }
     }
 
-    /// Whether these stored events differ in more than the formatting of their data.
-    pub async fn have_different_data(&self, ids: &[&str]) -> Result<bool, StoreError> {
-        let mut first: Option<RequestRecord> = None;
-        for id in ids.iter().filter(|_| ids.len() > 1) {
-            let Some(found) = records::find(self.store(), id).await? else { continue };
-            let Some(found) = found.with_payload().await? else { continue };
-            if first.as_ref().is_some_and(|first| first.data != found.data && !first.has_same_value(&found)) {
-                return Ok(true);
-            }
-            first.get_or_insert(found);
+    /// Whether an event with other data is listed behind a dead letter of this key. Whichever succeeds closes the other.
+    pub async fn has_correction(&self, key: &Key) -> Result<bool, StoreError> {
+        let mut named = self.named_by(key, Vec::new()).await?;
+        named.retain(|request| request.is_open());
+        if named.len() < 2 || named.iter().all(|request| request.source != Source::Duplicate) {
+            return Ok(false);
         }
-        Ok(false)
+        let whole = try_join_all(named.into_iter().map(RequestRecord::with_payload)).await?;
+        let whole: Vec<_> = whole.into_iter().flatten().collect();
+        Ok(whole.windows(2).any(|pair| pair[0].data != pair[1].data && !pair[0].has_same_value(&pair[1])))
     }
 
     /// Deletes a request that the cancel of its key has not found. Returns whether the event is closed.

@@ -13,7 +13,7 @@ use pushonce_core::lease::{AttemptOutcome, Status};
 use pushonce_core::store::Stored;
 
 const OVERDUE: &str = "its timer is overdue or missing: check the queue and the route, then replay it";
-const STALE: &str = "stale: a newer event of its entity has begun since it failed, so discard it";
+const STALE: &str = "stale: a newer event of its entity has begun, so discard it. It had failed";
 
 /// An event that needs attention, or a failed key without a stored request.
 #[derive(Debug, Clone)]
@@ -89,11 +89,11 @@ impl OpenFailure {
         let is_listed = matches!(state, EventState::DeadLettered | EventState::Incomplete);
         let outcome = last.as_ref().map(|last| last.outcome);
         let error = (is_overdue.then(|| OVERDUE.to_owned()))
-            .or((event_status == EventStatus::Stale).then(|| STALE.to_owned()))
             .or(last.as_ref().filter(|_| !is_behind).and_then(|last| last.error.clone()))
             .or(own_error.filter(|_| status != Some(Status::Lapsed)))
             .or(event.filter(|_| is_listed).and_then(|event| event.reason.clone()))
             .unwrap_or_else(|| describe_unknown(state, status, outcome, source).to_owned());
+        let error = if event_status == EventStatus::Stale { format!("{STALE}: {error}") } else { error };
         let received = event.map(|event| event.received_at);
         let first_attempt = record.and_then(|record| record.failing_since()).map(time);
         let last_at =

@@ -21,6 +21,7 @@ use super::storage::request::Overrides;
 use super::storage::wait::WaitReason;
 use super::summary::Summary;
 use crate::delivery::GRANT_HEADER;
+use pushonce_core::__private::Mailbox;
 use pushonce_core::key::Key;
 use pushonce_core::outcome::HEADER;
 use pushonce_core::store::{BoxError, Store, StoreError, Stored};
@@ -188,7 +189,9 @@ impl Replay {
                     false => refused(STALE),
                 }
             }
-            _ if self.sleeps_on(&record, stored.as_ref()) => still_waiting(&record, stored.as_ref()),
+            _ if self.sleeps_on(&record, stored.as_ref()) && !has_its_signal(&record).await? => {
+                still_waiting(&record, stored.as_ref())
+            }
             (Ok(http), _) => {
                 let resumes = matches!(rerun, Rerun::Resume | Rerun::Held { .. });
                 let steps = match record.work_key().zip(stored).filter(|_| resumes) {
@@ -374,6 +377,12 @@ impl Replay {
 
 fn step_of(record: &RequestRecord) -> Option<&str> {
     record.meta.wait.as_ref()?.step.as_deref()
+}
+
+/// A sender that couldn't reach its timer has left it waiting.
+async fn has_its_signal(record: &RequestRecord) -> Result<bool, StoreError> {
+    let Some((awaited, key)) = record.awaited().zip(record.work_key()) else { return Ok(false) };
+    Ok(Mailbox::of(&record.at.store, &key)?.list().await?.iter().any(|(name, _)| *name == awaited.name))
 }
 
 fn still_waiting(record: &RequestRecord, stored: Option<&Stored>) -> Conclusion {

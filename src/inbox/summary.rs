@@ -46,6 +46,27 @@ impl Summary {
         Self::of(Some(key.clone()), Some(stored), None)
     }
 
+    /// An event that has completed the key, which may have begun other work since.
+    pub fn of_success(key: &Key, stored: &Stored, event_id: &str) -> Self {
+        let is_it = |own: &Self| own.status >= EventStatus::Done || own.status == EventStatus::Incomplete;
+        let own =
+            Self::of_key(key, stored).filter(|own| is_it(own) && own.event_id.as_deref() == Some(event_id));
+        own.unwrap_or_else(|| Self {
+            status: EventStatus::Done,
+            consumer: Some(key.consumer().to_string()),
+            key: Some(key.clone()),
+            id: None,
+            event_id: Some(event_id.to_owned()),
+            detail: "it has succeeded, and its key has had other work since".to_owned(),
+            step: None,
+            since: None,
+            last_at: None,
+            wait: None,
+            is_open: false,
+            failure: None,
+        })
+    }
+
     pub(super) async fn read(
         mut request: RequestRecord,
         backlogs: &Backlogs,

@@ -5,7 +5,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pushonce::inbox::{EventStatus, Events, Inbox, Query, Summary};
 
-use crate::failures::pattern::{contains, pattern};
+use crate::failures::pattern::contains;
 use crate::output::print_error;
 use crate::scan::Scan;
 use crate::{BoxError, duration};
@@ -28,7 +28,7 @@ pub(crate) struct Filter {
 /// The part of a [`Filter`] that `keys list` has too.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Details {
-    /// Only failures whose error contains this text, in any case; * stands for anything
+    /// Only failures whose error contains this text, in any case; * stands for an id or a number
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
     /// Only events that fail or wait in this step
@@ -110,11 +110,8 @@ impl Filter {
 
     fn matches(&self, event: &Summary) -> bool {
         let Details { error, step, since, until, .. } = &self.details;
-        let has_error = |wanted: &String| {
-            event.failure.is_some()
-                && (contains(&event.detail, wanted)
-                    || contains(&pattern(&event.detail, event.key.as_ref()), wanted))
-        };
+        let has_error =
+            |wanted: &String| event.failure.is_some() && contains(&event.detail, event.key.as_ref(), wanted);
         (self.consumer.is_none() || event.consumer == self.consumer)
             && (self.statuses.is_empty() || self.statuses.contains(&event.status))
             && error.as_ref().is_none_or(has_error)

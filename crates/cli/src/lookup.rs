@@ -37,6 +37,7 @@ pub(crate) struct Lookup<'a> {
 
 #[derive(Default)]
 pub(crate) struct Hits {
+    pub(crate) text: String,
     /// The readings of the text, under any consumer.
     texts: Vec<Key>,
     /// Keys that have this text, or an event with this id.
@@ -62,7 +63,12 @@ impl Lookup<'_> {
             return Err("the text to find is blank".into());
         }
         let (texts, named) = (readings(&Consumer::default(), self.text), full_readings(self.text));
-        let mut hits = Hits { texts, exact: read_all(store, named).await?, ..Hits::default() };
+        let mut hits = Hits {
+            text: self.text.trim().to_owned(),
+            texts,
+            exact: read_all(store, named).await?,
+            ..Hits::default()
+        };
         if self.scan.is_wanted() {
             let visit = |shown: &str, stored: &Stored| {
                 self.examine(shown, stored, &mut hits);
@@ -154,6 +160,12 @@ impl Lookup<'_> {
         let shown = display(key.consumer().as_str(), key.text()).to_lowercase();
         wanted.trim_end_matches('…').split_whitespace().all(|word| shown.contains(word))
     }
+}
+
+/// Whether the key remembers a success of the event with this id, and is not running it again.
+pub(crate) fn has_completed(Stored { record, .. }: &Stored, id: &str) -> bool {
+    let (history, name) = (KeyHistory::of(record), event_name(id));
+    history.has_run(&name) && !history.is_work_of(&name) && record.holder.is_some()
 }
 
 fn unknown(consumers: &BTreeSet<Consumer>) -> String {

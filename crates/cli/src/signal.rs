@@ -11,7 +11,7 @@ use crate::event_row::awaited_signal;
 use crate::key_text::{display, full_readings};
 use crate::output::{escape, render};
 use crate::store::StoreArgs;
-use crate::target::{self, Target};
+use crate::target::{self, Target, first_recorded};
 use crate::{BoxError, Output};
 
 /// Sends a signal to the handler of a key
@@ -46,10 +46,13 @@ impl Signal {
         let value: &RawValue = serde_json::from_str(&self.value)
             .map_err(|_| r#"the value is not JSON: a string needs its own quotes, as in '"yes"'"#)?;
         let store = self.store.open()?;
-        let key = match Box::pin(Target::resolve(&self.store, &store, &self.target)).await?.into_key() {
-            Ok(key) => key,
-            // The store may not list its consumers yet, and `Inbox::signal` knows whether it does.
-            Err((name, why)) => full_readings(&self.target).pop().ok_or(format!("{name}: {why}"))?,
+        // A key needs no record, and `Inbox::signal` checks its consumer.
+        let key = match first_recorded(&store, full_readings(&self.target)).await? {
+            Some(key) => key,
+            None => Box::pin(Target::resolve(&self.store, &store, &self.target))
+                .await?
+                .into_key()
+                .map_err(|(name, why)| format!("{name}: {why}"))?,
         };
         let inbox = Inbox::new(&store);
         let signalled = inbox.signal(&key, &self.name, value).await?;

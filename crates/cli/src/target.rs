@@ -10,7 +10,7 @@ use pushonce_core::__private::MAX_CONSUMERS;
 use crate::event_row::name_of;
 use crate::filter::Filter;
 use crate::key_text::{display, full_readings, spell_out};
-use crate::lookup::{Hits, Lookup};
+use crate::lookup::{Hits, Lookup, has_completed};
 use crate::output::{escape, refuse};
 use crate::scan::{Scan, parse_key};
 use crate::store::{StoreArgs, retry};
@@ -93,9 +93,17 @@ impl Target {
         for (event, _) in &hits.events {
             found.extend(inbox.event(&event.id).await?.map(|event| Self::Event(Box::new(event))));
         }
-        let keys: Vec<_> =
-            hits.exact.keys().filter(|key| found.iter().all(|event| event.key() != Some(key))).collect();
-        found.extend(keys.into_iter().cloned().map(Self::Key));
+        for (key, stored) in &hits.exact {
+            if found.iter().any(|event| event.key() == Some(key)) {
+                continue;
+            }
+            // The key may have other events, which the id of this one must not stand for.
+            let is_done = key.text() != hits.text && has_completed(stored, &hits.text);
+            found.push(match is_done {
+                true => Self::Event(Box::new(Summary::of_success(key, stored, &hits.text))),
+                false => Self::Key(key.clone()),
+            });
+        }
         Ok(found)
     }
 
@@ -122,7 +130,9 @@ impl Target {
     fn exact_name(&self) -> String {
         match self {
             Self::Key(key) => display(key.consumer().as_str(), key.text()),
-            Self::Event(event) => format!("{} ({})", event.id.as_deref().unwrap_or_default(), name_of(event)),
+            Self::Event(event) => {
+                event.id.as_ref().map_or_else(|| name_of(event), |id| format!("{id} ({})", name_of(event)))
+            }
             Self::Unknown(text, _) => text.clone(),
         }
     }

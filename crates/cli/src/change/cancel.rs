@@ -1,16 +1,16 @@
 //! `pushonce cancel`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use pushonce::inbox::{Cancelled, Depth, EventStatus, Inbox, KeyEvents};
+use pushonce::inbox::{Cancelled, Depth, EventStatus, Inbox, KeyEvents, Summary};
 use pushonce::{Key, Store};
 
-use super::{
-    CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, into_keys, own_status, print_all, step_names,
-};
+use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, own_status, print_all, step_names};
 use crate::key_text::full_readings;
 use crate::store::StoreArgs;
-use crate::target::Target;
+use crate::target::{Target, first_recorded, reject_lookalike};
 use crate::{BoxError, Output};
 
 /// Stops the work of a key for good, including its sender's retries
@@ -24,7 +24,7 @@ pub(crate) struct Cancel {
     store: StoreArgs,
     #[command(flatten)]
     selection: Selection,
-    /// Also cancels under a consumer that the store doesn't know yet
+    /// Takes each target as CONSUMER:KEY, even if the store doesn't know that consumer yet
     #[arg(long)]
     force: bool,
     /// Only prints what would happen
@@ -35,36 +35,82 @@ pub(crate) struct Cancel {
 impl Cancel {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let mut targets = match self.selection.resolve(&self.store, &store).await? {
-            Ok(targets) => targets,
-            Err(nothing) => return Ok(nothing),
+        let targets = match self.force && !self.selection.all {
+            true => self.resolve_forced(&store).await?,
+            false => match self.selection.resolve(&self.store, &store).await? {
+                Ok(targets) => targets,
+                Err(nothing) => return Ok(nothing),
+            },
         };
-        for (target, text) in targets.iter_mut().zip(&self.selection.targets) {
-            if let (Target::Unknown(_, why), Some(key)) = (&mut *target, full_readings(text).pop()) {
-                match self.force {
-                    true => *target = Target::Key(key),
-                    false => why.push_str(". If it has had no event yet, use --force"),
+        let (mut refusals, mut keys) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for target in targets {
+            let event = if let Target::Event(event) = &target { Some((**event).clone()) } else { None };
+            match (event.as_ref().and_then(refuse_earlier_work), target.into_key()) {
+                (Some(refusal), _) => refusals.push(Ok(refusal)),
+                (_, Err((name, why))) if !full_readings(&name).is_empty() => {
+                    refusals.push(Ok(Change::refusal((
+                        name,
+                        format!("{why}. If it has had no event yet, use --force"),
+                    ))));
                 }
+                (_, Err(unknown)) => refusals.push(Ok(Change::refusal(unknown))),
+                (_, Ok(key)) => keys.entry(key).or_default().extend(event),
             }
         }
-        // A filter may select very many, and none of them must cost a listing of its own.
-        let depth = if self.selection.all { Depth::Named } else { Depth::Search };
-        let changes = stream::iter(into_keys(targets)).map(async |key| match key {
-            Ok(key) => Ok(Box::pin(cancel(&store, &key, depth, self.dry_run)).await?.1),
-            Err(unknown) => Ok(Change::refusal(unknown)),
+        let changes = stream::iter(keys).map(async |(key, selected)| {
+            // There may be very many, and those need no listing each.
+            let depth = if selected.is_empty() && !self.force { Depth::Search } else { Depth::Named };
+            Ok(Box::pin(cancel(&store, &key, (depth, selected), self.dry_run)).await?.1)
         });
-        print_all(self.store.json, changes.buffered(CONCURRENT_CHANGES)).await
+        print_all(self.store.json, stream::iter(refusals).chain(changes.buffered(CONCURRENT_CHANGES))).await
+    }
+
+    /// Takes each `CONSUMER:KEY` as it is.
+    async fn resolve_forced(&self, store: &Store) -> Result<Vec<Target>, BoxError> {
+        if !self.selection.filter.is_empty() {
+            return Err(super::FILTERS_NEED_ALL.into());
+        }
+        let mut targets = Vec::new();
+        for text in &self.selection.targets {
+            let key = first_recorded(store, full_readings(text))
+                .await?
+                .ok_or("with --force, write each key as CONSUMER:KEY")?;
+            reject_lookalike(store, &key, text).await?;
+            targets.push(Target::Key(key));
+        }
+        Ok(targets)
     }
 }
 
+/// Its key may have newer work, which the operator has not named.
+fn refuse_earlier_work(event: &Summary) -> Option<Change> {
+    let why = match event.status {
+        EventStatus::Done => "it is done already, so nothing is cancelled.".to_owned(),
+        _ if event.failure.as_ref().is_some_and(|failure| failure.needs_from_start) => {
+            format!(
+                "its key has expired or belongs to later work: use `pushonce discard {}`.",
+                event.id.as_ref()?
+            )
+        }
+        _ => return None,
+    };
+    Some(Change::of_event(event).with(Outcome::Refused, why))
+}
+
+/// `selected` are events of the key, which its record may not name.
 pub(crate) async fn cancel(
     store: &Store,
     key: &Key,
-    depth: Depth,
+    (depth, selected): (Depth, Vec<Summary>),
     is_dry_run: bool,
 ) -> Result<(Cancelled, Change), BoxError> {
     let inbox = Inbox::new(store);
-    let before = inbox.events_of(key, depth).await?;
+    let mut before = inbox.events_of(key, depth).await?;
+    for event in selected.into_iter().filter(|event| event.id.is_some()) {
+        if before.events.iter().all(|named| named.id != event.id) {
+            before.events.push(event);
+        }
+    }
     let deleted_steps = step_names(store, key, before.stored.as_ref()).await;
     let found = if is_dry_run { predict(&before) } else { inbox.cancel(key).await? };
     let (mut deleted_requests, mut left) = (0, 0);

@@ -28,6 +28,7 @@ pub(crate) struct Discard {
     pub(crate) dry_run: bool,
 }
 
+const REDRIVEN: &str = "it was redriven, and stays as it is.";
 const NOT_STORED: &str = "it has no stored request. To stop its sender's retries, use `pushonce cancel`.";
 
 impl Discard {
@@ -93,6 +94,9 @@ pub(crate) async fn discard(inbox: &Inbox, event: &Summary, is_dry_run: bool) ->
             status => change.with(Outcome::Refused, format!("it is {status}, and has no stored request.")),
         });
     };
+    if !event.is_open && inbox.show(id).await?.is_some_and(|request| request.redriven.is_some()) {
+        return Ok(change.with(Outcome::Refused, REDRIVEN));
+    }
     // A discard that a crash has interrupted is finished by the next one.
     if !is_dry_run {
         match inbox.discard(id).await {
@@ -102,7 +106,7 @@ pub(crate) async fn discard(inbox: &Inbox, event: &Summary, is_dry_run: bool) ->
             Err(error) => return Err(error.into()),
             Ok(Discarded::Discarded(_)) => {}
             Ok(Discarded::Redriven(_)) => {
-                return Ok(change.with(Outcome::Refused, "it was redriven, and stays as it is."));
+                return Ok(change.with(Outcome::Refused, REDRIVEN));
             }
             Ok(Discarded::Unknown) => return Ok(change.with(Outcome::Refused, format!("{NO_REQUEST}."))),
         }

@@ -17,12 +17,14 @@ use serde::Serialize;
 use crate::event_row::name_of;
 use crate::filter::Filter;
 use crate::key_text::display;
+use crate::lookup::sample_size;
 use crate::output::{escape, line, unless_closed};
 use crate::store::StoreArgs;
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
 
 const CONCURRENT_CHANGES: usize = 8;
+const FILTERS_NEED_ALL: &str = "filters need --all instead of targets";
 const MAX_NAMED_STEPS: usize = 10;
 
 const HELP: &str = "\
@@ -55,16 +57,22 @@ impl Selection {
     ) -> Result<Result<Vec<Target>, Output>, BoxError> {
         match (self.all, self.filter.is_empty()) {
             (false, true) => return Ok(Ok(Target::resolve_all(args, store, &self.targets).await?)),
-            (false, false) => return Err("filters need --all instead of targets".into()),
+            (false, false) => return Err(FILTERS_NEED_ALL.into()),
             (true, true) => return Err("--all needs a filter, such as --consumer or --status".into()),
             (true, false) => {}
         }
         let inbox = Inbox::new(store).without_sweeping();
         let mut found = match self.filter.statuses.is_empty() {
             true => self.filter.failures(&inbox).await?,
-            false => self.filter.events(&inbox, usize::MAX, 0).await?.found,
+            false => {
+                let events = self.filter.events(&inbox, usize::MAX, sample_size(args)).await?;
+                if events.has_unread_keys && self.filter.statuses.contains(&EventStatus::Running) {
+                    writeln!(io::stderr(), "Not every record was read: --scan may find more running keys.")?;
+                }
+                events.found
+            }
         };
-        found.retain(|event| event.is_open || event.failure.is_some());
+        found.retain(|event| event.is_open || event.status <= EventStatus::Waiting);
         if found.is_empty() {
             let text = if args.json { "" } else { "No open event matches.\n" }.to_owned();
             let refusal = refuse_unknown_consumer(store, &self.filter).await?;

@@ -57,7 +57,7 @@ fn describe(arguments: &[String]) -> (String, Vec<String>) {
         // Its target is the first operand, and its value must not be logged even as a hash.
         rest = &rest[..rest.iter().position(|word| !word.starts_with("--")).map_or(0, |at| at + 1)];
     }
-    (name.iter().map(|word| redact_name(word)).collect::<Vec<_>>().join(" "), redact(rest))
+    (name.iter().map(|word| redact_name(word)).collect::<Vec<_>>().join(" "), redact(rest, is_group))
 }
 
 /// An option may stand before the subcommand.
@@ -65,12 +65,16 @@ fn redact_name(word: &str) -> &str {
     word.split('=').next().unwrap_or_default()
 }
 
-fn redact(arguments: &[String]) -> Vec<String> {
+/// With `takes_consumer`, an operand may be the consumer of those after it.
+fn redact(arguments: &[String], takes_consumer: bool) -> Vec<String> {
     let (mut words, mut consumer, mut are_operands) = (Vec::new(), None, false);
     let mut arguments = arguments.iter();
     while let Some(word) = arguments.next() {
         if are_operands || !word.starts_with("--") {
             words.extend(redact_operand(word, &mut consumer));
+            if !takes_consumer && let Some(bare) = consumer.take() {
+                words.extend(redact_operand(bare, &mut Some("any")));
+            }
             continue;
         }
         let name = redact_name(word);
@@ -108,7 +112,8 @@ mod tests {
 
     #[test]
     fn keys_are_hashed_and_values_left_out() {
-        let redact = |line: &str| redact(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).join(" ");
+        let redact =
+            |line: &str| redact(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), true).join(" ");
         let id = format!("dl-{}", "a".repeat(32));
         let options =
             format!("--rate=5 --topic t --set-header=a:pa55 --set-header a:pa55 --from-start -- {id}");
@@ -119,6 +124,8 @@ mod tests {
         for line in ["-- orders:po-123", "orders:po-123", "orders po-123"] {
             assert!(redact(line).starts_with("orders:#d6089526"), "{line}");
         }
+        let (_, bare) = describe(&["erase", "--", "ada", "bo"].map(str::to_owned));
+        assert!(bare.len() == 2 && bare.iter().all(|word| word.starts_with("any:#")), "{bare:?}");
         let (command, words) = describe(&["signal", "--", "orders:po-123", "paid", "7"].map(str::to_owned));
         assert_eq!((&*command, words.join(" ")), ("signal", redact("orders:po-123")));
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pushonce::Store;
-use pushonce::inbox::Inbox;
+use pushonce::inbox::{Depth, Inbox};
 
 use super::unknown;
 use crate::output::{refuse, render};
@@ -33,7 +33,7 @@ impl Show {
     pub(super) async fn run(&self, store: &Store, json: bool) -> Result<Output, BoxError> {
         let extras = Extras { values: false, request: self.request };
         let page = match Inbox::new(store).event(&self.id).await? {
-            Some(event) => Page::read(store, Target::Event(Box::new(event)), extras).await?,
+            Some(event) => Page::read(store, Target::Event(Box::new(event)), extras, Depth::Named).await?,
             None => None,
         };
         let request = page.as_ref().and_then(|page| page.request.as_ref());

@@ -54,10 +54,15 @@ impl Shared {
     }
 }
 
-/// Ignores case, and takes a `*` in `wanted` for any text.
-pub(crate) fn contains(error: &str, wanted: &str) -> bool {
-    let (error, wanted) = (error.to_lowercase(), wanted.to_lowercase());
-    wanted.split('*').try_fold(&*error, |rest, part| Some(rest.split_once(part)?.1)).is_some()
+/// Ignores case. A `*` in `wanted` stands for a word that the error's pattern masks.
+pub(crate) fn contains(error: &str, key: Option<&Key>, wanted: &str) -> bool {
+    let has = |text: &str, part: &str| text.to_lowercase().contains(&part.to_lowercase());
+    let has_parts = || {
+        let (error, wanted) = (error.to_lowercase(), wanted.to_lowercase());
+        wanted.split('*').try_fold(&*error, |rest, part| Some(rest.split_once(part)?.1)).is_some()
+    };
+    let masked = pattern(error, key);
+    has(error, wanted) || has(&masked, wanted) || (has(&masked, &pattern(wanted, key)) && has_parts())
 }
 
 #[cfg(test)]
@@ -72,8 +77,9 @@ mod tests {
             (Shared::default(), ["no plan_v2 in po-1: 503", "no plan_v2 in po-22: 503"]);
         errors.iter().for_each(|error| shared.add(error));
         assert_eq!(shared.text(), "no plan_v2 in *: 503");
-        assert!(errors.iter().all(|error| contains(error, &shared.text())));
-        assert!(!contains("no plan_v3 in po-1: 503", &shared.text()));
+        assert!(errors.iter().all(|error| contains(error, None, &shared.text())));
+        assert!(!contains("no plan_v3 in po-1: 503", None, &shared.text()));
+        assert!(!contains("no plan_v2 in any order: 503", None, &shared.text()));
         assert_eq!(
             pattern("the store's file 's'", ("c", "s").into_key().ok().as_ref()),
             "the store's file '*'"

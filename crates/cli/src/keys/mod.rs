@@ -143,7 +143,9 @@ impl Keys {
 
     async fn get(&self, named: &KeyArgs, is_entity: bool, values: bool) -> Result<Output, BoxError> {
         let (store, key) = named.resolve(&self.store, is_entity).await?;
-        let page = Page::read(&store, Target::Key(key.clone()), Extras { values, request: false }).await?;
+        let page =
+            Page::read(&store, Target::Key(key.clone()), Extras { values, request: false }, Depth::Named)
+                .await?;
         let text = page.as_ref().map(Page::text);
         let Some(record) = page.and_then(|page| page.record) else {
             return self.unknown(&store, &key, text).await;
@@ -186,7 +188,7 @@ impl Keys {
         {
             writeln!(io::stderr(), "pushonce: warning: {mistyped}")?;
         }
-        let (found, change) = cancel::cancel(&store, &key, Depth::Named, false).await?;
+        let (found, change) = cancel::cancel(&store, &key, (Depth::Named, Vec::new()), false).await?;
         let report =
             json!({ "consumer": key.consumer().as_str(), "key": key.text(), "found": cancel::name(found) });
         render(self.store.json, &report, || change.text(), false)

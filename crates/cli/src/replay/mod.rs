@@ -64,6 +64,9 @@ pub(crate) struct Replay {
     /// Also ends the sleep that an event is in, or lets its wait for a signal time out; a second call ends the next one
     #[arg(long, conflicts_with = "all")]
     now: bool,
+    /// Treats ids like a selection by --all, for the console
+    #[arg(long, hide = true)]
+    bulk: bool,
     /// Only prints what would happen
     #[arg(long)]
     dry_run: bool,
@@ -78,6 +81,8 @@ and now lacks), and outcome (succeeded, already-done, waiting, would-replay, fai
 
 Exit codes: 0 success; 1 a replay failed or was refused, or the consumer is unknown; 2 an error.";
 
+const CORRECTED: &str = "another event with its key has other data, and whichever succeeds first closes the other: \
+    replay the right one by its id";
 const INCOMPLETE: &str = "it was acked as a success, and its steps are not kept: do the missing step by hand";
 const DISCARDED: &str = "it was discarded or reset, and its request is not stored: send it again";
 const NOT_STORED: &str = "its request is not stored: wait for the sender's retry, and see `keep-requests`";
@@ -161,6 +166,12 @@ impl Replay {
         if let Some(why) = &target.refusal {
             return Ok(Report::new(id, key, Outcome::Refused, Some(why.clone())));
         }
+        // Only the operator knows whether a rejected event or its correction should count.
+        if let Some(key) = key.filter(|_| !target.is_chosen)
+            && inbox.has_correction(key).await?
+        {
+            return Ok(Report::new(id, Some(key), Outcome::Refused, Some(CORRECTED.to_owned())));
+        }
         let mut replay = self.supplied.apply(inbox.replay(id))?;
         if self.from_start {
             replay = replay.from_start();
@@ -189,7 +200,9 @@ impl Replay {
             Some(status @ (EventStatus::Cancelled | EventStatus::Stale)) => {
                 (Outcome::AlreadyDone, Some(format!("it is {status}")))
             }
-            _ if target.is_stored || status == Some(EventStatus::Done) => (Outcome::AlreadyDone, None),
+            _ if target.is_done_unless_stored || status == Some(EventStatus::Done) => {
+                (Outcome::AlreadyDone, None)
+            }
             Some(EventStatus::Incomplete) => (Outcome::Refused, Some(INCOMPLETE.to_owned())),
             Some(EventStatus::Discarded) => (Outcome::Refused, Some(DISCARDED.to_owned())),
             Some(_) => (Outcome::Refused, Some(NOT_STORED.to_owned())),

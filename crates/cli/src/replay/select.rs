@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use pushonce::__private::letters::Marker;
-use pushonce::dead_letter::{DeadLetterEntry, Source};
+use pushonce::dead_letter::DeadLetterEntry;
 use pushonce::inbox::{Inbox, Waiting};
 use pushonce::{Key, Store};
 
@@ -12,19 +12,17 @@ use crate::failures::failure::{Failure, Kind};
 use crate::filter::Filter;
 use crate::{BoxError, target};
 
-const CORRECTED: &str = "another event with its key has other data, and whichever succeeds first closes the other: \
-    replay the right one by its id";
-
 /// A stored request, or a key that has none.
 #[derive(Default)]
 pub(super) struct Target {
     pub(super) id: String,
     pub(super) key: Option<Key>,
-    pub(super) is_stored: bool,
+    /// Whether it is done if it has no request now.
+    pub(super) is_done_unless_stored: bool,
     /// Why it must not run.
     pub(super) refusal: Option<String>,
-    /// Whether it was acked behind another event of its key.
-    is_behind: bool,
+    /// Whether the operator has named this very event.
+    pub(super) is_chosen: bool,
     /// The stored path, if the selection has read it.
     path: Option<String>,
 }
@@ -51,27 +49,12 @@ impl Target {
         Self {
             id: request.id.clone(),
             key: request.named_key(),
-            is_stored: true,
+            is_done_unless_stored: true,
             refusal: None,
-            is_behind: request.source == Source::Duplicate,
+            is_chosen: false,
             path: request.route().map(|(_, path)| path.to_owned()),
         }
     }
-}
-
-/// Only the operator knows whether a rejected event or its correction should count.
-async fn refuse_corrected(inbox: &Inbox, targets: &mut [Target]) -> Result<(), BoxError> {
-    let keys: BTreeSet<_> =
-        targets.iter().filter(|target| target.is_behind).filter_map(|target| target.key.clone()).collect();
-    for key in keys {
-        let mut rivals: Vec<_> =
-            targets.iter_mut().filter(|target| target.key.as_ref() == Some(&key)).collect();
-        let ids: Vec<_> = rivals.iter().map(|target| &*target.id).collect();
-        if inbox.have_different_data(&ids).await? {
-            rivals.iter_mut().for_each(|target| target.refusal = Some(CORRECTED.to_owned()));
-        }
-    }
-    Ok(())
 }
 
 impl Replay {
@@ -93,9 +76,7 @@ impl Replay {
             }
         }
         requests.sort_by_key(|(received_at, _)| *received_at);
-        let mut targets: Vec<_> = requests.into_iter().map(|(_, target)| target).collect();
-        refuse_corrected(inbox, &mut targets).await?;
-        Ok((targets, skipped))
+        Ok((requests.into_iter().map(|(_, target)| target).collect(), skipped))
     }
 
     async fn select_named(&self, store: &Store, inbox: &Inbox) -> Result<Vec<Target>, BoxError> {
@@ -117,16 +98,19 @@ impl Replay {
                     targets.push(Target { id, refusal: Some(why), ..Target::default() });
                 }
                 target::Target::Event(event) => {
+                    // Without a request, it is the event that has completed its key.
+                    let (is_done, id) = (event.id.is_none(), event.id.or(event.event_id).unwrap_or_default());
                     targets.push(Target {
-                        id: event.id.unwrap_or_default(),
+                        id,
                         key: event.key,
+                        is_done_unless_stored: is_done,
+                        is_chosen: !self.bulk || is_done,
                         ..Target::default()
                     });
                 }
                 target::Target::Key(key) => {
                     let own = requests.iter().filter(|request| request.named_key().as_ref() == Some(&key));
                     let mut own: Vec<_> = own.map(Target::of).collect();
-                    refuse_corrected(inbox, &mut own).await?;
                     if own.is_empty() {
                         own.push(Target { id: Marker::of_key(&key).id, key: Some(key), ..Target::default() });
                     }
@@ -146,7 +130,7 @@ impl Replay {
     ) -> Result<Vec<Target>, BoxError> {
         let convert = |Waiting { key, request, .. }| {
             let path = request.route().map(|(_, path)| path.to_owned());
-            Target { id: request.id, key: Some(key), is_stored: true, path, ..Target::default() }
+            Target { id: request.id, key: Some(key), is_done_unless_stored: true, path, ..Target::default() }
         };
         let mut waiting = inbox.next_waiting(self.filter.consumer.as_deref(), usize::MAX, convert).await?;
         let old = failures.iter().find_map(|failure| failure.path.as_deref()).filter(|old| *old != path);

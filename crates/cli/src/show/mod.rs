@@ -76,9 +76,7 @@ impl Show {
                 targets = Box::pin(Target::by_event_id(&self.store, &store, &named)).await?;
             }
             for target in targets {
-                pages.extend(
-                    Page::read(&store, target, self.extras).await?.map(|page| page.about(self.target.trim())),
-                );
+                pages.extend(Page::read(&store, target, self.extras, Depth::Search).await?);
             }
         }
         if pages.is_empty() {
@@ -107,7 +105,7 @@ impl Show {
             None => first_recorded(store, full_readings(&self.target)).await?.map(Target::Key),
         };
         let Some(target) = target else { return Ok(None) };
-        Page::read(store, target, self.extras).await
+        Page::read(store, target, self.extras, Depth::Search).await
     }
 
     async fn print_similar(&self, store: &Store, hits: Hits) -> Result<Output, BoxError> {

@@ -1,7 +1,7 @@
 //! All that the store knows about one event or key.
 
 use clap::Args;
-use pushonce::inbox::{Depth, EventStatus, Inbox, KeyEvents, Summary};
+use pushonce::inbox::{Depth, EventStatus, Inbox, KeyEvents};
 use pushonce::{Key, Store};
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
@@ -38,9 +38,6 @@ pub(crate) struct Page {
     pub(crate) record: Option<KeyReport>,
     pub(crate) request: Option<LetterReport>,
     other_events: Vec<EventRow>,
-    /// The key's last run, by its record alone.
-    #[serde(skip)]
-    own: Option<Summary>,
     /// Those of a key without a record.
     #[serde(skip)]
     early_signals: Vec<SignalReport>,
@@ -89,9 +86,10 @@ impl Page {
         store: &Store,
         target: Target,
         extras: Extras,
+        depth: Depth,
     ) -> Result<Option<Self>, BoxError> {
         let (inbox, key) = (Inbox::new(store), target.key().cloned());
-        let depth = if matches!(target, Target::Key(_)) { Depth::Search } else { Depth::Named };
+        let depth = if matches!(target, Target::Key(_)) { depth } else { Depth::Named };
         let (mut found, mut signals) = (KeyEvents::default(), Vec::new());
         if let Some(key) = &key {
             (found, signals) =
@@ -116,30 +114,7 @@ impl Page {
         };
         let other_events =
             found.events.into_iter().filter(|event| event.id != id).map(EventRow::from).collect();
-        Ok(Some(Self {
-            subject,
-            is_partial: false,
-            record,
-            request,
-            other_events,
-            own: found.own,
-            early_signals: signals,
-        }))
-    }
-
-    /// If this event has completed the key, the page is about that, and not about another event of the key.
-    pub(super) fn about(mut self, event_id: &str) -> Self {
-        let is_it =
-            |own: &mut Summary| own.status == EventStatus::Done && own.event_id.as_deref() == Some(event_id);
-        if let Subject::Event(row) = &mut self.subject
-            && row.event.id.is_some()
-            && row.event.event_id.as_deref() != Some(event_id)
-            && let Some(own) = self.own.take_if(is_it)
-        {
-            self.other_events.insert(0, std::mem::replace(row, own.into()));
-            self.request = None;
-        }
-        self
+        Ok(Some(Self { subject, is_partial: false, record, request, other_events, early_signals: signals }))
     }
 
     pub(crate) fn text(&self) -> String {
@@ -157,7 +132,7 @@ impl Page {
             (
                 "updated",
                 event
-                    .filter(|event| event.status > EventStatus::Waiting)
+                    .filter(|event| event.status > EventStatus::Waiting && event.last_at.is_some())
                     .map(|event| format_time(event.last_at)),
             ),
             (

@@ -12,7 +12,7 @@ use crate::key::Consumer;
 use crate::measure::CONSUMERS;
 use crate::outcome::Outcome;
 use crate::sync::lock;
-use crate::time::micros;
+use crate::time::{Clock, micros};
 use crate::{meter, task};
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -83,7 +83,11 @@ impl Store {
         change(counts.entry(name).or_default());
         drop(pending);
         if is_first && tokio::runtime::Handle::try_current().is_ok() {
-            drop(task::spawn(report(Interval(Some(self.counts().clone())), self.downgrade())));
+            drop(task::spawn(report(
+                Interval(Some(self.counts().clone())),
+                self.downgrade(),
+                self.clock().clone(),
+            )));
         }
     }
 }
@@ -103,12 +107,12 @@ impl Drop for Interval {
     }
 }
 
-async fn report(mut interval: Interval, backend: Weak<dyn Backend>) {
+async fn report(mut interval: Interval, backend: Weak<dyn Backend>, clock: Arc<dyn Clock>) {
     let _ = tokio::time::timeout(INTERVAL, task::stopping()).await;
     let counts = interval.end();
     counts.iter().for_each(|(consumer, tally)| log(consumer, &tally.by_outcome));
     if let Some(backend) = backend.upgrade() {
-        write(&backend.into(), counts).await;
+        write(&Store::from(backend).with_clock(clock), counts).await;
     }
 }
 

@@ -19,6 +19,7 @@ const ROUTES: &str = "\
 [[route]]\npath = '/orders'\nconsumer = 'orders'\nsender = 'header:x-id'\nkey = '/id'\nmax-failures = 1\n\
 [[route]]\npath = '/plain'\nconsumer = 'plain'\nkey = '/id'\n\
 [[route]]\npath = '/trials'\nconsumer = 'trials'\nkey = '/id'\ntimers = true\n\
+[[route]]\npath = '/reused'\nconsumer = 'reused'\nsender = 'header:x-id'\nkey = '/id'\nmax-failures = 1\ntimers = true\nlease = 1\nttl = 2\n\
 [[route]]\npath = '/sync'\nconsumer = 'sync'\nkey = '/id'\nkeep-requests = true\nserialize = '/sub'\nnewest = '/created'";
 
 /// A service that charges, may sleep, and sends a receipt. Until it is fixed, that fails.
@@ -308,8 +309,14 @@ async fn a_dry_run_knows_a_stale_event_and_a_replay_does_not_guess_at_a_correcti
             );
         }
     }
+    for line in
+        ["replay --all --consumer orders --error template", "replay --bulk evt-1", "replay orders:po-1"]
+    {
+        let (_, reports) = run(&asked, line).await;
+        assert!(!reports.is_empty() && reports.iter().all(|report| report["outcome"] == "refused"), "{line}");
+    }
     assert_eq!(run(&asked, "replay evt1").await.1[0]["outcome"], "succeeded");
-    assert_eq!(run(&asked, "failures").await.1[0]["event_status"], "stale");
+    assert_eq!(run(&asked, "failures --error receipt_v2").await.1[0]["event_status"], "stale");
     assert_eq!(change(&asked, "discard --all --status stale").await.0, 0);
     assert_eq!(run(&asked, "failures").await, (0, Vec::new()));
 }
@@ -326,5 +333,30 @@ async fn a_scan_lists_each_running_event_once() {
         let statuses: Vec<_> =
             run(&asked, line).await.1.iter().map(|row| row["event_status"].clone()).collect();
         assert_eq!(statuses, vec!["running"; count], "{line}");
+    }
+    assert_eq!(run(&asked, "cancel --all --status running").await.1.len(), 2);
+}
+
+#[tokio::test]
+async fn the_id_of_an_earlier_event_does_not_stand_for_the_later_work_of_its_key() {
+    let (_site, asked, shop, pair) = start().await;
+    pair.send(event("/reused", "rejected", &json!({ "id": "k" }))).await;
+    shop.is_fixed.store(true, SeqCst);
+    for (id, sleeps, expected) in [("succeeded", false, "ran"), ("sleeping", true, "waiting")] {
+        let is_over = async || asked.json(&["keys", "get", "reused:k"]).await.1["status"] == "expired";
+        wait_until("the end of the TTL", is_over).await;
+        assert_eq!(
+            outcome(&pair.send(event("/reused", id, &json!({ "id": "k", "sleeps": sleeps }))).await).1,
+            expected
+        );
+    }
+    for line in
+        ["cancel rejected", "cancel --all --status dead-lettered", "cancel succeeded", "discard succeeded"]
+    {
+        assert_eq!(change(&asked, line).await.0, 1, "{line}");
+    }
+    assert_eq!(run(&asked, "replay --now succeeded").await.1[0]["outcome"], "already-done");
+    for (id, status) in [("rejected", "dead-lettered"), ("succeeded", "done"), ("sleeping", "waiting")] {
+        assert_eq!(status_of(&asked, id).await, status);
     }
 }

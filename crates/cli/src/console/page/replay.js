@@ -85,7 +85,7 @@ class Progress {
 export async function startReplay(ids, rate, flags) {
   const progress = new Progress(ids.length);
   const batchSize = Math.min(MAX_BATCH_SIZE, Math.ceil(rate * BATCH_SECONDS));
-  const args = ['replay', `--rate=${rate}`, ...flags, '--'];
+  const args = ['replay', `--rate=${rate}`, ...(ids.length > 1 ? ['--bulk'] : []), ...flags, '--'];
   const onLine = (/** @type {string} */ line) => progress.add(JSON.parse(line));
   isRunning = true;
   try {
