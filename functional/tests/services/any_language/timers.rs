@@ -242,7 +242,7 @@ async fn after_the_longest_retry_is_asked_for_no_step_begins_and_no_dead_letter_
     let due: chrono::DateTime<chrono::Utc> =
         asked.lines(&["waiting"]).await[0]["due_at"].as_str().unwrap().parse().unwrap();
     assert!((due - began).num_seconds() >= 3600 && !pair.proxy.process.log().contains("ERROR"));
-    assert!(asked.run(&["keys", "reset", "trials:busy"]).await.out.contains("keys cancel"));
+    assert!(asked.run(&["keys", "reset", "trials:busy"]).await.out.contains("pushonce cancel"));
 }
 
 #[tokio::test]
