@@ -95,7 +95,6 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
             Some(ClosedAs::Cancelled) => EventStatus::Cancelled,
             _ if closure != Closure::Done => EventStatus::Discarded,
             _ if is_cancelled => EventStatus::Cancelled,
-            _ if is_replaced(key, None) => EventStatus::Stale,
             _ => EventStatus::Done,
         });
     }

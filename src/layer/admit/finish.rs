@@ -14,7 +14,7 @@ use crate::inbox::state::{Rerun, rerun};
 use crate::inbox::storage::letter::{DeadLetterState, Source};
 use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records::{RequestRecord, Space};
-use crate::inbox::storage::request::StoredRequest;
+use crate::inbox::storage::request::{ClosedAs, StoredRequest};
 use crate::layer::read::key::Event;
 use pushonce_core::__private::{DEAD_LETTER_TTL, Mailbox, PayloadHint};
 use pushonce_core::chain::chain;
@@ -169,11 +169,16 @@ async fn delete_stale(keeper: &mut Keeper, event: &Event) -> Result<(), StoreErr
     if own.is_given_up() && keeper.is_restored && keeper.config.supersedes {
         return discard_stale(keeper.config.store.clone(), own.id.clone()).await.map(drop);
     }
+    // It may leave a tombstone, which must not pass for a success.
+    let as_stale = |mut found: RequestRecord| {
+        found.request.closed_as = Some(ClosedAs::Stale);
+        found
+    };
     if own.is_pending()
-        && !delete_done(own).await?
+        && !delete_done(&as_stale(own.clone())).await?
         && let Some(latest) = RequestRecord::read(own.at.clone()).await?.filter(|latest| latest.is_pending())
     {
-        delete_done(&latest).await?;
+        delete_done(&as_stale(latest)).await?;
     }
     Ok(())
 }

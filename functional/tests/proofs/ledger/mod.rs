@@ -164,8 +164,10 @@ fn search(first: u64, expected: &[&str]) {
 /// Histories that only the long run draws, and that have found a fault.
 #[test]
 fn rare_histories_hold() {
-    let plain =
-        [661, 1865, 1971, 2668, 2809, 2983, 3208, 3360, 3392, 4616, 5258, 5933, 6372, 7936, 8033, 8603, 9722];
+    let plain = [
+        661, 1865, 1971, 2668, 2809, 2983, 3088, 3208, 3360, 3392, 4616, 5258, 5933, 6372, 7936, 8033, 8603,
+        9722,
+    ];
     let with_timers =
         [523, 2379, 2937, 4015, 4038, 4356, 7281, 8091, 8483, 9962].map(|seed| FIRST_SEED + seed);
     let with_erasure =

@@ -109,7 +109,12 @@ impl Book {
             }
             Some(Incomplete) => !self.route.is_strict,
             _ if is_deduplicated && own.is_empty() => false,
-            Some(Stale) => accounts.any(|account| self.is_outdated(account.event.number)),
+            Some(Stale) => {
+                let moved = self.requests.values().filter(|(_, last)| last.as_deref() == Some(key));
+                let mut events =
+                    accounts.map(|account| account.event.number).chain(moved.map(|(event, _)| *event));
+                events.any(|event| self.is_outdated(event))
+            }
             Some(Waiting) => self.route.timers.is_some(),
             Some(Lost) => self.route.at_most_once,
             Some(Running) => false,
