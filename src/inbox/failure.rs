@@ -22,7 +22,7 @@ pub struct OpenFailure {
     /// A status that [needs attention](EventStatus::needs_attention), or [`Stale`](EventStatus::Stale) if a newer event has
     /// replaced it since it failed.
     pub status: EventStatus,
-    #[doc(hidden)]
+    /// The same without `stale`. Prefer [`status`](Self::status).
     pub state: EventState,
     /// Its key, if it has one.
     pub key: Option<Key>,

@@ -48,7 +48,6 @@ pub use self::operator::Inbox;
 pub use self::replay::{Replay, ReplayError, ReplayOutcome, Replayed};
 #[doc(hidden)]
 pub use self::search::Unfinished;
-#[doc(hidden)]
 pub use self::state::EventState;
 pub use self::status::EventStatus;
 pub use self::storage::wait::WaitReason;

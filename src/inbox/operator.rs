@@ -178,7 +178,7 @@ impl Inbox {
         Ok(self.events_of(key, Depth::Search).await?.summary().map(|event| event.status))
     }
 
-    #[doc(hidden)]
+    /// The state of the stored request with this id.
     #[deprecated(since = "0.1.3", note = "use `status`")]
     pub async fn state(&self, id: &str) -> Result<Option<EventState>, StoreError> {
         let Some(mut found) = records::find(&self.store, id).await? else { return Ok(None) };
@@ -186,7 +186,7 @@ impl Inbox {
         Ok(Some(assess(read_work_key(&found).await?.as_ref(), Some(&found)).state))
     }
 
-    #[doc(hidden)]
+    /// The state of a key's last run, whatever its requests.
     #[deprecated(since = "0.1.3", note = "use `key_status`")]
     pub async fn key_state(&self, key: &Key) -> Result<Option<EventState>, StoreError> {
         Ok(read_key(&self.store, key).await?.map(|stored| assess(Some(&stored), None).state))

@@ -11,7 +11,8 @@ use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Record, State, Verb};
 
-/// Where an event stands, as far as its next run is concerned. People get its [`EventStatus`](super::EventStatus).
+/// Where an event stands, as far as its next run is concerned. Prefer [`EventStatus`](super::EventStatus), which has the
+/// words of the CLI.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum EventState {
