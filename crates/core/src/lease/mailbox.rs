@@ -55,7 +55,7 @@ pub enum Posted {
     New,
     Repeated,
     Late,
-    /// Late, and the work goes on.
+    /// Its wait has timed out, and the handler has continued without it.
     TimedOut,
     /// It would exceed a limit.
     Full,
