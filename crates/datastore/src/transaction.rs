@@ -1,5 +1,6 @@
 //! Completes a key in the handler's own transaction.
 
+use futures_util::TryFutureExt as _;
 use gcloud_sdk::google::datastore::v1::commit_request::Mode;
 use gcloud_sdk::google::datastore::v1::mutation::Operation;
 use serde::Serialize;
@@ -72,7 +73,7 @@ pub trait CommitExt {
         let name = name.into();
         #[expect(deprecated, reason = "implementers have only that")]
         let step = self.commit_step(name.clone(), async |id| work(id).await.map_err(E::into_boxed));
-        async { step.await.map_err(|error| StepError::typed(name, error)) }
+        step.map_err(|error| StepError::typed(name, error))
     }
 
     /// [`run_step_in_transaction`](Self::run_step_in_transaction) with a boxed error.
