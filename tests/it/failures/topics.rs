@@ -57,7 +57,9 @@ fn forwarded(id: &str) -> Push {
 
 async fn receive(world: &World, push: Push) {
     let (head, body) = push.request::<bytes::Bytes>().into_parts();
-    let letter = letters::parse(&Delivery::decode(&head.headers, body).unwrap(), chrono::Utc::now()).unwrap();
+    let letter =
+        letters::parse(&Delivery::decode(&head.headers, body).unwrap(), std::time::SystemTime::now().into())
+            .unwrap();
     letters::receive(&world.store, letter, None).await.unwrap();
 }
 
