@@ -1,5 +1,6 @@
 //! `Trace`: the distributed trace of a request, from its headers or its message.
 
+use std::fmt::Write as _;
 use std::str::FromStr as _;
 
 use http::{HeaderMap, HeaderName};
@@ -86,7 +87,10 @@ impl Trace {
 
     fn to_traceparent(self) -> String {
         let (id, span, is_sampled) = self.to_parent();
-        format!("00-{id:032x}-{span:016x}-0{}", u8::from(is_sampled))
+        // `format!` would grow the string several times, for each message.
+        let mut text = String::with_capacity(LENGTH);
+        let _ = write!(text, "00-{id:032x}-{span:016x}-0{}", u8::from(is_sampled));
+        text
     }
 
     /// The trace's id, the span's, and whether it is sampled.
@@ -98,17 +102,13 @@ impl Trace {
     /// Reads `VERSION-TRACE-SPAN-FLAGS`, lower-case hex of 2, 32, 16 and 2 digits. Ignores what later versions than 00
     /// add. Version `ff` is invalid (W3C Trace Context, level 1, section 3.2).
     pub fn from_traceparent(text: &str) -> Option<Self> {
-        let (known, more) = text.split_at_checked(LENGTH)?;
-        let mut fields = known.split('-');
-        let mut next = |length| fields.next().filter(|field| is_lower_hex(field, length));
-        let (version, id, span, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
-        let whole = more.is_empty() || (version != "00" && more.starts_with('-'));
-        if version == "ff" || !whole {
-            return None;
-        }
-        let sampled = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
-        let span = u64::from_str_radix(span, 16).ok().filter(|span| *span != 0)?;
-        Some(Self { id: id_of(id)?, span: Some(span), sampled: Some(sampled) })
+        let (known, more) = text.as_bytes().split_first_chunk::<LENGTH>()?;
+        let version = lower_hex(&known[..2])?;
+        let field = |dash: usize, end| lower_hex(known[dash..end].strip_prefix(b"-")?);
+        let (id, span, flags) = (field(2, 35)?, field(35, 52)?, field(52, LENGTH)?);
+        let whole = more.is_empty() || (version != 0 && more.starts_with(b"-"));
+        let is_valid = whole && version != 0xff && id != 0 && span != 0;
+        is_valid.then_some(Self { id, span: span.try_into().ok(), sampled: Some(flags & 1 == 1) })
     }
 
     /// Reads Google's `X-Cloud-Trace-Context`, `TRACE[/SPAN][;o=OPTIONS]`: 32 hex digits, a decimal number, and bits of
@@ -125,7 +125,8 @@ impl Trace {
             Some(span) => Some(decimal(span)?).filter(|span| *span != 0),
             None => None,
         };
-        let id = is_hex(id, 32).then(|| id_of(id)).flatten()?;
+        let id = <[u8; 32]>::try_from(id.as_bytes()).ok()?.map(|digit| digit.to_ascii_lowercase());
+        let id = lower_hex(&id).filter(|id| *id != 0)?;
         Some(Self { id, span, sampled })
     }
 
@@ -156,21 +157,21 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     values.next().is_none().then_some(value)
 }
 
-fn id_of(hex: &str) -> Option<u128> {
-    u128::from_str_radix(hex, 16).ok().filter(|id| *id != 0)
+/// Reads at most 32 digits.
+fn lower_hex(digits: &[u8]) -> Option<u128> {
+    digits.iter().try_fold(0, |number, digit| {
+        let value = match digit {
+            b'0'..=b'9' => digit - b'0',
+            b'a'..=b'f' => digit - b'a' + 10,
+            _ => return None,
+        };
+        Some(number << 4 | u128::from(value))
+    })
 }
 
 /// Accepts digits only. `u64::from_str` would accept a sign too.
 fn decimal(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| u64::from_str(text).ok()).flatten()
-}
-
-fn is_hex(text: &str, length: usize) -> bool {
-    text.len() == length && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-fn is_lower_hex(text: &str, length: usize) -> bool {
-    is_hex(text, length) && !text.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 #[cfg(test)]
