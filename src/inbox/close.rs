@@ -8,7 +8,7 @@ use super::storage::request::{ClosedAs, Closure, StoredRequest};
 use crate::document::{self, Document as _, read_key};
 use pushonce_core::__private::Mailbox;
 use pushonce_core::lease::{Amend, Entry, First};
-use pushonce_core::store::{Store, StoreError, Stored};
+use pushonce_core::store::{Store, StoreError, Stored, Version};
 
 /// The result of discarding a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,27 +62,40 @@ pub(crate) async fn delete_done(record: &RequestRecord) -> Result<bool, StoreErr
 
 /// Replaces the event with a tombstone.
 pub(crate) async fn discard(store: Store, id: String) -> Result<Discarded, StoreError> {
-    discard_as(store, id, None).await
+    let Some(found) = records::find(&store, &id).await? else { return Ok(Discarded::Unknown) };
+    discard_as(&found, None, None).await
+}
+
+/// The same, unless the event has changed, as by the run of another copy.
+pub(crate) async fn discard_unchanged(found: &RequestRecord) -> Result<Discarded, StoreError> {
+    discard_as(found, None, Some(&found.stored.version)).await
 }
 
 /// The same for an event that a newer one has replaced.
-pub(crate) async fn discard_stale(store: Store, id: String) -> Result<Discarded, StoreError> {
-    discard_as(store, id, Some(ClosedAs::Stale)).await
+pub(crate) async fn discard_stale(known: &RequestRecord) -> Result<Discarded, StoreError> {
+    let found = RequestRecord::read(known.at.clone()).await?.filter(|found| known.is_still(found));
+    let Some(found) = found else { return Ok(Discarded::Unknown) };
+    discard_as(&found, Some(ClosedAs::Stale), None).await
 }
 
-async fn discard_as(store: Store, id: String, closed_as: Option<ClosedAs>) -> Result<Discarded, StoreError> {
-    let Some(found) = records::find(&store, &id).await? else { return Ok(Discarded::Unknown) };
-    let key = read_work_key(&found).await?;
-    let state = assess(key.as_ref(), Some(&found)).state;
+async fn discard_as(
+    found: &RequestRecord,
+    closed_as: Option<ClosedAs>,
+    only_at: Option<&Version>,
+) -> Result<Discarded, StoreError> {
+    let (store, id) = (&found.at.store, &found.id);
+    let key = read_work_key(found).await?;
+    let state = assess(key.as_ref(), Some(found)).state;
     let discarded = found.at.amend(First::Unread, |current, stamp| {
-        let Some((stored, request)) = StoredRequest::find(current)?.filter(|(_, request)| request.is_open())
-        else {
+        let Some((stored, request)) = StoredRequest::find(current)?.filter(|(stored, request)| {
+            request.is_open() && found.is_still(request) && only_at.is_none_or(|only| *only == stored.version)
+        }) else {
             return Ok(Amend::Leave(()));
         };
         // A copy that would not have run before the discard doesn't run after it.
         let is_final = matches!(state, EventState::DeadLettered | EventState::Lost | EventState::Incomplete)
             || found.meta.wait.is_some()
-            || key.as_ref().is_some_and(|key| needs_operator(key, &found, stamp.now));
+            || key.as_ref().is_some_and(|key| needs_operator(key, found, stamp.now));
         let closure =
             if is_final && found.is_in(Space::Requests) { Closure::Discarded } else { Closure::Withdrawn };
         let mut tombstone = request.close(closure);
@@ -90,7 +103,7 @@ async fn discard_as(store: Store, id: String, closed_as: Option<ClosedAs>) -> Re
         Ok(Amend::Write(tombstone.updated_record(stored, stamp)?, ()))
     });
     let record = RequestRecord::of(found.at.clone(), discarded.await?.latest)?;
-    let Some(record) = record.filter(|record| !record.is_done()) else {
+    let Some(record) = record.filter(|record| !record.is_done() && !record.is_open()) else {
         return Ok(Discarded::Unknown);
     };
     if record.state == DeadLetterState::Redriven {
@@ -101,37 +114,42 @@ async fn discard_as(store: Store, id: String, closed_as: Option<ClosedAs>) -> Re
         Entry { store: store.clone(), key }.release_parked(&found.waiter()).await?;
     }
     if record.is_in(Space::Letters) {
-        Marker::of_letter(&id).delete(&store).await?;
+        Marker::of_letter(id).delete(store).await?;
     }
     if let Some(marker) = found
         .named_key()
         .map(|key| Marker::of_key(&key))
-        .filter(|marker| marker.id != id && !found.is_skipped)
+        .filter(|marker| marker.id != *id && !found.is_skipped)
     {
-        marker.delete_unless_kept(&store).await?;
+        marker.delete_unless_kept(store).await?;
     }
     Ok(Discarded::Discarded(record.request.letter))
 }
 
-/// Leaves a tombstone that acks a late copy, even under another key rule.
-pub(super) async fn erase_event(found: &RequestRecord) -> Result<(), StoreError> {
+/// Leaves a tombstone that acks a late copy, even under another key rule. Returns false if another event has taken
+/// its id.
+pub(super) async fn erase_event(found: &RequestRecord) -> Result<bool, StoreError> {
     let is_cancelled =
         found.is_open() && read_work_key(found).await?.is_none_or(|key| key.record.is_cancelled());
     let erased = found.at.amend(First::Unread, |current, stamp| {
         // The cancelled key has made it done, so a delivery or a listing may have deleted it just now.
         let live = StoredRequest::find(current).ok().flatten();
         let (stored, request) = live.unwrap_or_else(|| (&found.stored, found.request.clone()));
+        if !found.is_still(&request) {
+            return Ok(Amend::Leave(false));
+        }
         let mut tombstone = request.close(if found.is_done() { Closure::Done } else { Closure::Discarded });
         tombstone.closed_as = tombstone.closed_as.or(is_cancelled.then_some(ClosedAs::Cancelled));
         tombstone.erase_head(&found.request);
         tombstone.discarded_at = Some(document::time(stamp.now));
-        Ok(Amend::Write(tombstone.updated_record(stored, stamp)?, ()))
+        Ok(Amend::Write(tombstone.updated_record(stored, stamp)?, true))
     });
-    if let Some(tombstone) = RequestRecord::of(found.at.clone(), erased.await?.latest)? {
+    let erased = erased.await?;
+    if let Some(tombstone) = RequestRecord::of(found.at.clone(), erased.latest)? {
         tombstone.finish_erasing().await?;
     }
     if found.is_in(Space::Letters) {
         Marker::of_letter(&found.id).delete(&found.at.store).await?;
     }
-    Ok(())
+    Ok(erased.value)
 }

@@ -173,8 +173,11 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
     if !waiting.is_empty() {
         super::storage::timer::delete_for(store, holdings.key.consumer(), &waiting).await?;
     }
+    let mut taken = Vec::new();
     for event in &holdings.events {
-        erase_event(event).await?;
+        if !erase_event(event).await? {
+            taken.push(&event.at.key);
+        }
     }
     for chunk in holdings.chunks.iter().chain(&holdings.orphans) {
         delete(&entry(chunk.clone())).await?;
@@ -197,7 +200,8 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
     if forgets && found != Cancelled::Running {
         has_record = false;
         Mailbox::of(store, &holdings.key)?.forget(None).await?;
-        for key in holdings.owners().into_iter().chain(reserved("tenants", &holdings.key.in_full())) {
+        let owners = holdings.owners().into_iter().filter(|owner| !taken.contains(&owner));
+        for key in owners.chain(reserved("tenants", &holdings.key.in_full())) {
             delete(&entry(key.clone())).await?;
             tokio::time::sleep(EXPIRY_DELAY).await;
             has_record |= read_key(store, &key).await?.is_some();

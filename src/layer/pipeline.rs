@@ -294,7 +294,7 @@ impl Pipeline {
             // Two tied events that wait would wake each other in turn.
             let is_tie = lease.as_ref().is_some_and(Lease::is_tie);
             if !(is_tie && event.is_wake()) {
-                Box::pin(end_replaced(config, replaced, is_tie)).await;
+                Box::pin(end_replaced(config, event, replaced, is_tie)).await;
             }
         }
         if let Some(job) = event.job.as_ref().filter(|_| config.mode == Mode::Api) {

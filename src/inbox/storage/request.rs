@@ -379,6 +379,11 @@ impl StoredRequest {
             || (self.by_value.is_some() && self.by_value == other.by_value)
     }
 
+    /// Whether a later read of this id has found the same event. Once an event is deleted, another can take its id.
+    pub(crate) fn is_still(&self, later: &Self) -> bool {
+        self.received_at == later.received_at || self.meta.key_tag == later.meta.key_tag
+    }
+
     pub(crate) fn name(&self) -> Option<String> {
         self.meta.name.clone().or_else(|| self.source_message_id.as_deref().map(event_name))
     }

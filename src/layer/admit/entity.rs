@@ -16,6 +16,7 @@ use crate::layer::read::key::Event;
 use crate::layer::rejection::Rejection;
 use crate::timer::hasten::hasten;
 use pushonce_core::__private::{Acquired, ClaimOptions, KeyHistory, NotAcquired, Stale};
+use pushonce_core::key::Key;
 use pushonce_core::lease::{AttemptOutcome, RunError};
 use pushonce_core::store::Record;
 use pushonce_core::task::Caller;
@@ -81,10 +82,16 @@ async fn dismiss_replaced(acquired: Acquired, head: &Parts, event: &Event) {
 }
 
 /// Closes the stored event that a newer one has replaced. If this fails, its timer, its retry or a replay does that.
-pub(in crate::layer) async fn end_replaced(config: &Config, id: &str, is_tie: bool) {
+pub(in crate::layer) async fn end_replaced(config: &Config, event: &Event, id: &str, is_tie: bool) {
     let end = async {
-        // Routes that share a scope share their entities.
-        let is_own = |found: &RequestRecord| found.consumer.as_deref() == Some(config.consumer.as_str());
+        // Routes that share a scope share their entities, and another entity's event may have taken the id.
+        let is_own = |found: &RequestRecord| {
+            found.consumer.as_deref() == Some(config.consumer.as_str())
+                && found
+                    .version
+                    .as_ref()
+                    .is_none_or(|own| Some(&*own.entity) == event.entity().map(Key::text))
+        };
         let Some(request) = Space::Requests.read(&config.store, id).await?.filter(is_own) else {
             return Ok(());
         };
@@ -101,7 +108,7 @@ pub(in crate::layer) async fn end_replaced(config: &Config, id: &str, is_tie: bo
         };
         // After a tie, the failed event may be the later one.
         if has_failed && !is_tie && config.follow.is_none() {
-            let _ = discard_stale(config.store.clone(), id.to_owned()).await?;
+            let _ = discard_stale(&request).await?;
             tracing::info!(
                 event = "stale",
                 id,

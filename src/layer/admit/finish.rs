@@ -167,7 +167,7 @@ async fn delete_stale(keeper: &mut Keeper, event: &Event) -> Result<(), StoreErr
         Mailbox::of(&keeper.config.store, key)?.close().await?;
     }
     if own.is_given_up() && keeper.is_restored && keeper.config.supersedes {
-        return discard_stale(keeper.config.store.clone(), own.id.clone()).await.map(drop);
+        return discard_stale(own).await.map(drop);
     }
     // It may leave a tombstone, which must not pass for a success.
     let as_stale = |mut found: RequestRecord| {

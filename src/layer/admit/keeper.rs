@@ -7,7 +7,7 @@ use super::decide;
 use super::identity::{self, Head};
 use super::other_route::route_of;
 use crate::document::{read_key, time};
-use crate::inbox::close::discard;
+use crate::inbox::close::discard_unchanged;
 use crate::inbox::reopen::name_in_rejected_key;
 use crate::inbox::storage::last_attempt::LastAttempt;
 use crate::inbox::storage::letter::Source;
@@ -249,7 +249,7 @@ impl Keeper {
         match self.record.take().filter(|_| self.is_new) {
             Some(own) if own.work_key() == self.arrived(event).work_key() => own.delete().await.map(drop),
             // It has replaced a tombstone, and only a new one leads the next copy to the rejected key.
-            Some(own) => discard(self.config.store.clone(), own.id.clone()).await.map(drop),
+            Some(own) => discard_unchanged(&own).await.map(drop),
             None => Ok(()),
         }
     }
