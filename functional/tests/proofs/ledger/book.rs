@@ -65,6 +65,8 @@ pub(super) struct Account {
     /// Whether a request of it may be open although a run has succeeded: one that arrived under another rule, which only
     /// a replay can derive, or after the ttl.
     pub(super) may_stay_open: bool,
+    /// Whether a copy has come in another formatting, on a route that compares payloads.
+    pub(super) has_other_bytes: bool,
     rule: Option<Rule>,
     /// Whether a copy may not find its request: under a new rule, if the route keeps no requests or another tenant has its id.
     pub(super) may_miss_request: bool,
@@ -195,6 +197,7 @@ impl Book {
             settled_at: None,
             keys: BTreeSet::new(),
             may_stay_open: false,
+            has_other_bytes: false,
             rule: None,
             may_miss_request: false,
             last_key: None,
@@ -222,6 +225,9 @@ impl Book {
         account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
         account.copies += 1;
         let (key, previous) = (route.key(&account.event), account.arrived_at.replace(now));
+        // If its request has expired, so has its timer, and the sender is responsible again.
+        account.waits.is_owned &=
+            previous.max(account.renewed_at).is_some_and(|at| now < at + RETENTION + SLACK);
         // A replay doesn't renew the request, and only that leads to the steps under another key.
         if !account.was_stored && previous.is_some_and(|at| at + RETENTION < now) {
             account.resumable.retain(|_, (recorded_under, _)| Some(&*recorded_under) == key.as_ref());
@@ -251,6 +257,12 @@ impl Book {
         self.signals.note_reset(key);
         if drops_steps {
             self.signals.begin_work(key, self.clock.monotonic());
+        }
+        // A redriven copy moves to its original's key once that has a record.
+        for copy in
+            self.accounts.iter_mut().filter(|own| own.event.attributes["pushonce-redriven-from"] == key)
+        {
+            copy.deduplicated = None;
         }
         for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {
             (account.discarded_at, account.deduplicated, account.waits.retry_at) = (None, None, None);
@@ -501,7 +513,7 @@ impl Book {
         for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {
             account.recorded.clear();
             account.resumable.clear();
-            account.settled_at = Some(now);
+            (account.settled_at, account.waits.retry_at) = (Some(now), None);
             // Its stored events get tombstones, which ack their copies even after the ttl.
             account.was_discarded = true;
         }

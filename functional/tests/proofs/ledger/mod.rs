@@ -165,14 +165,15 @@ fn search(first: u64, expected: &[&str]) {
 #[test]
 fn rare_histories_hold() {
     let plain = [
-        661, 1627, 1865, 1971, 2668, 2809, 2983, 3088, 3208, 3360, 3392, 4616, 5258, 5933, 6372, 7936, 8033,
-        8603, 9722,
+        661, 1627, 1865, 1971, 2668, 2809, 2983, 3088, 3208, 3360, 3392, 4616, 5258, 5933, 6372, 7398, 7936,
+        8033, 8603, 9362, 9722,
     ];
-    let with_timers =
-        [523, 2379, 2937, 4015, 4038, 4356, 4437, 7281, 8091, 8483, 9962].map(|seed| FIRST_SEED + seed);
-    let with_erasure =
-        [901, 1198, 1987, 4074, 4122, 4510, 5988, 7509, 8347, 8726].map(|seed| FIRST_ERASING_SEED + seed);
-    for seed in plain.into_iter().chain(with_timers).chain(with_erasure) {
+    let with_timers = [523, 2379, 2937, 4015, 4038, 4356, 4437, 5429, 7281, 8091, 8483, 8804, 9962]
+        .map(|seed| FIRST_SEED + seed);
+    let with_erasure = [901, 1198, 1987, 4074, 4122, 4510, 5988, 6036, 7509, 8298, 8347, 8726, 9713]
+        .map(|seed| FIRST_ERASING_SEED + seed);
+    for seed in plain.into_iter().chain(with_timers).chain(with_erasure).chain([FIRST_SIGNALLING_SEED + 5500])
+    {
         assert_eq!(play(seed, None).violations, [], "PUSHONCE_SEED={seed}");
     }
 }
