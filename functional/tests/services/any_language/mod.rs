@@ -82,7 +82,8 @@ impl Pair {
 
     /// The service's requests are neither buffered nor recorded.
     async fn with_router(variables: &[(&str, &str)], router: Router) -> Self {
-        let listener = TcpListener::bind(client::local(0)).await.unwrap();
+        // Once the service is down, no other server must get its port.
+        let listener = TcpListener::bind(client::local(functional::process::free_port())).await.unwrap();
         let to = format!("http://{}", listener.local_addr().unwrap());
         let service = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         let variables = [&[("PUSHONCE_TO", &*to), ("PUSHONCE_STORE", "memory:")], variables].concat();
