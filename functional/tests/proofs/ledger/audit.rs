@@ -114,7 +114,6 @@ impl World {
                 .filter(|other| other.event.region == region)
                 .any(|other| requests.iter().any(|request| request.event == other.event.number));
             let is_shared = twins().count() > 1;
-            let ttl = book.route.ttl;
             let account = &mut book.accounts[event];
             account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
             let was_stored = std::mem::replace(&mut account.was_stored, is_stored);
@@ -128,10 +127,7 @@ impl World {
             }
             let has_payload =
                 text.contains(&account.event.marker()) && !account.may_have_orphans && !is_shared;
-            // After later work under its key, a success knows its payload only by the bytes.
-            let is_known = |at| !account.has_other_bytes || now < at + ttl;
-            let is_done =
-                account.done_at.is_some_and(is_known) && account.keys.len() == 1 && !account.may_stay_open;
+            let is_done = account.done_at.is_some() && account.keys.len() == 1 && !account.may_stay_open;
             let is_discarded = account.discarded_at.is_some() && !account.may_have_unchecked_copy;
             if is_open && !has_stored_twin && was_stored {
                 book.violate(Invariant::Untouched, event, "has lost its stored request");

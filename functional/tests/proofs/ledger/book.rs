@@ -65,8 +65,6 @@ pub(super) struct Account {
     /// Whether a request of it may be open although a run has succeeded: one that arrived under another rule, which only
     /// a replay can derive, or after the ttl.
     pub(super) may_stay_open: bool,
-    /// Whether a copy has come in another formatting, on a route that compares payloads.
-    pub(super) has_other_bytes: bool,
     rule: Option<Rule>,
     /// Whether a copy may not find its request: under a new rule, if the route keeps no requests or another tenant has its id.
     pub(super) may_miss_request: bool,
@@ -197,7 +195,6 @@ impl Book {
             settled_at: None,
             keys: BTreeSet::new(),
             may_stay_open: false,
-            has_other_bytes: false,
             rule: None,
             may_miss_request: false,
             last_key: None,
@@ -257,12 +254,6 @@ impl Book {
         self.signals.note_reset(key);
         if drops_steps {
             self.signals.begin_work(key, self.clock.monotonic());
-        }
-        // A redriven copy moves to its original's key once that has a record.
-        for copy in
-            self.accounts.iter_mut().filter(|own| own.event.attributes["pushonce-redriven-from"] == key)
-        {
-            copy.deduplicated = None;
         }
         for account in self.accounts.iter_mut().filter(|account| account.keys.contains(key)) {
             (account.discarded_at, account.deduplicated, account.waits.retry_at) = (None, None, None);

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use pushonce::Clock;
-use pushonce::layer::PayloadCheck;
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::{Backend as _, BoxFuture, Memory};
 use pushonce_testing::TokioClock;
@@ -337,7 +336,6 @@ impl World {
         let is_reformatted = (copies + number).is_multiple_of(3);
         if is_reformatted {
             self.book().log("    in another formatting");
-            self.book().accounts[number].has_other_bytes |= route.check != PayloadCheck::Off;
         }
         let request = route.request(&event, version, is_reformatted);
         let response = process.run(route.app(&process, &self.book, bug).oneshot(request)).await;
