@@ -161,6 +161,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
         // A redriven event has left its work to a copy, which has a request of its own.
         id: request.redriven.is_none().then_some(&request.id),
         payloads: request.needs_own_payload().then_some(&payloads),
+        canonical: request.by_value.as_ref().map(|value| value.digest.as_str()),
     };
     let Some(arrival) = request.arrivals().into_iter().find(|arrival| !history.covers(&subject, *arrival))
     else {

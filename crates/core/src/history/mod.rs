@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub use self::retention::DEAD_LETTER_TTL;
 pub(crate) use self::retention::RETENTION;
 use crate::key::hex;
+use crate::lease::machine::PayloadValue;
 use crate::store::Stored;
 use crate::store::members::Member;
 use crate::store::record::{Progress, Record, State};
@@ -64,6 +65,8 @@ pub struct Subject<'a> {
     pub id: Option<&'a str>,
     /// The [`short_digest`]s of its payload. `None` if a success with any payload counts.
     pub payloads: Option<&'a [String]>,
+    /// The digest of its payload's canonical form, in hex.
+    pub canonical: Option<&'a str>,
 }
 
 /// A run that succeeded, and the arrivals that it stands for.
@@ -78,6 +81,9 @@ struct Success {
     /// The [`short_digest`] of its payload, under a payload check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
+    /// The same payload in any formatting, if it has a canonical form.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    value: Option<PayloadValue>,
     /// The id of the only stored request that it stands for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     only_for: Option<String>,
@@ -154,6 +160,7 @@ impl KeyHistory {
                 until_us,
                 event: receipt.message.as_deref().map(event_name).or(claimed_by),
                 digest: record.digest.as_ref().map(short_digest),
+                value: PayloadValue::of(record),
                 only_for,
             });
             history.from_us = history.from_us.max(until_us);
@@ -211,12 +218,17 @@ impl KeyHistory {
     }
 
     /// Whether a success stands for this arrival of a request.
-    pub fn covers(&self, Subject { name, id, payloads }: &Subject<'_>, arrival: u64) -> bool {
+    pub fn covers(&self, Subject { name, id, payloads, canonical }: &Subject<'_>, arrival: u64) -> bool {
         self.successes.iter().any(|success| {
             let is_own = name.is_some() && success.event.as_deref() == *name;
+            let has_value = || success.value.as_ref().zip(*canonical).is_some_and(|(done, own)| done.is(own));
             arrival <= success.until_us
                 && (is_own || success.from_us <= arrival)
-                && success.digest.as_ref().zip(*payloads).is_none_or(|(done, own)| own.contains(done))
+                && success
+                    .digest
+                    .as_ref()
+                    .zip(*payloads)
+                    .is_none_or(|(done, own)| own.contains(done) || has_value())
                 && success.only_for.as_deref().zip(*id).is_none_or(|(only, own)| only == own)
         })
     }

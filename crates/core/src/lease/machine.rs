@@ -1,15 +1,18 @@
 //! The rules of a lease, as pure functions over a record: no store, no clock, no waiting.
 
+mod payload;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::payload::PayloadValue;
+use self::payload::bind_digest;
+pub use self::payload::{has_other_payload, has_payload_value};
 use super::attempts::AttemptLog;
 use super::status::{Status, is_started};
-use crate::key::hex;
 use crate::store::Stored;
 use crate::store::members::Member;
 use crate::store::record::{Ended, Id, Progress, Receipt, Record, State, Verb};
@@ -115,30 +118,6 @@ pub(super) fn claim_payload(
         None => _ = next.remove(Member::CanonicalDigest),
     }
     Ok(next)
-}
-
-/// Bound to the raw digest, because release 0.1.0 replaces only that one when it claims for another payload.
-fn bind_digest(raw: [u8; 32], canonical: Option<&[u8; 32]>) -> Option<String> {
-    Some(hex(&Sha256::digest([raw, *canonical?].concat())))
-}
-
-/// Whether the record's payload has the canonical form whose digest is this hex string.
-#[doc(hidden)]
-pub fn has_payload_value(record: &Record, canonical: &str) -> bool {
-    let byte = |index: usize| u8::from_str_radix(canonical.get(2 * index..2 * index + 2)?, 16).ok();
-    let canonical = std::array::from_fn(|index| byte(index).unwrap_or_default());
-    let bound = record.digest.and_then(|raw| bind_digest(raw, Some(&canonical)));
-    bound.is_some() && record.get(Member::CanonicalDigest) == bound
-}
-
-/// Whether both have a digest, and their payloads differ in more than their formatting.
-#[doc(hidden)]
-pub fn has_other_payload(record: &Record, digest: Option<[u8; 32]>, canonical: Option<&[u8; 32]>) -> bool {
-    record.digest.zip(digest).is_some_and(|(stored, asked)| {
-        stored != asked
-            && bind_digest(stored, canonical)
-                .is_none_or(|bound| record.get(Member::CanonicalDigest) != Some(bound))
-    })
 }
 
 fn take_if_free(
