@@ -20,8 +20,8 @@ use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
 use pushonce_core::__private::{EventVersion, event_name};
 use pushonce_core::key::{Consumer, InvalidKey, Key, join, split};
 use pushonce_core::lease::{Entry, Note, RunError};
-use pushonce_core::store::StoreError;
 use pushonce_core::store::record::{State, Verb};
+use pushonce_core::store::{StoreError, Stored};
 use pushonce_core::verbs::{Job, SERIALIZE_WAIT, Settings};
 
 /// A decoded delivery from any sender, with its keys.
@@ -270,8 +270,7 @@ async fn find_original_key(
     let key_of = |consumer: &str, text: &str| {
         Some(Key::new(Consumer::new(consumer).ok()?, text).ok()?.in_logs(config.key_in_logs))
     };
-    let read =
-        async |key: &Key| Ok::<_, StoreError>(read_key(&config.store, key).await?.map(|found| found.record));
+    let read = async |key: &Key| read_key(&config.store, key).await;
     let named = delivery.attribute(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
     let named = named.and_then(|(consumer, text)| key_of(consumer, text));
     if named.as_ref() == Some(own) {
@@ -279,15 +278,17 @@ async fn find_original_key(
     }
     // Any publisher can name a key, so its record must confirm the redrive.
     let confirmed = match named {
-        Some(key) if read(&key).await?.is_some_and(|record| record.is_redriven()) => Some(key),
+        Some(key) if read(&key).await?.is_some_and(|found| found.record.is_redriven()) => Some(key),
         _ => None,
     };
-    let is_by_id = config.key.uses_message_id(delivery, None);
+    // The copy may have run under its own key: by a new rule, or before the original's id was a key.
+    let own = read(own).await?.map(|found| found.record);
+    if own.as_ref().is_some_and(|record| record.state == State::Done) {
+        return Ok(None);
+    }
+    let has_own_steps = own.is_some_and(|record| !record.data.is_empty());
     if let Some(key) = confirmed.as_ref().filter(|key| *key.consumer() == config.consumer) {
-        // Under a new rule, today's key may have run since.
-        let is_own_unused = is_by_id
-            || read(own).await?.is_none_or(|record| record.state != State::Done && record.data.is_empty());
-        return Ok(is_own_unused.then(|| key.clone()));
+        return Ok((!has_own_steps).then(|| key.clone()));
     }
     // Another subscription's dead letter was redriven, and this one has had the same message.
     let ids = confirmed.as_ref().map(Key::text).into_iter().chain(delivery.attribute(REDRIVEN_FROM));
@@ -295,7 +296,11 @@ async fn find_original_key(
         ids.filter(|_| config.key.is_message_id()).filter_map(|id| key_of(config.consumer.as_str(), id))
     {
         let is_confirmed = confirmed.as_ref().is_some_and(|confirmed| confirmed.text() == key.text());
-        if read(&key).await?.is_some_and(|record| is_confirmed || record.state == State::Done) {
+        let is_original = |found: Stored| match has_own_steps {
+            true => found.has_succeeded() && !found.is_past_ttl(),
+            false => is_confirmed || found.record.state == State::Done,
+        };
+        if read(&key).await?.is_some_and(is_original) {
             return Ok(Some(key));
         }
     }
