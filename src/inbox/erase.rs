@@ -168,8 +168,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
             _ => {}
         }
     }
-    let waiting = holdings.events.iter().filter(|event| event.meta.wait.is_some());
-    let waiting: Vec<_> = waiting.map(|event| event.id.as_str()).collect();
+    let waiting: Vec<_> = holdings.events.iter().filter(|event| event.meta.wait.is_some()).collect();
     if !waiting.is_empty() {
         super::storage::timer::delete_for(store, holdings.key.consumer(), &waiting).await?;
     }

@@ -67,14 +67,16 @@ pub(crate) fn filter(consumer: &Consumer) -> Filter {
 pub(crate) async fn delete_for(
     store: &Store,
     consumer: &Consumer,
-    requests: &[&str],
+    requests: &[&RequestRecord],
 ) -> Result<(), StoreError> {
     store.index_timers().await?;
     let (filter, mut page) = (filter(consumer), Page { after: None, limit: PAGE_SIZE });
     loop {
         let listing = store.list(&filter, &page).await?;
         for timer in listing.found.into_iter().filter_map(|found| TimerRecord::listed(store, found)) {
-            if requests.contains(&timer.request_id()) {
+            let Some(known) = requests.iter().find(|known| known.id == timer.request_id()) else { continue };
+            // Another tenant's event may have taken the id.
+            if RequestRecord::read(known.at.clone()).await?.is_none_or(|found| known.is_still(&found)) {
                 timer.delete().await?;
             }
         }

@@ -1,4 +1,4 @@
-//! What an erasure does to the chunks of large requests.
+//! What an erasure does to the chunks of large requests, and to other keys' events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::layer::fixture::{World, app};
+use crate::layer::wakes::started;
 
 const SECOND: Duration = Duration::from_secs(1);
 const PADDING: usize = 100_000;
@@ -72,4 +73,29 @@ async fn a_request_that_has_moved_to_another_key_stays_whole() {
     let fixed = app(post(checks), world.layer().keep_requests());
     let replayed = inbox.replay(&failure.request.unwrap().id).send(fixed).await.unwrap();
     assert_eq!(replayed.outcome.name(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_takes_the_id_during_an_erasure_keeps_its_timer() {
+    let world = World::on(Arc::new(TokioClock::new()));
+    let sleeps = async |lease: Lease, PubSub(event): PubSub<Value>| -> pushonce::Result {
+        lease.sleep("due", Duration::from_secs(event["sleep"].as_u64().unwrap())).await?;
+        Ok(Ack)
+    };
+    let app = started(app(post(sleeps), world.layer().key("/order").timers()));
+    let push = |order, sleep| Push::json(&json!({ "order": order, "sleep": sleep })).id("e1");
+    push("k", 1).send(&app).await;
+
+    let (operator, keys) = (world.other_instance(), [("orders", "k").into_key().unwrap()]);
+    operator.chaos.always(On::Any, Fault::Stall(SECOND));
+    let inbox = Inbox::new(&operator.store);
+    let other_tenant = async {
+        sleep(SECOND * 3 / 2).await;
+        push("other", 600).send(&app).await
+    };
+    let (erased, _) = tokio::join!(Box::pin(inbox.erase(&keys)), other_tenant);
+    assert_eq!(erased.unwrap()[0].requests, 1);
+
+    sleep(601 * SECOND).await;
+    assert_eq!(push("other", 600).send(&app).await.outcome, Some(Outcome::Duplicate));
 }
