@@ -82,7 +82,8 @@ const TIMESTAMP_PRECISION: Duration = Duration::from_secs(1);
 ///
 /// This store deletes nothing. Add a lifecycle rule that deletes objects some days after their last write. **The days
 /// must be more than your longest ttl plus the lease plus one day**, or a done key runs again. 33 suit the defaults,
-/// and also keep dead letters and their keys. Use one rule for the whole prefix, because S3 applies the shorter of two.
+/// and also keep dead letters and their keys. Add the ttl if you keep requests, and take at least 64 with `newest`. Use
+/// one rule for the whole prefix, because S3 applies the shorter of two.
 ///
 /// S3, for `aws s3api put-bucket-lifecycle-configuration`:
 /// ```json
