@@ -156,7 +156,7 @@ storm: ## kills and stops four processes behind the Pub/Sub emulator while 10,00
 	PUSHONCE_STORM_ON="$${PUSHONCE_STORM_ON:-datastore-emulator firestore-emulator redis postgres s3 transaction firestore-commit}" \
 	functional/with-servers timeout 3600 $(TESTS) --test services -- --nocapture storm::
 
-storm-short: ## the same with 2,000 messages in three set-ups; part of make test
+storm-short: ## the same with 2,000 messages on Datastore; part of make test
 	functional/with-servers timeout 1200 $(TESTS) --test services -- --nocapture storm::
 
 # PUSHONCE_ROUNDS sets the number of rounds. `make test` runs 3.

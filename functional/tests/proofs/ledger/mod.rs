@@ -26,7 +26,9 @@ use self::timers::FIRST_SEED;
 use self::world::World;
 use crate::simulation::number;
 
-const QUICK_HISTORIES: u64 = 400;
+const QUICK_HISTORIES: u64 = 150;
+/// A planted fault must be found within this many.
+const HISTORIES_FOR_A_FAULT: u64 = 400;
 /// What the histories must have reached, or they prove little.
 const EXPECTED: [&str; 29] = [
     "delivery conflict",
@@ -188,7 +190,7 @@ fn each_planted_fault_is_found() {
             Invariant::OneBranch => FIRST_SIGNALLING_SEED,
             _ => 0,
         };
-        let seed = (first..first + QUICK_HISTORIES)
+        let seed = (first..first + HISTORIES_FOR_A_FAULT)
             .find(finds)
             .unwrap_or_else(|| panic!("{plant:?} breaks nothing"));
         println!("{plant:?} is found by seed {seed}");

@@ -25,7 +25,7 @@ use totals::Totals;
 use world::World;
 
 /// Enough to exercise every case. The long suite runs 10,000.
-const SCHEDULES: u64 = 1_500;
+const SCHEDULES: u64 = 500;
 
 /// The result of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]

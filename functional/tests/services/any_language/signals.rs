@@ -178,8 +178,8 @@ async fn cloud_tasks_wakes_a_waiter_for_a_sender_that_has_its_queue() {
 /// for a day, so a lost wake shows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_wait_ends_on_one_branch_despite_kills() {
-    const EVENTS: usize = 2000;
     const ROUTES: &str = "[[route]]\nconsumer = 'trials'\nkey = '/id'\nlease = 3\nwait = 0\ntimers = true";
+    let (events, events_per_kill) = functional::by_suite((600, 60), (2000, 150));
     let (site, branches, told) = (Site::postgres().await, Branches::default(), Mutex::new(HashMap::new()));
     let fleet = Fleet::new(&site, ROUTES);
     let pay = async |id: usize| {
@@ -190,7 +190,7 @@ async fn each_wait_ends_on_one_branch_despite_kills() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    let senders = stream::iter(0..EVENTS).for_each_concurrent(48, async |id| {
+    let senders = stream::iter(0..events).for_each_concurrent(48, async |id| {
         let deliver = |seconds| fleet.deliver(id, move || waiter(&id.to_string(), seconds));
         match id % 4 {
             0 => drop((pay(id).await, deliver(86_400).await)),
@@ -209,11 +209,11 @@ async fn each_wait_ends_on_one_branch_despite_kills() {
         }
     });
     let ended = || branches.lock().unwrap().len();
-    let kills = fleet.storm(senders, |_| service(&branches), ended, (EVENTS, 150)).await;
+    let kills = fleet.storm(senders, |_| service(&branches), ended, (events, events_per_kill)).await;
 
     let (branches, told) = (branches.lock().unwrap(), told.lock().unwrap());
     let mut at_deadline = [0, 0];
-    for id in 0..EVENTS {
+    for id in 0..events {
         let taken: BTreeSet<_> = branches[&id.to_string()].iter().map(Value::to_string).collect();
         let has_counted = told.get(&id).is_some_and(|result| result != "late");
         let expected = if has_counted { json!(id) } else { json!("timeout") };

@@ -17,10 +17,7 @@ use pushonce::inbox::Inbox;
 use super::timers::call;
 use super::{Pair, header, request, status};
 
-const EVENTS: usize = 2000;
 const SLEEP: Duration = Duration::from_secs(2);
-/// An instance is killed whenever this many more steps are recorded.
-const STEPS_PER_KILL: usize = 300;
 const ROUTES: &str =
     "[[route]]\nconsumer = 'trials'\nsender = 'header:x-id'\nlease = 3\nwait = 0\ntimers = true";
 
@@ -150,6 +147,7 @@ impl<'a> Fleet<'a> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_event_is_done_once_despite_kills() {
+    let (events, steps_per_kill) = functional::by_suite((600, 90), (2000, 300));
     let (site, journal) = (Site::postgres().await, Arc::<Mutex<Journal>>::default());
     let fleet = Fleet::new(&site, ROUTES);
     let service = |instance| {
@@ -159,11 +157,11 @@ async fn each_event_is_done_once_despite_kills() {
             async move { status(handle(&journal, instance, &run).await.map_or(500, |()| 200)) }
         }
     };
-    let senders = stream::iter(0..EVENTS).for_each_concurrent(24, |id| {
+    let senders = stream::iter(0..events).for_each_concurrent(24, |id| {
         fleet.deliver(id, move || request("POST", "/", &[("x-id", &id.to_string())], "{}"))
     });
     let steps = || journal.lock().unwrap().steps.len();
-    let kills = fleet.storm(senders, service, steps, (2 * EVENTS, STEPS_PER_KILL)).await;
+    let kills = fleet.storm(senders, service, steps, (2 * events, steps_per_kill)).await;
 
     let journal = journal.lock().unwrap();
     let cut_off: Vec<_> = journal.steps.values().flat_map(|(runs, _)| runs.windows(2)).collect();

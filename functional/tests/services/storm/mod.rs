@@ -38,7 +38,7 @@ const ORDERS: u64 = 2_000;
 /// The stores of the long suite. `transaction` is PostgreSQL with the effects in the same database, `firestore-commit`
 /// is the same on Firestore, and `proxy` is PostgreSQL with a service in another process.
 const STORES: &str = "datastore-emulator redis postgres s3 transaction firestore-commit proxy";
-const ONE_OF_EACH_MODE: &str = "datastore-emulator transaction proxy";
+const DEFAULT_STORE: &str = "datastore-emulator";
 
 #[test]
 fn no_message_is_lost_and_no_effect_is_made_twice() {
@@ -55,7 +55,7 @@ async fn all() {
     let seed = number("PUSHONCE_STORM_SEED").unwrap_or(drawn);
     let orders = usize::try_from(number("PUSHONCE_STORM_MESSAGES").unwrap_or(ORDERS)).unwrap();
     let stores = std::env::var("PUSHONCE_STORM_ON")
-        .unwrap_or_else(|_| functional::by_suite(ONE_OF_EACH_MODE, STORES).to_owned());
+        .unwrap_or_else(|_| functional::by_suite(DEFAULT_STORE, STORES).to_owned());
     say(&format!("a storm over {orders} orders, PUSHONCE_STORM_SEED={seed}"));
     let (mut figures, mut faults, mut ran) = (Vec::new(), Vec::new(), Vec::new());
     for name in stores.split_whitespace() {

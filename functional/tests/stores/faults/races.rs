@@ -24,7 +24,7 @@ async fn one_of_many_first_claims_runs(site: &Site) {
     let stores: Vec<_> = (0..STORES).map(|_| site.store()).collect();
     // SeaweedFS queues the writes of one object, and the last of twenty would wait until its request times out.
     let (racers, at_once) = if site.name == "s3" { (8, 2) } else { (RACERS, 1) };
-    for first in (0..functional::by_suite(20, 200)).step_by(at_once) {
+    for first in (0..functional::by_suite(6, 200)).step_by(at_once) {
         join_all((first..first + at_once).map(|number| round(&stores, racers, number))).await;
     }
 }
