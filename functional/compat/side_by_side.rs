@@ -31,6 +31,8 @@ functional::on_servers! {
         the_current_build_finishes_waiting_and_failing_events
         the_release_finishes_waiting_and_failing_events
         the_release_loses_neither_a_waiter_nor_its_signal
+        the_current_build_signals_and_replaces_waiting_events
+        the_release_signals_and_replaces_waiting_events
         requests_whose_ids_hash_bytes_are_found
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
@@ -62,6 +64,11 @@ async fn start_one(site: &Site, program: &Path, routes: &str) -> Proxy {
     let mut variables: Vec<_> = variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
     variables.push(("PUSHONCE_ROUTES", routes));
     Proxy::start(program, &[], &variables).await
+}
+
+async fn next_run(proxy: &Proxy) -> proxy::Arrival {
+    let arrival = async { proxy.arrivals.lock().await.recv().await.unwrap() };
+    tokio::time::timeout(proxy::TIMEOUT, arrival).await.expect("a run begins")
 }
 
 async fn share_store(site: &Site, programs: [PathBuf; 2]) {
@@ -188,8 +195,7 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
 
     let second = start_one(site, &finisher, routes).await;
     let resume = async |order: &str, has_slept: bool| {
-        let arrival = async { second.arrivals.lock().await.recv().await.unwrap() };
-        let (request, status) = tokio::time::timeout(proxy::TIMEOUT, arrival).await.expect(order);
+        let (request, status) = next_run(&second).await;
         assert_eq!(request.body(), push(order, order).body());
         assert!(effect_ids.contains(&(order, request.headers()["pushonce-effect-id"].clone())), "{order}");
         assert_eq!(proxy::step(&request, "POST", "charge", "").await, (200, json!(order)));
@@ -225,10 +231,6 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
 async fn the_release_loses_neither_a_waiter_nor_its_signal(site: &Site) {
     const DAY: &str = r#"{"seconds":86400}"#;
     let routes = "route = [{ consumer = 'orders', key = '/id', wait = '0s', timers = true }]";
-    let next_run = async |proxy: &Proxy| {
-        let arrival = async { proxy.arrivals.lock().await.recv().await.unwrap() };
-        tokio::time::timeout(proxy::TIMEOUT, arrival).await.unwrap()
-    };
     let current = start_one(site, &program("pushonce"), routes).await;
     for order in ["before", "after"] {
         let run = current.hold(push(order, order)).await;
@@ -253,6 +255,45 @@ async fn the_release_loses_neither_a_waiter_nor_its_signal(site: &Site) {
         assert_eq!(proxy::step(&request, "POST", "paid?wait", DAY).await, (200, json!({ "value": 7 })));
         status.send(200).unwrap();
     }
+}
+
+async fn the_current_build_signals_and_replaces_waiting_events(site: &Site) {
+    signal_and_replace(site, [release(), program("pushonce")]).await;
+}
+
+async fn the_release_signals_and_replaces_waiting_events(site: &Site) {
+    signal_and_replace(site, [program("pushonce"), release()]).await;
+}
+
+async fn signal_and_replace(site: &Site, [writer, finisher]: [PathBuf; 2]) {
+    const DAY: &str = r#"{"seconds":86400}"#;
+    let routes = "route = [
+        { consumer = 'orders', key = '/id', timers = true },
+        { consumer = 'bookings', path = '/bookings', key = ['/id', '/v'], serialize = '/id', newest = '/v', supersede = true, timers = true },
+    ]";
+    let booking = |version: u32| post("/bookings", &[], &json!({ "id": "b-1", "v": version }).to_string());
+    let first = start_one(site, &writer, routes).await;
+    for event in [push("1", "waiting"), booking(1)] {
+        let run = first.hold(event).await;
+        assert_eq!(run.step("POST", "paid?wait", DAY).await.0, 425);
+        assert_eq!(outcome(&run.finish(200).await), (202, "waiting"));
+    }
+    drop(first);
+    assert_eq!(operate_with(site, &writer, "signal orders:early paid 7").await[0]["result"], "sent");
+
+    let second = start_one(site, &finisher, routes).await;
+    let run = second.hold(push("2", "early")).await;
+    assert_eq!(run.step("POST", "paid?wait", DAY).await, (200, json!({ "value": 7 })));
+    assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
+    assert_eq!(operate_with(site, &finisher, "signal orders:waiting paid 8").await[0]["result"], "sent");
+    let (request, status) = next_run(&second).await;
+    assert_eq!(proxy::step(&request, "POST", "paid?wait", DAY).await, (200, json!({ "value": 8 })));
+    status.send(200).unwrap();
+
+    assert_eq!(outcome(&second.send(booking(2)).await), (200, "ran"));
+    let emptied = async { while !operate_with(site, &writer, "list").await.is_empty() {} };
+    tokio::time::timeout(proxy::TIMEOUT, emptied).await.expect("the replaced event ends");
+    assert_eq!(outcome(&start_one(site, &writer, routes).await.send(booking(1)).await), (204, "stale"));
 }
 
 async fn requests_whose_ids_hash_bytes_are_found(site: &Site) {

@@ -1,6 +1,6 @@
 """upgrade.py COMMIT..: applies each commit's module, and checks the plan of today's module on that state.
 
-The caller is releases/COMMIT/main.tf. Run this through `with-provider`.
+The caller is releases/COMMIT/main.tf, with any files that override it. Run this through `with-provider`.
 """
 
 import json
@@ -36,6 +36,7 @@ EXPECTED = {
     ],
     "bbd02d8": SINCE_BBD02D8,
     "49ea012": SINCE_BBD02D8,
+    "20d8865": SINCE_BBD02D8,
 }
 
 
@@ -100,7 +101,8 @@ def check_plan(folder: Path) -> Iterator[str]:
 
 def check_upgrade(commit: str) -> list[str]:
     with checkout(commit) as folder:
-        shutil.copy(RELEASES / commit / "main.tf", folder)
+        for caller in (RELEASES / commit).glob("main*.tf"):
+            shutil.copy(caller, folder)
         terraform(folder, "init")
         terraform(folder, "apply", "-auto-approve")
         found = list(check_coverage(folder))

@@ -149,7 +149,31 @@ replay inbox:to-skip --json
 keys reset inbox:to-repeat --step charge --json
 keys reset inbox:to-repeat --drop-steps --json
 replay inbox:to-repeat --json
-failures --json --consumer inbox";
+failures --json --consumer inbox
+list --json --consumer approvals
+list --json --consumer bookings --status stale,waiting,stuck
+list --json --consumer inbox --status dead-lettered --limit 1
+show approvals:taken --json --values
+show approvals:signalled --json
+show bookings:moved --json --entity
+show [inbox:two-paths:2] --json --request
+show two-paths --json
+show approvals:missing --json
+signal approvals:to-signal paid 7 --json
+signal approvals:signalled paid --json
+signal approvals:expired paid --json
+replay approvals:to-signal --json
+replay approvals:taken --json
+replay [inbox:two-paths:2] --json
+discard [inbox:two-paths:2] --json --dry-run
+discard [inbox:two-paths:2] --json
+cancel approvals:waiting --json --dry-run
+cancel approvals:waiting --json
+cancel unknown:1 --json --force
+reset approvals:expired --json --drop-steps
+erase approvals:signalled --json
+redrive {rejected} --topic projects/p/topics/t --dry-run --emulator --json
+purge --json --limit 1";
 
 pub(crate) async fn record(folder: &Path) -> Vec<Invocation> {
     let (db, pubsub) = (restore::<Sqlite>(folder).await, FakePubSub::start([Answer::Id("1")]).await);

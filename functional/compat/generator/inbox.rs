@@ -2,6 +2,7 @@
 
 use pushonce::dead_letter::Discarded;
 use pushonce::inbox::{Inbox, ReplayOutcome};
+use pushonce::signal::Signalled::{Late, Sent};
 use pushonce::{IntoKey as _, Key};
 use serde_json::json;
 
@@ -38,7 +39,8 @@ impl Script {
         self.add_closed_events(&inbox).await;
         self.add_payload_checks(&inbox).await;
         self.add_versions().await;
-        self.add_timers().await;
+        self.add_timers(&inbox).await;
+        self.add_other_paths().await;
 
         let fields = request("fields:filtered:1", FailInStep);
         let path = "/fields?pageToken=2&email=ada&apiKey=k".to_owned();
@@ -124,10 +126,46 @@ impl Script {
         self.deliver_later(&["versions:overtaken:1"]);
     }
 
-    async fn add_timers(&mut self) {
-        // It comes first, because every timer fires.
+    async fn add_other_paths(&mut self) {
+        for consumer in ["inbox", "shared"] {
+            let name = format!("{consumer}:two-paths:2");
+            let moved = Request { path: format!("/v1/{consumer}"), ..request(&name, RunSteps) };
+            self.run_event(&format!("{consumer}:two-paths:1"), Succeed).await;
+            self.send_without_run(&name, moved.clone()).await;
+            self.send_later(&name, moved);
+        }
+    }
+
+    async fn add_timers(&mut self, inbox: &Inbox) {
+        let signal =
+            async |text| inbox.signal(&key("approvals", text), "paid", &json!({ "by": text })).await.unwrap();
+        // These come first, because every timer fires: one wait times out, and one replaced event ends.
+        self.run_event("approvals:expired:1", RunSteps).await;
+        self.run_event("bookings:ended:1", RunSteps).await;
+        self.run_event("bookings:ended:2", Succeed).await;
         self.store_event("deferred:backoff:1").await;
         self.shop.wake(FailInStep).await;
+
+        for name in ["waiting", "signalled", "to-signal"] {
+            self.run_event(&format!("approvals:{name}:1"), RunSteps).await;
+        }
+        for (text, expected) in [("signalled", Sent), ("early", Sent), ("taken", Sent), ("expired", Late)] {
+            assert_eq!(signal(text).await, expected);
+        }
+        self.run_event("approvals:taken:1", FailInStep).await;
+        self.deliver_later(&["approvals:waiting:1", "approvals:early:1", "approvals:taken:1"]);
+
+        self.run_event("bookings:moved:1", RunSteps).await;
+        self.run_event("bookings:moved:2", RunSteps).await;
+        self.run_event("bookings:failed:1", Handler::LoseStepValue).await;
+        self.run_event("bookings:failed:2", Succeed).await;
+        self.deliver_later(&[
+            "bookings:ended:1",
+            "bookings:moved:1",
+            "bookings:moved:2",
+            "bookings:failed:1",
+        ]);
+
         self.store_event("deferred:unrun:1").await;
         self.run_event("retries:later:1", RetryLater).await;
         for name in ["sleeping", "to-wake", "to-cancel"] {

@@ -3,10 +3,15 @@
 use functional::process::plain;
 use functional::programs::program;
 
-use crate::recording::Flag;
+use crate::recording::{Flag, read_lines};
+
+/// The first page of the help hides some of these, and groups the others.
+const COMMANDS: &str = "new push run proxy doctor failures list show replay signal cancel discard reset erase console \
+    check schema redrive tasks purge keys dead-letters waiting";
 
 pub(crate) async fn record() -> Vec<Flag> {
-    let (mut commands, mut flags) = (vec![String::new()], Vec::<Flag>::new());
+    let mut commands: Vec<_> = COMMANDS.split(' ').map(str::to_owned).collect();
+    let mut flags = Vec::<Flag>::new();
     while let Some(command) = commands.pop() {
         let output = plain(&program("pushonce")).args(command.split_whitespace()).arg("-h").output().await;
         let help = String::from_utf8(output.unwrap().stdout).unwrap();
@@ -27,6 +32,12 @@ pub(crate) async fn record() -> Vec<Flag> {
             flag.values
                 .extend(note("[possible values: ").iter().flat_map(|all| all.split(", ")).map(str::to_owned));
         }
+    }
+    // Each release's file has only what that release has added.
+    for folder in std::fs::read_dir(functional::root().join("tests/records")).unwrap() {
+        let file = folder.unwrap().path().join("flags.jsonl");
+        let known: Vec<Flag> = if file.exists() { read_lines(&file) } else { Vec::new() };
+        flags.retain(|flag| !known.contains(flag));
     }
     flags
 }

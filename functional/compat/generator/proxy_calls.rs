@@ -42,6 +42,8 @@ const SECOND_RUN: &[[&str; 3]] = &[
     ["PUT", "a%2Fb%20%C3%A9", "[]"],
 ];
 const PUBLISH: &str = r#"{"id":"e-1","topic":"paid","data":{"cents":700},"ordering_key":"north"}"#;
+const SIGNAL: &str = r#"{"consumer":"timers","key":"signalled","name":"paid","value":{"cents":700}}"#;
+const WAIT: [&str; 3] = ["POST", "paid?wait", r#"{"seconds":3600}"#];
 const CHARGE: [&str; 3] = ["POST", "charge", ""];
 const FAIL_CHARGE: [&str; 3] = ["DELETE", "charge", "declined"];
 
@@ -77,6 +79,18 @@ const RUNS: &[(&str, &str, &[[&str; 3]])] = &[
         "/timers",
         &[CHARGE, ["POST", "", r#"{"retry_after":3600,"outer":"charge"}"#], ["PUT", "charge", "1"]],
     ),
+    ("waiting", "/timers", &[WAIT, CHARGE]),
+    ("timed out", "/timers", &[["POST", "paid?wait", r#"{"seconds":0}"#]]),
+    ("sender", "/strict", &[["POST", "?signal", SIGNAL]]),
+    ("second sender", "/strict", &[["POST", "?signal", SIGNAL]]),
+    ("signalled", "/timers", &[WAIT]),
+    (
+        "unknown consumer",
+        "/steps",
+        &[["POST", "?signal", r#"{"consumer":"none","key":["a",1],"name":"paid"}"#]],
+    ),
+    ("canceller", "/strict", &[["POST", "?cancel", r#"{"consumer":"timers","key":"waiting"}"#]]),
+    ("waiting", "/timers", &[]),
     ("deferred", "/deferred?pageToken=2&email=ada", &[CHARGE, ["PUT", "charge", "1"]]),
 ];
 
@@ -162,6 +176,9 @@ fn requests() -> Vec<(&'static str, Request, u16)> {
         ("a version", version("1", 2), 200),
         ("an older version", version("2", 1), 200),
         ("the same version", version("3", 2), 200),
+        ("a booking", event("/bookings", "1", &json!({ "id": "b-1", "version": 2 })), 500),
+        ("its successor", event("/bookings", "2", &json!({ "booking": "b-1", "revision": 3 })), 200),
+        ("the replaced booking", event("/bookings", "1", &json!({ "id": "b-1", "version": 2 })), 200),
         ("a publish time", published("1", "2001-01-02"), 200),
         ("an earlier publish time", published("2", "2001-01-01"), 200),
         ("the first path", push("/first"), 200),

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request in the service, and where to send its status.
-type Arrival = (Request<Bytes>, oneshot::Sender<u16>);
+pub(crate) type Arrival = (Request<Bytes>, oneshot::Sender<u16>);
 
 pub(crate) struct Proxy {
     pub(crate) process: Process,

@@ -152,6 +152,7 @@ pub(crate) async fn invoke(arguments: &str, store: &str, pubsub: &FakePubSub, sh
     let prints_lines = [" list ", " redrive ", "failures ", "replay ", "waiting ", " find ", " erase "]
         .iter()
         .any(|word| arguments.contains(word))
+        || ["list ", "show "].iter().any(|command| arguments.starts_with(command))
         || (arguments.contains(" discard ") && arguments.matches(" dl-").count() > 1);
     let stdout = if prints_lines { text.lines().map(parse).collect() } else { vec![parse(&text)] };
     let (code, effects) = (output.status.code().unwrap(), shop.take_effects());

@@ -35,8 +35,6 @@ use super::recording::{Handler, Request, to_latin1};
 
 /// Too large for a record.
 pub(crate) const LARGE_BYTES: usize = 60_000;
-/// The consumer whose handler sleeps after its first step.
-const SLEEPING: &str = "trials";
 const DAY: Duration = Duration::from_secs(86_400);
 
 // The secrets of the requests in `tests/payloads/senders`.
@@ -157,7 +155,10 @@ impl Shop {
         });
         route("letters", &|layer| layer.key("/id").allow_replay());
         route("versions", &|layer| layer.serialize("/id").newest("/version").keep_requests());
-        route(SLEEPING, &|layer| layer.key("/id").strict().timers());
+        route("trials", &|layer| layer.key("/id").strict().timers());
+        route("approvals", &|layer| layer.key("/id").timers().concurrency(2));
+        route("bookings", &|layer| layer.serialize("/id").newest("/version").supersede().timers());
+        route("shared", &|layer| layer.key("/id").keep_requests().shared_consumer());
         route("retries", &|layer| layer.key("/id").timers());
         // With the default lease, its wakes would be overdue in a restored table.
         route("deferred", &|layer| layer.key("/id").deferred().lease(DAY));
@@ -312,8 +313,10 @@ async fn run_steps(journal: &Journal, lease: &Lease, handler: Handler) -> Result
     };
     let charge = lease.run_step("charge", work("charge")).await?;
     let charge = charge.as_str().map(|large| describe_bytes(large.as_bytes())).unwrap_or(charge);
-    if lease.key().consumer().as_str() == SLEEPING {
-        lease.sleep("trial", 3 * DAY).await?;
+    match lease.key().consumer().as_str() {
+        "trials" | "bookings" => lease.sleep("trial", 3 * DAY).await?,
+        "approvals" => journal.note(json!({ "signal": lease.wait_for::<Value>("paid", 3 * DAY).await? })),
+        _ => {}
     }
     let notice = lease.run_step_at_most_once("notify", work("notify")).await?;
     let mail = lease.run_step("mail", work("mail")).await?;

@@ -6,7 +6,7 @@ use tokio::process::Command;
 
 use super::proxy::{Proxy, header, outcome, push};
 use super::recording::{Exchange, read_lines};
-use super::{FULLY_RECORDED, TempDir, recordings, split};
+use super::{FULLY_RECORDED, TempDir, WITH_TIMERS, recordings, split};
 
 // Both handlers take the URL of the steps and the number of the run. They print each step's value or error.
 const PYTHON_HANDLER: &str = r#"
@@ -150,8 +150,8 @@ async fn the_typescript_client_resumes_steps() {
     }
 }
 
-async fn publishes_and_waits(interpreter: &str, extension: &str, handler: &str) {
-    let folder = unpack_clients("49ea012");
+async fn publishes_and_waits(release: &str, interpreter: &str, extension: &str, handler: &str) {
+    let folder = unpack_clients(release);
     let script = folder.path(&format!("handler.{extension}"));
     std::fs::write(&script, handler).unwrap();
     let flags = split("--consumer orders --key /id --timers --publish paid=projects/p/topics/paid");
@@ -169,12 +169,16 @@ async fn publishes_and_waits(interpreter: &str, extension: &str, handler: &str) 
 
 #[tokio::test]
 async fn the_python_client_publishes_and_waits() {
-    publishes_and_waits("python3", "py", WAITING_PYTHON_HANDLER).await;
+    for release in WITH_TIMERS {
+        publishes_and_waits(release, "python3", "py", WAITING_PYTHON_HANDLER).await;
+    }
 }
 
 #[tokio::test]
 async fn the_typescript_client_publishes_and_waits() {
-    publishes_and_waits(&find_node().await, "mts", WAITING_NODE_HANDLER).await;
+    for release in WITH_TIMERS {
+        publishes_and_waits(release, &find_node().await, "mts", WAITING_NODE_HANDLER).await;
+    }
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use sqlx::{MySql, Postgres, Sqlite};
 
 use super::recording::{Document, Exchange, ON_FIRESTORE, Row, Wakes, read_lines, restore};
 use super::shop::Shop;
-use super::{FULLY_RECORDED, RELEASES, find_breaks, recordings};
+use super::{FULLY_RECORDED, RELEASES, WITH_TIMERS, find_breaks, recordings};
 
 /// In 0473ef0 all callers shared this key, and got each other's responses. The changelog lists the correction.
 const SHARED_KEY: &str = "caller with a key rule";
@@ -39,7 +39,9 @@ async fn check_wakes<DB: Server>(release: &str) {
 }
 
 async fn old_records_are_honoured<DB: Server>() {
-    check_wakes::<DB>("49ea012").await;
+    for release in WITH_TIMERS {
+        check_wakes::<DB>(release).await;
+    }
     for release in FULLY_RECORDED {
         let db = restore::<DB>(&recordings(release)).await;
         replay(&Shop::start(db.store()).await, read_exchanges(release, "retries.jsonl").1).await;
