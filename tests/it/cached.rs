@@ -9,18 +9,19 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use pushonce::store::Backend;
 use pushonce::store::record::{Progress, Receipt, Record, State};
-use pushonce::store::{BoxFuture, Cached, Memory, Standing, StoreError, Stored, Swap, Version};
+use pushonce::store::{Cached, Memory, Standing, Stored, Swap, Version};
 use pushonce::store::{Force, Reset};
 use pushonce::{IntoKey as _, Key, RunError, at_most_once, lock, mutex};
 use pushonce_testing::ManualClock;
 use pushonce_testing::chaos::{Chaos, Fault, On};
+use pushonce_testing::own::faulty_store::FaultyStore;
 use tokio::sync::Notify;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
 /// Two caches over one store that counts its calls.
-struct World {
+struct Caches {
     clock: ManualClock,
     memory: Arc<Memory>,
     inner: Arc<Chaos>,
@@ -28,21 +29,21 @@ struct World {
     there: Store,
 }
 
-fn world() -> World {
+fn world() -> Caches {
     let clock = ManualClock::new();
     let memory = Arc::new(Memory::with_clock(Arc::new(clock.clone())));
     let inner = Chaos::new(memory.clone());
     let store: Store = inner.clone().into();
     let store = store.with_clock(Arc::new(clock.clone()));
     let cache = || Store::new(Cached::new(&store)).with_clock(Arc::new(clock.clone()));
-    World { here: cache(), there: cache(), memory, inner, clock }
+    Caches { here: cache(), there: cache(), memory, inner, clock }
 }
 
 fn key(text: &str) -> Key {
     ("orders", text).into_key().unwrap()
 }
 
-impl World {
+impl Caches {
     /// Whether the work ran.
     async fn runs(&self, store: &Store, key: &Key) -> bool {
         match lock(key, store).run(async { Ok(()) }).await {
@@ -325,48 +326,27 @@ impl Gate {
     }
 }
 
-/// A store that can delay the answer of a read, and a write before it happens.
-#[derive(Debug)]
-struct Slow {
-    inner: Arc<Memory>,
-    read: Gate,
-    written: Gate,
-}
-
-impl Backend for Slow {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        Box::pin(async move {
-            let answer = self.inner.read(key).await;
-            self.read.pass().await;
-            answer
-        })
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        Box::pin(async move {
-            self.written.pass().await;
-            self.inner.swap(key, seen, next).await
-        })
-    }
-}
-
-fn slow() -> (Store, Arc<Memory>) {
-    let memory = Arc::new(Memory::new());
-    let slow = Slow { inner: memory.clone(), read: Gate::default(), written: Gate::default() };
-    (Store::new(Cached::new(Store::new(slow))), memory)
+/// A cache whose store can delay the response of a read at the first gate, and a write at the second.
+fn slow() -> (Store, Arc<Memory>, [Arc<Gate>; 2]) {
+    let (memory, gates) = (Arc::new(Memory::new()), <[Arc<Gate>; 2]>::default());
+    let [after_read, before_write] = gates.clone();
+    let slow = FaultyStore::over(&memory).on_read(async move |read| {
+        let found = read.send().await;
+        after_read.pass().await;
+        found
+    });
+    let slow = slow.on_swap(async move |write| {
+        before_write.pass().await;
+        write.send().await
+    });
+    (Store::new(Cached::new(slow.build())), memory, gates)
 }
 
 #[tokio::test]
 async fn a_read_before_a_write_is_not_cached() {
-    let (store, _) = slow();
+    let (store, _, [gate, _]) = slow();
     let key = key("po-1");
     lock(&key, &store).run(async { Ok(()) }).await.unwrap();
-    let gate = &store.backend::<Slow>().unwrap().read;
     gate.close();
     let read = async { store.read(&key).await.unwrap().unwrap().record.state };
     let resets = async {
@@ -381,10 +361,9 @@ async fn a_read_before_a_write_is_not_cached() {
 
 #[tokio::test]
 async fn a_read_during_a_write_is_not_cached() {
-    let (store, _) = slow();
+    let (store, _, [read, written]) = slow();
     let key = key("po-1");
     lock(&key, &store).run(async { Ok(()) }).await.unwrap();
-    let Slow { read, written, .. } = store.backend::<Slow>().unwrap();
     written.close();
     let reads = async {
         written.reached.notified().await;
@@ -406,10 +385,9 @@ async fn a_read_during_a_write_is_not_cached() {
 
 #[tokio::test]
 async fn a_write_clears_the_cache_before_it_ends() {
-    let (store, memory) = slow();
+    let (store, memory, [_, gate]) = slow();
     let key = key("po-1");
     lock(&key, &store).run(async { Ok(()) }).await.unwrap();
-    let gate = &store.backend::<Slow>().unwrap().written;
     gate.close();
     let claims = async {
         gate.reached.notified().await;

@@ -8,6 +8,7 @@ mod configuration;
 mod delivery;
 #[cfg(feature = "sns")]
 mod failures;
+mod fixture;
 mod found_by_simulation;
 mod layer;
 #[cfg(feature = "telemetry")]

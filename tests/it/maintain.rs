@@ -5,26 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pushonce::store::Backend;
-use pushonce::store::Memory;
 use pushonce::store::{Filter, Force, Inspected, Page, Reset, Status};
 use pushonce::{History, IntoKey as _, Key, RunError, at_most_once, lock, mutex};
 use pushonce_testing::ManualClock;
+
+use crate::fixture::World;
 
 const LEASE: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-struct World {
-    clock: ManualClock,
-    memory: Arc<Memory>,
-    store: Store,
-}
-
-fn world() -> World {
+fn world() -> (World, ManualClock) {
     let clock = ManualClock::new();
-    let memory = Arc::new(Memory::with_clock(Arc::new(clock.clone())));
-    let store = Store::from(&memory).with_clock(Arc::new(clock.clone()));
-    World { clock, memory, store }
+    (World::on(Arc::new(clock.clone())), clock)
 }
 
 fn key(text: &str) -> Key {
@@ -50,17 +43,17 @@ impl World {
 
 #[tokio::test]
 async fn the_status_of_a_key_is_readable() {
-    let w = world();
+    let (w, clock) = world();
     let key = key("po-1");
     assert!(w.store.inspect(&key).await.unwrap().is_none());
 
     let (store, inspected) = (w.store.clone(), key.clone());
-    let clock = w.clock.clone();
+    let during = clock.clone();
     let guard = lock(&key, &w.store).lease(LEASE).ttl(TTL);
     let words = guard.run_with(|_| async move {
-        clock.advance(Duration::from_secs(20));
+        during.advance(Duration::from_secs(20));
         let held = store.inspect(&inspected).await?.unwrap();
-        clock.advance(Duration::from_secs(40));
+        during.advance(Duration::from_secs(40));
         let lapsed = store.inspect(&inspected).await?.unwrap();
         assert_eq!((held.age, lapsed.age), (Duration::from_secs(20), LEASE));
         Ok([held.status.to_string(), lapsed.status.to_string()])
@@ -70,7 +63,7 @@ async fn the_status_of_a_key_is_readable() {
     assert_eq!(lapsed, "lapsed: free, but its holder may still complete it");
 
     assert_eq!(w.status(&key).await.to_string(), "done for another 60 min");
-    w.clock.advance(TTL);
+    clock.advance(TTL);
     assert_eq!(w.status(&key).await, Status::Expired);
     let failed = lock(&key, &w.store).run(async { Err::<(), _>("no".into()) }).await;
     assert!(failed.is_err());
@@ -87,7 +80,7 @@ async fn the_status_of_a_key_is_readable() {
 
 #[tokio::test]
 async fn a_reset_key_runs_again_with_its_history() {
-    let w = world();
+    let (w, _) = world();
     let key = key("po-1");
     w.done(&key).await;
     assert!(w.history(&key).await.is_err(), "a duplicate ran");
@@ -99,7 +92,7 @@ async fn a_reset_key_runs_again_with_its_history() {
 
 #[tokio::test]
 async fn a_run_cannot_record_after_a_reset() {
-    let w = world();
+    let (w, _) = world();
     let key = key("po-1");
     let (store, held) = (w.store.clone(), key.clone());
     let zombie = lock(&key, &w.store).lease(LEASE).ttl(TTL);
@@ -117,7 +110,7 @@ async fn a_run_cannot_record_after_a_reset() {
 
 #[tokio::test]
 async fn mutex_and_at_most_once_keys_can_be_reset() {
-    let w = world();
+    let (w, _) = world();
     let (entity, mark) = (key("entity"), key("mark"));
     let (store, held) = (w.store.clone(), entity.clone());
     let guard = mutex(&entity, &w.store);
@@ -139,12 +132,12 @@ async fn mutex_and_at_most_once_keys_can_be_reset() {
 
 #[tokio::test]
 async fn memory_is_purged_by_its_clock() {
-    let w = world();
+    let (w, clock) = world();
     w.done(&key("old")).await;
-    w.clock.advance(DAY);
+    clock.advance(DAY);
     w.done(&key("new")).await;
     assert_eq!(w.memory.purge_expired(usize::MAX).await.unwrap(), 0);
-    w.clock.advance(TTL);
+    clock.advance(TTL);
     assert_eq!(w.memory.purge_expired(usize::MAX).await.unwrap(), 1);
     let listing = w.memory.list(&Filter::default(), &Page::default()).await.unwrap();
     assert_eq!(listing.found.iter().map(|found| &*found.key).collect::<Vec<_>>(), ["orders:new"]);

@@ -13,8 +13,8 @@ use functional::process::{Process, plain};
 use functional::site::Site;
 use http::{Request, StatusCode};
 use pushonce::sender::IdempotencyKey;
-use pushonce::store::{Backend, BoxFuture, Record, StoreError, Stored, Swap, Version};
-use pushonce::{IdempotentLayer, Key, Lease, Store};
+use pushonce::{IdempotentLayer, Lease, Store};
+use pushonce_testing::own::faulty_store::FaultyStore;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
@@ -87,7 +87,11 @@ async fn check_retry(store: &Store, key: usize, child_log: &str) {
 async fn run_child(calls: usize) {
     let inner = pushonce::store::from_env().unwrap();
     inner.ready().await.unwrap();
-    let store = Store::new(Killer { inner, calls_left: calls.into() });
+    let left = &*Box::leak(Box::new(calls.into()));
+    let store = FaultyStore::over(inner)
+        .on_read(async move |read| pass(left, read.send()).await)
+        .on_swap(async move |write| pass(left, write.send()).await)
+        .build();
     let print = |line| println!("{line}");
     send_until(&app(&store, CHILD, 3, DAY, print), calls, StatusCode::BAD_GATEWAY).await;
     // The longer ttl makes the retry extend the chunks.
@@ -141,34 +145,11 @@ async fn send_until(app: &Router, key: usize, expected: StatusCode) -> Bytes {
 }
 
 /// Passes one call at a time, so that a kill can fall between any two chunks.
-#[derive(Debug)]
-struct Killer {
-    inner: Store,
-    calls_left: tokio::sync::Mutex<usize>,
-}
-
-impl Killer {
-    async fn pass<T>(&self, call: impl Future<Output = T>) -> T {
-        let mut left = self.calls_left.lock().await;
-        if *left == 0 {
-            kill_process(getpid(), Signal::KILL).unwrap();
-        }
-        *left -= 1;
-        call.await
+async fn pass<T>(calls_left: &tokio::sync::Mutex<usize>, call: impl Future<Output = T>) -> T {
+    let mut left = calls_left.lock().await;
+    if *left == 0 {
+        kill_process(getpid(), Signal::KILL).unwrap();
     }
-}
-
-impl Backend for Killer {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        Box::pin(self.pass(self.inner.read(key)))
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        Box::pin(self.pass(self.inner.swap(key, seen, next)))
-    }
+    *left -= 1;
+    call.await
 }

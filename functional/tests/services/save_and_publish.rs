@@ -11,11 +11,11 @@ use functional::client;
 use functional::process::{Process, free_port, plain};
 use functional::pubsub::{Message, PubSub, Push};
 use functional::sql::{TestDb, fresh};
-use pushonce::publish::{self, PublishError, Publisher, Topic};
-use pushonce::store::BoxFuture;
+use pushonce::publish::{Publisher, Topic};
 use pushonce::{Ack, IdempotentLayer, Lease, Outcome, Store};
 use pushonce_sql::{CommitExt as _, Sql};
 use pushonce_submit::publish::CloudPubSub;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::{AssertSqlSafe, PgPool, Postgres};
 use tokio::time::{sleep, timeout};
@@ -48,28 +48,16 @@ impl Kills {
     }
 }
 
-#[derive(Debug)]
-struct Killing(CloudPubSub, Kills);
-
-impl Publisher for Killing {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a publish::Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let order = String::from_utf8_lossy(&message.data);
-            self.1.at("before-send", &order);
-            self.0.publish(topic, message).await.inspect(|_| self.1.at("after-send", &order))
-        })
-    }
-}
-
 async fn serve(role: &str, port: u16, table: &str, topic: &str, kills: Kills) {
     let pool = PgPool::connect(&std::env::var("PUSHONCE_TEST_POSTGRES").unwrap()).await.unwrap();
     let store = Store::new(Sql::builder(pool.clone()).table(table).build().unwrap());
-    let topic =
-        Topic::new(Arc::new(Killing(CloudPubSub::from_env().unwrap(), kills.clone())), topic).unwrap();
+    let (pubsub, killer) = (Arc::new(CloudPubSub::from_env().unwrap()), kills.clone());
+    let killing = FakeTopic::calling(async move |topic, message| {
+        let order = String::from_utf8_lossy(&message.data);
+        killer.at("before-send", &order);
+        pubsub.publish(&topic, &message).await.inspect(|_| killer.at("after-send", &order))
+    });
+    let topic = Topic::new(killing, topic).unwrap();
     let (is_shipping, hook) = (role == "shipped", kills.clone());
     let layer = IdempotentLayer::new(role, store).strict().lease(Duration::from_secs(3)).on(
         Outcome::Ran,

@@ -10,7 +10,7 @@ use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 use pushonce::publish::Topic;
 use pushonce::{Ack, IdempotentLayer, Lease, Store};
-use pushonce_testing::own::outbox::Outbox;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::{ManualTimer, Push};
 use tracing::Instrument as _;
 use tracing::subscriber::DefaultGuard;
@@ -128,7 +128,7 @@ async fn a_messages_trace_goes_before_that_of_its_push() {
 #[tokio::test]
 async fn a_wake_and_what_it_publishes_are_in_the_senders_trace() {
     let (exported, _guard) = Exported::install();
-    let outbox = Arc::<Outbox>::default();
+    let outbox = FakeTopic::new();
     let topic = Topic::new(outbox.clone(), "projects/p/topics/t").unwrap();
     let handler = async move |lease: Lease| -> pushonce::Result {
         lease.sleep("trial", Duration::from_secs(86_400)).await?;

@@ -12,15 +12,14 @@ use axum::{Router, routing::post};
 use fake_answers::{FakeAnswers, Instead};
 use fake_gcs::FakeGcs;
 use futures_util::future::join_all;
-use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::Backend;
-use pushonce::store::BoxFuture;
 use pushonce::store::record::{Id, Record, State};
 use pushonce::store::{Filter, Page, Standing, StoreError, Swap};
 use pushonce::{IdempotentLayer, IntoKey, Key, Outcome, RunError, Skip, lock};
 use pushonce_bucket::{Bucket, BucketBuilder};
 use pushonce_submit::{SubmitError, Submitter};
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 const RACERS: usize = 20;
 
@@ -277,7 +276,7 @@ impl std::io::Write for Log {
 #[tokio::test]
 async fn a_submission_waits_for_the_write_limit_of_its_key() {
     let fake = FakeGcs::start().await;
-    let submitter = Submitter::new(store(&fake), Arc::new(Accepts), "projects/p/topics/tasks");
+    let submitter = Submitter::new(store(&fake), FakeTopic::new(), "projects/p/topics/tasks");
     let submit = || submitter.submit("charge", &1).idempotency_key("k").send();
     let submitted = submit().await.unwrap();
     assert!(!submitted.duplicate && fake.put_off() > 0, "{submitted:?}");
@@ -297,13 +296,4 @@ async fn a_submission_waits_for_the_write_limit_of_its_key() {
     let again = submit().await.unwrap_err();
     assert!(matches!(again, SubmitError::InProgress { task_id, .. } if task_id == submitted.task.task_id));
     report::test("fake-gcs", "a_submission_waits_for_the_write_limit_of_its_key");
-}
-
-#[derive(Debug)]
-struct Accepts;
-
-impl Publisher for Accepts {
-    fn publish<'a>(&'a self, _: &'a str, _: &'a Message) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async { Ok("1".into()) })
-    }
 }

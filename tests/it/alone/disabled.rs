@@ -6,13 +6,14 @@ use pushonce::{History, Lease, Misuse, Panicked, RunError, TimedOut, mutex};
 use pushonce_testing::chaos::Trips;
 
 use crate::alone::alone::alone;
-use crate::alone::fixture::{Log, Runs, World, find, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{Log, find, seconds};
 
 #[test]
 fn disabled_verbs_run_each_time_without_the_store() {
     let name = "alone::disabled::disabled_verbs_run_each_time_without_the_store";
     alone(name, &[("PUSHONCE_DISABLED", "on")], async {
-        let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
+        let (world, runs, (log, _guard)) = (World::paused(), Runs::default(), Log::capture());
         for _ in 0..2 {
             world.lock("k").run(runs.work()).await.unwrap();
             world.mutex("k").run(runs.work()).await.unwrap();
@@ -32,7 +33,7 @@ fn disabled_verbs_run_each_time_without_the_store() {
 fn disabled_verbs_keep_lease_panic_handling_and_time_limit() {
     let name = "alone::disabled::disabled_verbs_keep_lease_panic_handling_and_time_limit";
     alone(name, &[("PUSHONCE_DISABLED", "1")], async {
-        let world = Arc::new(World::new());
+        let world = Arc::new(World::paused());
         let work = |lease: Lease| async move {
             assert_eq!((lease.history(), lease.left()), (History::Fresh, seconds(60)));
             Ok((lease.fence(), lease.effect_id("charge")))
@@ -54,7 +55,7 @@ fn disabled_verbs_keep_lease_panic_handling_and_time_limit() {
 }
 
 async fn refused(says: &str) {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let refused = world.lock("k").run(runs.work()).await;
     let Err(RunError::Misuse(Misuse::Setting(text))) = refused else { panic!("{refused:?}") };
     assert!(text.contains("PUSHONCE_DISABLED") && text.contains(says), "{text}");
@@ -76,7 +77,7 @@ fn an_unknown_value_is_refused() {
 #[test]
 fn the_value_off_does_not_disable() {
     alone("alone::disabled::the_value_off_does_not_disable", &[("PUSHONCE_DISABLED", "off")], async {
-        let (world, runs) = (World::new(), Runs::default());
+        let (world, runs) = (World::paused(), Runs::default());
         world.lock("k").run(runs.work()).await.unwrap();
         world.lock("k").run(runs.work()).await.unwrap_err();
         assert_eq!(runs.count(), 1);

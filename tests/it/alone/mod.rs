@@ -1,6 +1,5 @@
 //! Tests that change the whole process. Each runs in a process of its own.
 
-use crate::verbs::fixture;
 use pushonce_testing::own::alone;
 
 mod disabled;

@@ -7,7 +7,7 @@ use pushonce_testing::own::alone::alone;
 use pushonce_testing::own::log::Log;
 use tower_layer::Layer as _;
 
-use crate::layer::fixture::{app, send};
+use crate::fixture::{app, send};
 
 fn with_variables(test: &str, variables: &[(&str, &str)], body: impl Future<Output = ()>) {
     alone(&format!("configuration::variables::{test}"), variables, body);

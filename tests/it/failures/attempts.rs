@@ -8,13 +8,13 @@ use http::StatusCode;
 use pushonce::store::AttemptOutcome::{Crashed, Failed, Panicked, Succeeded, TimedOut};
 use pushonce::store::{BoxError, Status};
 use pushonce::{Ack, Failure, IntoKey as _, Lease};
+use pushonce_testing::ManualClock;
 use pushonce_testing::chaos::Trips;
 use pushonce_testing::own::log::Log;
-use pushonce_testing::{ManualClock, TokioClock};
 use serde_json::json;
 
 use super::{DAY, Shop};
-use crate::layer::fixture::{Runs, World, app, panics, push, send, wrapped};
+use crate::fixture::{Runs, World, app, panics, push, send, wrapped};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
@@ -109,7 +109,7 @@ async fn each_kind_of_failure_has_a_bounded_message() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_names_its_step_and_does_not_extend_the_lease() {
-    let world = World::on(Arc::new(TokioClock::new()));
+    let world = World::paused();
     let hangs = async |lease: Lease| -> pushonce::Result {
         lease.run_step("ship", |_| std::future::pending::<Result<(), BoxError>>()).await?;
         Ok(Ack)
@@ -128,7 +128,7 @@ async fn a_timeout_names_its_step_and_does_not_extend_the_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn a_takeover_records_the_crash() {
-    let world = World::on(Arc::new(TokioClock::new()));
+    let world = World::paused();
     let crashes = pushonce::lock(("orders", "m"), &world.store).time_limit(Duration::from_secs(1));
     crashes.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
     tokio::time::sleep(Duration::from_secs(30)).await;

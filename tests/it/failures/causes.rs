@@ -14,13 +14,13 @@ use pushonce::layer::PayloadCheck;
 use pushonce::sender::{IdempotencyKey, header as id_header};
 use pushonce::store::Page;
 use pushonce::{Ack, IdempotentLayer, KeyRule, Lease, PubSub, attribute, header};
+use pushonce_testing::Push;
 use pushonce_testing::own::log::Log;
-use pushonce_testing::{Push, TokioClock};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::layer::fixture::{Runs, World, app, file, http, mentions, send};
+use crate::fixture::{Runs, World, app, file, http, mentions, send};
 
 const CREATED: &str = r#"{"id":"po-1","type":"created"}"#;
 const SECOND: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ async fn send_second(
     second: &str,
     lists: bool,
 ) -> (usize, usize, usize) {
-    let ((log, _guard), world) = (Log::capture(), World::on(Arc::new(TokioClock::new())));
+    let ((log, _guard), world) = (Log::capture(), World::paused());
     // The second event wakes about a lease after the first.
     let layer = world.layer().key("/id").lease(6 * SECOND).timers();
     let layer = check.into_iter().fold(layer, IdempotentLayer::payload_check);
@@ -193,7 +193,7 @@ async fn a_deferred_event_is_compared_by_value_with_the_steps_of_its_key() {
             (Alert, paid, (1, 0)),
             (Refuse, paid, (1, 1)),
         ] {
-            let ((log, _guard), world) = (Log::capture(), World::on(Arc::new(TokioClock::new())));
+            let ((log, _guard), world) = (Log::capture(), World::paused());
             let effects = Arc::new([AtomicUsize::new(0), AtomicUsize::new(0)]);
             let (counted, start) = (effects.clone(), tokio::time::Instant::now());
             let handler = async move |lease: Lease| -> pushonce::Result {

@@ -7,11 +7,12 @@ use pushonce::inbox::{Inbox, OpenFailure, ReplayOutcome};
 use pushonce::layer::PayloadCheck;
 use pushonce::store::Force;
 use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, IntoKey as _, sender};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::own::log::Log;
 
 use super::Shop;
-use crate::layer::fixture::{Runs, World, app, http, mentions, message, send, with_data};
-use crate::layer::topic::{TOPIC, Topic};
+use crate::fixture::TOPIC;
+use crate::fixture::{Runs, World, app, http, mentions, message, send, with_data};
 
 const WRONG: &str = r#"{"order":"po-1","article":"none"}"#;
 const CORRECTED: &str = r#"{"order":"po-1","article":"tea"}"#;
@@ -67,12 +68,12 @@ async fn a_correction_on_a_default_route_runs_after_a_reset() {
 #[tokio::test]
 async fn a_correction_on_a_default_route_runs_after_a_redrive() {
     let (world, runs) = (World::new(), Runs::default());
-    let (app, inbox, topic) = (orders(world.layer(), &runs), Inbox::new(&world.store), Topic::of(&world));
+    let (app, inbox, topic) = (orders(world.layer(), &runs), Inbox::new(&world.store), FakeTopic::new());
     let id = reject_and_correct(&world, &app).await.request.unwrap().id;
     let _ = inbox.reset(&("orders", "po-1").into_key().unwrap(), Force::No).await.unwrap();
     inbox.redrive(id).to(&topic.publisher(), TOPIC).await.unwrap();
 
-    let published = topic.messages().remove(0);
+    let published = topic.take_messages().remove(0);
     let mut copy = with_data("m3", &published.data);
     copy["attributes"] = serde_json::json!(published.attributes);
     assert_eq!(message(&app, &copy).await.result(), (200, "ran"));
@@ -108,7 +109,7 @@ async fn a_success_of_the_rejected_event_warns_that_its_correction_never_ran() {
 #[tokio::test]
 async fn a_correction_is_logged_if_dead_letters_only_go_to_a_topic() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
-    let layer = world.layer().dead_letters(Topic::of(&world).publisher(), TOPIC);
+    let layer = world.layer().dead_letters(FakeTopic::new(), TOPIC);
     let app = orders(layer, &Runs::default());
     for (id, data) in [("m1", WRONG), ("m1", WRONG), ("m2", CORRECTED)] {
         message(&app, &with_data(id, data)).await;

@@ -6,7 +6,7 @@ use pushonce::sender::{Algorithm, CloudTasks, EventBridge, EventGrid, Sender, Si
 use std::sync::Arc;
 
 use super::Shop;
-use crate::layer::fixture::{World, app, http, send};
+use crate::fixture::{World, app, http, send};
 
 const SECRET: &str = "s3cr3t";
 

@@ -1,6 +1,5 @@
 //! Dead letters without a topic, and `max_failures`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::{any, post};
@@ -8,12 +7,11 @@ use pushonce::dead_letter::{DeadLetters, Source};
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::{BoxError, Force};
 use pushonce::{Ack, DeadLetter, Failure, IntoKey as _, mutex};
-use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::outbox::Outbox;
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 use super::Shop;
-use crate::layer::fixture::{Runs, World, app, http, message, panics, posted, push, send, with_data};
+use crate::fixture::{Runs, World, app, http, message, panics, posted, push, send, with_data};
 use crate::senders::fixture::{layer, senders, sent, world};
 
 async fn rejects() -> Failure {
@@ -107,7 +105,7 @@ async fn a_route_gives_up_after_its_maximum_and_a_reset_starts_again() {
 
 #[tokio::test]
 async fn with_a_topic_it_gives_up_by_publishing() {
-    let (world, outbox) = (World::new(), Arc::new(Outbox::default()));
+    let (world, outbox) = (World::new(), FakeTopic::new());
     let layer = world.layer().max_failures(1).dead_letters(outbox.clone(), "projects/p/topics/dead");
     assert_eq!(push(&app(Shop::default().route(), layer), "m").await.result(), (200, "dead-lettered"));
     assert_eq!(outbox.take().len(), 1);
@@ -130,7 +128,7 @@ async fn a_poison_message_is_not_run_after_its_last_panic() {
 
 #[tokio::test(start_paused = true)]
 async fn contention_is_no_failure() {
-    let world = World::on(Arc::new(TokioClock::new()));
+    let world = World::paused();
     let store = world.store.clone();
     let needs_the_ledger = async move || -> pushonce::Result {
         mutex("ledger", &store).run(async { Ok(()) }).await?;

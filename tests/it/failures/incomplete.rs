@@ -15,7 +15,7 @@ use pushonce_testing::own::log::Log;
 use pushonce_testing::replay_all;
 use tokio::time::{sleep, timeout};
 
-use crate::layer::fixture::{Runs, World, app, http, mentions, push, send};
+use crate::fixture::{Runs, World, app, http, mentions, push, send};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::sync::Notify;
 
 use super::Shop;
-use crate::layer::fixture::{Runs, World, app, message, push, with_data};
+use crate::fixture::{Runs, World, app, message, push, with_data};
 
 #[tokio::test]
 async fn a_request_is_stored_before_its_run_and_deleted_after_its_success() {

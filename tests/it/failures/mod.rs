@@ -25,7 +25,7 @@ use pushonce::inbox::Inbox;
 use pushonce::store::{Attempt, Backend as _, Filter, Page};
 use pushonce::{Ack, Delivery, Lease};
 
-use crate::layer::fixture::{Answer, Runs, World, http, send};
+use crate::fixture::{Answer, Runs, World, http, send};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

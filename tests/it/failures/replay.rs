@@ -11,7 +11,7 @@ use pushonce::{Consumer, IdempotentLayer, IntoKey as _, Key, path_param};
 use pushonce_testing::ManualClock;
 
 use super::{DAY, Shop};
-use crate::layer::fixture::{Answer, Runs, World, app, file, http, push, send};
+use crate::fixture::{Answer, Runs, World, app, file, http, push, send};
 use crate::senders::fixture::{STRIPE, counted, layer, senders, sent, world};
 
 async fn with_grant(app: &Router, line: &str, grant: &str) -> Answer {

@@ -8,11 +8,11 @@ use pushonce::inbox::Inbox;
 use pushonce::publish::Publisher;
 use pushonce::{Ack, Delivery, Failure, Lease};
 use pushonce_testing::ManualClock;
-use pushonce_testing::own::outbox::Outbox;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::json;
 
 use super::{DAY, Shop};
-use crate::layer::fixture::{Runs, World, app, message, push, with_data};
+use crate::fixture::{Runs, World, app, message, push, with_data};
 
 const TOPIC: &str = "projects/p/topics/orders";
 const ORDER: &str = r#"{"id":"po-1"}"#;
@@ -156,7 +156,7 @@ async fn a_late_copy_of_an_event_that_ran_under_its_own_key_is_a_duplicate() {
 #[tokio::test]
 async fn a_late_redrive_resumes_under_a_business_key_and_under_a_message_id() {
     for rule in [pushonce::json_pointer("/id"), pushonce::message_id()] {
-        let ((world, pass), shop, outbox) = (ageing_world(), Shop::default(), Arc::new(Outbox::default()));
+        let ((world, pass), shop, outbox) = (ageing_world(), Shop::default(), FakeTopic::new());
         let app = app(shop.route(), world.layer().key(rule).max_failures(1));
         message(&app, &with_data("m", ORDER)).await;
         pass(29).await;
@@ -208,7 +208,7 @@ async fn a_publisher_cannot_choose_the_key_of_a_redrive() {
 
 #[tokio::test]
 async fn a_redrive_without_history_needs_from_start() {
-    let (world, outbox) = (World::new(), Arc::new(Outbox::default()));
+    let (world, outbox) = (World::new(), FakeTopic::new());
     push(&app(Shop::default().route(), world.layer().max_failures(1)), "m").await;
     world.forget("m");
     let (publisher, id): (Arc<dyn Publisher>, _) = (outbox.clone(), world.letter().await.id);

@@ -8,7 +8,7 @@ use pushonce_testing::own::log::Log;
 use pushonce_testing::{ManualTimer, Push, replay_all};
 use serde_json::json;
 
-use crate::layer::fixture::Runs;
+use crate::fixture::Runs;
 
 type Options = fn(IdempotentLayer) -> IdempotentLayer;
 
@@ -196,7 +196,7 @@ async fn resuming_the_steps_of_another_path_is_logged() {
 
 #[tokio::test]
 async fn the_stored_hash_of_a_path_never_changes() {
-    let world = crate::layer::fixture::World::new();
+    let world = crate::fixture::World::new();
     order("m", "/bill").send(&Router::new().route("/bill", post(async || ()).layer(world.layer()))).await;
     let holder = world.record(("orders", "m")).await.unwrap().holder.unwrap().to_string();
     // "path", and FNV-1a of "bill/".

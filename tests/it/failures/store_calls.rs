@@ -2,7 +2,7 @@
 
 use pushonce::IdempotentLayer;
 
-use crate::layer::fixture::{Runs, World, app, message, with_data};
+use crate::fixture::{Runs, World, app, message, with_data};
 
 type Options = fn(IdempotentLayer) -> IdempotentLayer;
 

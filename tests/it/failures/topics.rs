@@ -1,41 +1,22 @@
 //! An event that is both stored by its route and sent to a dead-letter topic, or is redriven.
 
-use std::sync::{Arc, Mutex};
-
 use pushonce::__private::letters;
 use pushonce::dead_letter::Source;
 use pushonce::inbox::Inbox;
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::BoxFuture;
+use pushonce::publish::Message;
 use pushonce::{Delivery, Failure};
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 use super::Shop;
-use crate::layer::fixture::{World, app};
+use crate::fixture::{World, app};
 
 const TOPIC: &str = "projects/p/topics/t";
 const PUBLISHED: &str = "2026-01-02T11:22:33.044Z";
 
-/// A fake topic.
-#[derive(Debug, Default)]
-struct Topic(Mutex<Vec<Message>>);
-
-impl Publisher for Topic {
-    fn publish<'a>(
-        &'a self,
-        _: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        self.0.lock().unwrap().push(message.clone());
-        Box::pin(async { Ok("1".into()) })
-    }
-}
-
-impl Topic {
-    fn last_push(&self) -> Push {
-        let Message { data, attributes, .. } = self.0.lock().unwrap().last().unwrap().clone();
-        attributes.into_iter().fold(Push::bytes(data), |push, (name, value)| push.attribute(name, value))
-    }
+fn last_push(topic: &FakeTopic) -> Push {
+    let Message { data, attributes, .. } = topic.messages().pop().unwrap();
+    attributes.into_iter().fold(Push::bytes(data), |push, (name, value)| push.attribute(name, value))
 }
 
 fn order() -> Push {
@@ -65,12 +46,12 @@ async fn receive(world: &World, push: Push) {
 
 #[tokio::test]
 async fn a_published_dead_letter_has_one_entry_even_after_its_discard() {
-    let (world, topic) = (World::new(), Arc::<Topic>::default());
+    let (world, topic) = (World::new(), FakeTopic::new());
     let layer = world.layer().max_failures(1).dead_letters(topic.clone(), TOPIC);
     assert_eq!(order().send(&app(Shop::default().route(), layer)).await.status, 200);
-    receive(&world, topic.last_push()).await;
+    receive(&world, last_push(&topic)).await;
     let _ = Inbox::new(&world.store).discard(&world.letter().await.id).await.unwrap();
-    receive(&world, topic.last_push()).await;
+    receive(&world, last_push(&topic)).await;
     assert_eq!((world.letters().await.len(), world.listed().await), (1, 0));
 }
 
@@ -104,17 +85,17 @@ async fn a_request_with_attempts_left_stands_for_no_forwarded_message() {
 #[tokio::test]
 async fn a_redriven_message_runs_once_under_its_first_key() {
     for (has_step, has_new_rule) in [(false, false), (true, false), (true, true)] {
-        let (world, shop, topic) = (World::new(), Shop::default(), Arc::<Topic>::default());
+        let (world, shop, topic) = (World::new(), Shop::default(), FakeTopic::new());
         let broken =
             if has_step { shop.route() } else { axum::routing::post(async || Failure::new("a bug")) };
         order().send(&app(broken, world.layer().max_failures(1))).await;
-        let (inbox, publisher) = (Inbox::new(&world.store), topic.clone() as Arc<dyn Publisher>);
+        let (inbox, publisher) = (Inbox::new(&world.store), topic.publisher());
         inbox.redrive(world.letter().await.id).to(&publisher, TOPIC).await.unwrap();
         shop.fix();
         let layer = world.layer().max_failures(1);
         let app = app(shop.route(), if has_new_rule { layer.key("/id") } else { layer });
         for (id, status) in [("copy-1", 200), ("copy-2", 204)] {
-            assert_eq!(topic.last_push().id(id).send(&app).await.status, status);
+            assert_eq!(last_push(&topic).id(id).send(&app).await.status, status);
         }
         if has_new_rule {
             assert_eq!(order().id("published again").send(&app).await.status, 204);
@@ -126,7 +107,7 @@ async fn a_redriven_message_runs_once_under_its_first_key() {
 #[tokio::test]
 async fn a_redrive_does_not_repeat_the_work_of_another_subscription() {
     for has_failed in [false, true] {
-        let (world, topic) = (World::new(), Arc::<Topic>::default());
+        let (world, topic) = (World::new(), FakeTopic::new());
         let (own, other) = (Shop::default(), Shop::default());
         let layer = |name| pushonce::IdempotentLayer::without_env(name, &world.store);
         let apps = [app(own.route(), layer("a").max_failures(1)), app(other.route(), layer("b"))];
@@ -136,11 +117,11 @@ async fn a_redrive_does_not_repeat_the_work_of_another_subscription() {
         for app in &apps {
             order().send(app).await;
         }
-        let (inbox, publisher) = (Inbox::new(&world.store), topic.clone() as Arc<dyn Publisher>);
+        let (inbox, publisher) = (Inbox::new(&world.store), topic.publisher());
         inbox.redrive(world.letter().await.id).to(&publisher, TOPIC).await.unwrap();
         for (shop, app) in [own, other].iter().zip(&apps) {
             shop.fix();
-            assert!(topic.last_push().send(app).await.acked());
+            assert!(last_push(&topic).send(app).await.acked());
             assert_eq!((shop.charges.count(), order().send(app).await.status.as_u16()), (1, 204));
         }
     }

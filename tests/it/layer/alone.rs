@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tracing::Level;
 
-use crate::layer::fixture::{Answer, Runs, World, app, posted, push, send, wrapped};
+use crate::fixture::{Answer, Runs, World, app, posted, push, send, wrapped};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
 

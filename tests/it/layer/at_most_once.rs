@@ -7,7 +7,7 @@ use pushonce::attribute;
 use pushonce::store::record::{Progress, State};
 use tracing::Level;
 
-use crate::layer::fixture::{Runs, World, app, panics, push};
+use crate::fixture::{Runs, World, app, panics, push};
 use pushonce_testing::own::log::Log;
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use pushonce::{Delivery, PubSub, json_pointer};
 use serde_json::{Value, json};
 use tracing::Level;
 
-use crate::layer::fixture::{Runs, World, app, file, message, posted, push, send, with_data};
+use crate::fixture::{Runs, World, app, file, message, posted, push, send, with_data};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
 

@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::layer::fixture::{Runs, World, app, message, push};
+use crate::fixture::{Runs, World, app, message, push};
 use pushonce_testing::own::log::Log;
 
 /// A service on a real socket. It stops when this is dropped.

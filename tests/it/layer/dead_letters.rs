@@ -19,16 +19,27 @@ use pushonce::{
     Ack, DeadLetter, Failure, History, IdempotentLayer, IntoKey as _, Lease, attribute, key_fn, lock, mutex,
 };
 use pushonce_testing::chaos::{Fault, On, Trips};
+use pushonce_testing::own::fake_topic::{FakeTopic, PublishFault};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tracing::Level;
 
+use crate::fixture::TOPIC;
+use crate::fixture::{Runs, World, app, message, posted, push, send, wrapped};
 use crate::layer::callers::{Served, until};
-use crate::layer::fixture::{Runs, World, app, message, posted, push, send, wrapped};
 use crate::layer::follower::{self, Follower, calls_until, task};
 use crate::layer::process;
-use crate::layer::topic::{DEFECTS, Defect, TOPIC, Topic};
 use pushonce_testing::own::log::Log;
+
+const FAULTS: [PublishFault; 6] = {
+    use PublishFault::*;
+    [Refuse, Unavailable, Unanswered, Panic, PanicAtOnce, Pause]
+};
+
+fn only_message(topic: &FakeTopic) -> pushonce::publish::Message {
+    let [message] = topic.take_messages().try_into().unwrap();
+    message
+}
 
 /// A handler that rejects every message.
 async fn rejects() -> Failure {
@@ -37,8 +48,21 @@ async fn rejects() -> Failure {
 
 impl World {
     /// The layer with a dead-letter topic.
-    fn rejecting(&self) -> (IdempotentLayer, Topic) {
-        let topic = Topic::of(self);
+    fn rejecting(&self) -> (IdempotentLayer, Arc<FakeTopic>) {
+        let topic = FakeTopic::new();
+        (self.layer().dead_letters(topic.publisher(), TOPIC), topic)
+    }
+
+    /// The same, and each publish fails unless the record of the key `m` is as expected meanwhile.
+    fn rejecting_while(
+        &self,
+        is_expected: fn(pushonce::store::Record) -> bool,
+    ) -> (IdempotentLayer, Arc<FakeTopic>) {
+        let world = self.clone();
+        let topic = FakeTopic::calling(async move |topic, _| {
+            assert!(topic == TOPIC && is_expected(world.record(("orders", "m")).await.unwrap()));
+            Ok("1".into())
+        });
         (self.layer().dead_letters(topic.publisher(), TOPIC), topic)
     }
 
@@ -54,7 +78,7 @@ fn attributes<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, Stri
 #[tokio::test]
 async fn a_rejected_message_is_published_and_recorded() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
-    let (layer, topic) = world.rejecting();
+    let (layer, topic) = world.rejecting_while(|key| key.state == State::Claimed);
     let app = app(post(rejects), layer);
     let rejected = json!({
         "messageId": "m", "data": BASE64_STANDARD.encode(b"\xffdata"), "orderingKey": "po-1",
@@ -66,7 +90,7 @@ async fn a_rejected_message_is_published_and_recorded() {
     assert_eq!((line.level, line.field("event")), (Level::ERROR, "dead-lettered"));
     assert_eq!((line.field("handler_status"), line.field("status")), ("500", "200"));
     assert!(line.field("error").contains("a dead letter: no such order"), "{line:?}");
-    let letter = topic.message();
+    let letter = only_message(&topic);
     assert_eq!((&letter.data[..], letter.ordering_key.as_deref()), (&b"\xffdata"[..], Some("po-1")));
     let set = attributes([
         ("po", "1"),
@@ -81,14 +105,12 @@ async fn a_rejected_message_is_published_and_recorded() {
         ("pushonce-source-message-id", "m"),
     ]);
     assert_eq!(letter.attributes, set);
-    // The key was still claimed during the publish, after one renewal.
-    assert_eq!(topic.records()[0].as_ref().unwrap().state, State::Claimed);
-    // The fourth write is its marker in the failure index.
+    // The key is renewed once before the publish. The fourth write is its marker in the failure index.
     assert_eq!(world.chaos.take(), Trips { reads: 0, swaps: 4 });
     assert_eq!(world.state("m").await, Some((State::Done, Ended::Fresh, 0)));
     assert_eq!(world.progress("m").await, Some(Progress::Rejected));
     assert_eq!(message(&app, &rejected).await.result(), (204, "duplicate"));
-    assert_eq!(topic.messages(), []);
+    assert_eq!(topic.take_messages(), []);
 }
 
 #[tokio::test]
@@ -159,7 +181,7 @@ async fn a_dead_letter_has_only_known_attributes() {
     for (shape, more) in shapes {
         let shown = format!("{shape:?}");
         assert_eq!(send(&app, shape).await.result(), (200, "dead-lettered"), "{shown}");
-        let letter = topic.message();
+        let letter = only_message(&topic);
         let known = ours.iter().chain(&more).map(|(name, value)| (name.to_string(), value.to_string()));
         assert_eq!((letter.attributes, &letter.data[..]), (known.collect(), &b"{}"[..]), "{shown}");
         world.forget("m");
@@ -204,7 +226,7 @@ async fn a_dead_letter_is_found_among_an_errors_sources() {
         let store = world.store.clone();
         let app = app(post(move || deep(kind, store.clone())), layer);
         assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"), "{kind}");
-        let letter = topic.message();
+        let letter = only_message(&topic);
         assert_eq!(letter.attributes["pushonce-dead-letter-reason"], "no such order", "{kind}");
     }
     // A plain tower service can return the error itself.
@@ -216,27 +238,27 @@ async fn a_dead_letter_is_found_among_an_errors_sources() {
     let service = tower_layer::Layer::layer(&layer, service);
     let answer = tower::ServiceExt::oneshot(service, wrapped(&json!({ "messageId": "m" }))).await;
     assert_eq!(answer.unwrap().status(), 200);
-    topic.message();
+    only_message(&topic);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_redelivery_retries_a_failed_publish() {
-    for defect in DEFECTS {
+    for fault in FAULTS {
         let (world, (log, _guard)) = (World::new(), Log::capture());
         let (layer, topic) = world.rejecting();
         let app = app(post(rejects), layer);
-        topic.next(defect);
-        assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"), "{defect:?}");
+        topic.next(fault);
+        assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"), "{fault:?}");
         let line = log.outcome();
         assert_eq!((line.level, line.field("event")), (Level::ERROR, "dead-lettered"));
         assert!(line.field("error").starts_with("not sent to the dead letters: "), "{line:?}");
-        assert_eq!(world.state("m").await, Some((State::Released, Ended::Failed, 1)), "{defect:?}");
-        assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"), "{defect:?}");
-        let copies = topic.messages();
+        assert_eq!(world.state("m").await, Some((State::Released, Ended::Failed, 1)), "{fault:?}");
+        assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"), "{fault:?}");
+        let copies = topic.take_messages();
         // After a lost answer a copy is published. It is the same message, so a receiver can drop it.
-        assert_eq!(copies.len(), if matches!(defect, Defect::LosesAnswer) { 2 } else { 1 }, "{defect:?}");
+        assert_eq!(copies.len(), if matches!(fault, PublishFault::Unanswered) { 2 } else { 1 }, "{fault:?}");
         assert!(copies.windows(2).all(|pair| pair[0] == pair[1]), "{copies:?}");
-        assert_eq!(push(&app, "m").await.result(), (204, "duplicate"), "{defect:?}");
+        assert_eq!(push(&app, "m").await.result(), (204, "duplicate"), "{fault:?}");
     }
 }
 
@@ -250,7 +272,7 @@ async fn a_publish_may_take_a_lease_or_a_minute() {
             rejects().await
         });
         let app = app(handler, layer.lease(Duration::from_secs(lease)));
-        topic.next(Defect::Hangs);
+        topic.next(PublishFault::Pause);
         let began = tokio::time::Instant::now();
         assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"));
         assert_eq!(began.elapsed().as_secs(), 8 + waits);
@@ -266,7 +288,7 @@ async fn nothing_is_published_if_the_claim_cannot_be_renewed() {
         world.chaos.always(On::Renew, fault);
         assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"), "{fault:?}");
         assert!(log.outcome().field("error").contains("could not be renewed"), "{fault:?}");
-        assert_eq!(topic.messages(), [], "{fault:?}");
+        assert_eq!(topic.take_messages(), [], "{fault:?}");
         assert_eq!(world.state("m").await, Some((State::Released, Ended::Failed, 1)), "{fault:?}");
     }
 }
@@ -287,19 +309,22 @@ async fn a_replaced_run_publishes_nothing() {
     });
     assert_eq!(push(&app(handler, layer), "m").await.result(), (500, "dead-lettered"));
     assert!(log.outcomes().last().unwrap().field("error").contains("no longer belongs to this run"));
-    assert_eq!(topic.messages(), []);
+    assert_eq!(topic.take_messages(), []);
     assert_eq!(world.progress("m").await, Some(Progress::Finished));
 }
 
 #[tokio::test]
 async fn a_run_replaced_after_its_publish_nacks() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
-    let (layer, topic) = world.rejecting();
-    let app = app(post(rejects), layer);
-    topic.next(Defect::Forgets);
+    let operator = world.clone();
+    let topic = FakeTopic::calling(async move |_, _| {
+        operator.forget("m");
+        Ok("1".into())
+    });
+    let app = app(post(rejects), world.layer().dead_letters(topic.publisher(), TOPIC));
     assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"));
     assert!(log.outcome().field("error").contains("another run has the key"));
-    assert_eq!((topic.messages().len(), world.state("m").await), (1, None));
+    assert_eq!((topic.take_messages().len(), world.state("m").await), (1, None));
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,7 +346,7 @@ async fn a_published_letter_is_acked_before_it_is_recorded() {
     while push(&app, "m").await.result() != (204, "duplicate") {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert_eq!((topic.messages().len(), runs.count()), (1, 1));
+    assert_eq!((topic.take_messages().len(), runs.count()), (1, 1));
     assert_eq!(world.progress("m").await, Some(Progress::Rejected));
 }
 
@@ -339,7 +364,7 @@ async fn lost_store_answers_publish_no_second_letter() {
         world.chaos.next(on, fault);
         assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"), "{on:?} {fault:?}");
         assert!(!world.chaos.has_next());
-        assert_eq!(topic.messages().len(), 1, "{on:?} {fault:?}");
+        assert_eq!(topic.take_messages().len(), 1, "{on:?} {fault:?}");
         assert_eq!(world.progress("m").await, Some(Progress::Rejected), "{on:?} {fault:?}");
     }
 }
@@ -362,7 +387,7 @@ async fn a_letter_over_pubsubs_limits_is_nacked() {
         let (layer, topic) = world.rejecting();
         let expected = (if fits { 200 } else { 500 }, "dead-lettered");
         assert_eq!(message(&app(post(rejects), layer), &rejected).await.result(), expected, "{names}");
-        assert_eq!(topic.messages().len(), usize::from(fits), "{names}");
+        assert_eq!(topic.take_messages().len(), usize::from(fits), "{names}");
         let line = log.outcome();
         let policy =
             line.field("error").contains("the subscription's own dead-letter policy must forward it");
@@ -376,7 +401,7 @@ async fn a_letter_with_invalid_base64_is_nacked() {
     let (layer, topic) = world.rejecting();
     let broken = json!({ "messageId": "m", "data": "***" });
     assert_eq!(message(&app(post(rejects), layer), &broken).await.result(), (500, "dead-lettered"));
-    assert_eq!(topic.messages(), []);
+    assert_eq!(topic.take_messages(), []);
 }
 
 #[tokio::test]
@@ -393,20 +418,20 @@ async fn a_long_reason_is_cut_between_two_characters() {
         let said = reason.clone();
         let app = app(post(async move || Failure::new(DeadLetter::new(said.clone()))), layer);
         assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"));
-        assert_eq!(topic.message().attributes["pushonce-dead-letter-reason"], reason[..kept]);
+        assert_eq!(only_message(&topic).attributes["pushonce-dead-letter-reason"], reason[..kept]);
     }
 }
 
 #[tokio::test]
 async fn a_rejected_message_releases_its_entity() {
-    for defect in [None, Some(Defect::Fails)] {
+    for fault in [None, Some(PublishFault::Unavailable)] {
         let world = World::new();
         let (layer, topic) = world.rejecting();
         let layer = layer.serialize(attribute("po")).wait(Duration::ZERO);
-        defect.inspect(|defect| topic.next(*defect));
+        fault.inspect(|fault| topic.next(*fault));
         let rejecting = app(post(rejects), layer.clone());
         let order = |id: &str| json!({ "messageId": id, "attributes": { "po": "1" } });
-        let status = if defect.is_some() { 500 } else { 200 };
+        let status = if fault.is_some() { 500 } else { 200 };
         assert_eq!(message(&rejecting, &order("m")).await.result(), (status, "dead-lettered"));
         let running = app(Runs::default().answering(&[200]), layer);
         assert_eq!(message(&running, &order("n")).await.result(), (200, "ran"));
@@ -420,12 +445,12 @@ async fn a_rejected_message_without_a_key_is_published() {
     let app = app(post(rejects), layer.key(attribute("po")).allow_unguarded());
     assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"));
     assert_eq!(log.outcome().level, Level::ERROR);
-    let attributes = topic.message().attributes;
+    let attributes = only_message(&topic).attributes;
     assert!(!attributes.contains_key("pushonce-dead-letter-key"), "{attributes:?}");
     assert_eq!(attributes["pushonce-source-message-id"], "m");
-    for defect in DEFECTS {
-        topic.next(defect);
-        assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"), "{defect:?}");
+    for fault in FAULTS {
+        topic.next(fault);
+        assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"), "{fault:?}");
     }
     assert_eq!(world.chaos.take(), Trips::default());
 }
@@ -433,7 +458,10 @@ async fn a_rejected_message_without_a_key_is_published() {
 #[tokio::test(start_paused = true)]
 async fn rejected_at_most_once_keeps_its_original_ttl() {
     let world = World::on(Arc::new(pushonce_testing::TokioClock::new()));
-    let (layer, topic) = world.rejecting();
+    let (layer, topic) = world.rejecting_while(|mark| {
+        (mark.state, mark.aged.as_secs(), mark.receipt.unwrap().progress)
+            == (State::Done, 100, Progress::Started)
+    });
     let handler = post(async || {
         tokio::time::sleep(Duration::from_secs(100)).await;
         rejects().await
@@ -442,12 +470,10 @@ async fn rejected_at_most_once_keeps_its_original_ttl() {
     let layer = layer.at_most_once().lease(Duration::from_secs(30));
     let app = app(handler, layer);
     assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"));
-    topic.message();
-    let mark = topic.records()[0].clone().unwrap();
-    assert_eq!((mark.state, mark.receipt.unwrap().progress), (State::Done, Progress::Started));
+    only_message(&topic);
     let record = world.record(("orders", "m")).await.unwrap();
     assert_eq!(record.receipt.unwrap().progress, Progress::Rejected);
-    assert_eq!((mark.aged, record.aged), (Duration::from_secs(100), Duration::from_secs(100)));
+    assert_eq!(record.aged, Duration::from_secs(100));
     assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
 }
 
@@ -456,10 +482,10 @@ async fn an_unpublished_at_most_once_message_is_lost() {
     let world = World::new();
     let (layer, topic) = world.rejecting();
     let rejecting = app(post(rejects), layer.at_most_once());
-    topic.next(Defect::Fails);
+    topic.next(PublishFault::Unavailable);
     assert_eq!(push(&rejecting, "m").await.result(), (500, "lost"));
     assert_eq!(push(&rejecting, "m").await.result(), (204, "lost"));
-    assert_eq!(topic.messages(), []);
+    assert_eq!(topic.take_messages(), []);
     // If the key was deleted, nothing is published either.
     let (layer, stolen) = (world.layer().dead_letters(topic.publisher(), TOPIC), world.clone());
     let handler = post(async move || {
@@ -468,7 +494,7 @@ async fn an_unpublished_at_most_once_message_is_lost() {
     });
     let app = app(handler, layer.at_most_once());
     assert_eq!(push(&app, "n").await.result(), (500, "lost"));
-    assert_eq!((topic.messages(), world.state("n").await), (vec![], None));
+    assert_eq!((topic.take_messages(), world.state("n").await), (vec![], None));
 }
 
 #[tokio::test]
@@ -477,18 +503,18 @@ async fn a_rejected_message_updates_its_task() {
     let (layer, topic) = world.rejecting();
     let follower = Follower::of(&world);
     let app = app(post(rejects), layer.follow(follower.clone()));
-    topic.next(Defect::Fails);
+    topic.next(PublishFault::Unavailable);
     assert_eq!(message(&app, &task("m")).await.result(), (500, "dead-lettered"));
     assert_eq!(follower.ends(), []);
     // The key is recorded but the task update fails. The redelivery updates the task.
     follower.at_ended(follower::Defect::Fails);
     assert_eq!(message(&app, &task("m")).await.result(), (503, "unavailable"));
-    assert_eq!(topic.message().attributes["pushonce-dead-letter-key"], "t");
+    assert_eq!(only_message(&topic).attributes["pushonce-dead-letter-key"], "t");
     assert_eq!(follower.calls(), calls_until(End::DeadLettered));
     assert_eq!(follower.states().last(), Some(&Some(State::Done)));
     assert_eq!(message(&app, &task("m")).await.result(), (204, "duplicate"));
     assert_eq!(follower.calls(), calls_until(End::DeadLettered));
-    assert_eq!(topic.messages(), []);
+    assert_eq!(topic.take_messages(), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -501,7 +527,7 @@ async fn an_unrecorded_rejection_updates_its_task_and_is_acked() {
     follower.at_ended(follower::Defect::Fails);
     assert_eq!(message(&app, &task("m")).await.result(), (200, "dead-lettered"));
     assert_eq!(follower.calls(), calls_until(End::DeadLettered));
-    assert_eq!(topic.messages().len(), 1);
+    assert_eq!(topic.take_messages().len(), 1);
 }
 
 #[tokio::test]
@@ -520,16 +546,16 @@ async fn a_rejected_message_is_published_after_a_hang_up() {
     start.notified().await;
     drop(caller);
     ended.notified().await;
-    assert_eq!(topic.messages(), []);
+    assert_eq!(topic.take_messages(), []);
     release.notify_one();
     until(async || world.progress("m").await == Some(Progress::Rejected)).await;
-    topic.message();
+    only_message(&topic);
 }
 
 #[tokio::test]
 async fn a_rejected_message_is_never_cached() {
     let (world, runs) = (World::new(), Runs::default());
-    let topic = Topic::of(&world);
+    let topic = FakeTopic::new();
     let store: Store = Arc::new(Cached::new(world.chaos.clone())).into();
     let layer = IdempotentLayer::new("orders", store).dead_letters(topic.publisher(), TOPIC);
     let (rejecting, running) = (app(post(rejects), layer.clone()), app(runs.answering(&[200]), layer));
@@ -549,7 +575,7 @@ async fn a_rejected_message_is_never_cached() {
 fn a_blank_topic_is_refused() {
     let world = World::new();
     for topic in ["", "  "] {
-        let layer = world.layer().dead_letters(Topic::of(&world).publisher(), topic);
+        let layer = world.layer().dead_letters(FakeTopic::new(), topic);
         let refused = layer.check().unwrap_err();
         assert!(matches!(refused, InvalidLayer::Topic(_)), "{refused:?}");
         assert!(refused.to_string().contains("projects/p/topics/"), "{refused}");
@@ -565,7 +591,7 @@ fn a_disabled_layer_publishes_nothing() {
             let world = World::new();
             let (layer, topic) = world.rejecting();
             assert_eq!(push(&app(post(rejects), layer), "m").await.result(), (500, "misuse"));
-            assert_eq!((topic.messages(), world.chaos.take()), (vec![], Trips::default()));
+            assert_eq!((topic.take_messages(), world.chaos.take()), (vec![], Trips::default()));
         },
     );
 }

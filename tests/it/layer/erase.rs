@@ -1,6 +1,5 @@
 //! What an erasure does to the chunks of large requests, and to other keys' events.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
@@ -8,12 +7,12 @@ use pushonce::inbox::{Cancelled, Inbox};
 use pushonce::store::{Backend as _, Filter, Page};
 use pushonce::{Ack, IntoKey as _, Lease, Outcome, PubSub};
 use pushonce_core::__private::Blob;
+use pushonce_testing::Push;
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::{Push, TokioClock};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::layer::fixture::{World, app};
+use crate::fixture::{World, app};
 use crate::layer::wakes::started;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,7 +35,7 @@ async fn chunk_bytes(world: &World) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn an_event_that_is_being_stored_is_cancelled() {
-    let world = World::on(Arc::new(TokioClock::new()));
+    let world = World::paused();
     let app = app(post(async || Ack), world.layer().key("/order").keep_requests());
     world.chaos.always(On::Swap, Fault::Stall(SECOND));
     let operator = async {
@@ -52,7 +51,7 @@ async fn an_event_that_is_being_stored_is_cancelled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_has_moved_to_another_key_stays_whole() {
-    let world = World::on(Arc::new(TokioClock::new()));
+    let world = World::paused();
     let fails = async |lease: Lease| -> pushonce::Result {
         lease.run_step("charge", async |_| Ok::<_, String>(())).await?;
         Err("mail is down".into())
@@ -77,7 +76,7 @@ async fn a_request_that_has_moved_to_another_key_stays_whole() {
 
 #[tokio::test(start_paused = true)]
 async fn an_event_that_takes_the_id_during_an_erasure_keeps_its_timer() {
-    let world = World::on(Arc::new(TokioClock::new()));
+    let world = World::paused();
     let sleeps = async |lease: Lease, PubSub(event): PubSub<Value>| -> pushonce::Result {
         lease.sleep("due", Duration::from_secs(event["sleep"].as_u64().unwrap())).await?;
         Ok(Ack)

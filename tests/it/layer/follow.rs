@@ -13,14 +13,13 @@ use pushonce::store::Backend as _;
 use pushonce::store::Swap;
 use pushonce::store::record::{Ended, Progress, Receipt, Record, State};
 use pushonce::{IntoKey as _, attribute};
-use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Fault, On, Trips};
 use serde_json::json;
 use tokio::sync::Notify;
 use tracing::Level;
 
+use crate::fixture::{Runs, World, app, message, panics, posted, send};
 use crate::layer::callers::{Served, until};
-use crate::layer::fixture::{Runs, World, app, message, panics, posted, send};
 use crate::layer::follower::{Call, DEFECTS, Defect, Follower, calls_until, task};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
@@ -233,8 +232,7 @@ async fn rewritten(world: &World, progress: Progress) {
 
 #[tokio::test(start_paused = true)]
 async fn lost_work_updates_its_task_on_each_delivery() {
-    let (world, runs, follower) =
-        (World::on(Arc::new(TokioClock::new())), Runs::default(), Follower::default());
+    let (world, runs, follower) = (World::paused(), Runs::default(), Follower::default());
     let layer = world.layer().at_most_once().follow(follower.clone());
     let app = app(runs.answering(&[500, 200]), layer);
     assert_eq!(message(&app, &task("m")).await.result(), (500, "lost"));
@@ -260,8 +258,7 @@ async fn a_redelivery_retries_a_failed_task_update() {
             (defect, [500], true, (204, "lost"), End::Lost),
         ]
     }) {
-        let (world, runs, (log, _guard)) =
-            (World::on(Arc::new(TokioClock::new())), Runs::default(), Log::capture());
+        let (world, runs, (log, _guard)) = (World::paused(), Runs::default(), Log::capture());
         let follower = Follower::default();
         let layer = world.layer().follow(follower.clone());
         let layer = if once { layer.at_most_once() } else { layer };

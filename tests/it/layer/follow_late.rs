@@ -8,13 +8,12 @@ use pushonce::layer::End;
 use pushonce::store::record::{Record, State};
 use pushonce::store::{Backend as _, Swap};
 use pushonce::{IntoKey as _, attribute};
-use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
 use tokio::sync::Notify;
 use tracing::Level;
 
-use crate::layer::fixture::{Runs, World, app, message};
+use crate::fixture::{Runs, World, app, message};
 use crate::layer::follower::{Call, DEFECTS, Follower, calls_until, task};
 use pushonce_testing::own::log::Log;
 
@@ -85,8 +84,7 @@ async fn an_expired_task_that_runs_is_in_progress() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crashed_run_may_repeat_after_the_expiry() {
-    let (world, runs, follower) =
-        (World::on(Arc::new(TokioClock::new())), Runs::default(), Follower::default());
+    let (world, runs, follower) = (World::paused(), Runs::default(), Follower::default());
     let layer = || world.layer().lease(LEASE).follow(follower.clone());
     // A timeout keeps the claim, as a crash does.
     let hung = app(post(std::future::pending::<()>), layer().time_limit(Duration::from_secs(1)));
@@ -129,8 +127,7 @@ async fn an_expired_task_that_never_ran_is_skipped() {
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_is_lost_only_after_its_lease() {
-    let (world, runs, follower) =
-        (World::on(Arc::new(TokioClock::new())), Runs::default(), Follower::default());
+    let (world, runs, follower) = (World::paused(), Runs::default(), Follower::default());
     let (begun, release) = (Arc::default(), Arc::default());
     let layer = world.layer().lease(LEASE).wait(Duration::ZERO).at_most_once();
     let layer = layer.follow(follower.clone());

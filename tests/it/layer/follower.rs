@@ -9,7 +9,7 @@ use pushonce::store::{BoxError, BoxFuture};
 
 use serde_json::{Value, json};
 
-use crate::layer::fixture::World;
+use crate::fixture::World;
 
 /// A call of the layer.
 #[derive(Debug, Clone, PartialEq, Eq)]

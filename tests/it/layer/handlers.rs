@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tracing::Level;
 
-use crate::layer::fixture::{World, app, message, posted, push, send, with_data};
+use crate::fixture::{World, app, message, posted, push, send, with_data};
 use pushonce_testing::own::log::Log;
 
 /// A handler that always fails with this error.

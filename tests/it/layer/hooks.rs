@@ -9,11 +9,11 @@ use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome, RunError, attribut
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
 
-use crate::layer::fixture::{Runs, World, app, message, posted, push, send, two_steps, with_data};
+use crate::fixture::TOPIC;
+use crate::fixture::{Runs, World, app, message, posted, push, send, two_steps, with_data};
 use crate::layer::follower::{Follower, task};
-use crate::layer::topic::{TOPIC, Topic};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::own::log::Log;
-use pushonce_testing::own::outbox::Outbox;
 
 type Calls = Arc<Mutex<Vec<(Outcome, u16, Option<u16>)>>>;
 
@@ -61,13 +61,13 @@ async fn hooks_are_called_once_for_each_outcome() {
         world.layer().serialize(attribute("po")),
     );
     message(&holder, &json!({ "messageId": "m-4", "attributes": { "po": "1" } })).await;
-    let topic = Topic::of(&world);
+    let topic = FakeTopic::new();
     let rejecting = layer.clone().dead_letters(topic.publisher(), TOPIC);
     push(&app(axum::routing::post(async || Failure::new(DeadLetter::new("no"))), rejecting), "m-8").await;
     let follower = Follower::of(&world);
     follower.unwanted();
     message(&app(ok(), layer.clone().follow(follower)), &task("m-9")).await;
-    let (next, handler) = (Arc::<Outbox>::default(), axum::routing::post(two_steps));
+    let (next, handler) = (FakeTopic::new(), axum::routing::post(two_steps));
     push(&app(handler, layer.clone().slices(Duration::ZERO, next, "next")), "m-10").await;
     for (layer, version) in [(world.layer(), "2"), (layer.clone(), "1")] {
         let versioned = app(ok(), layer.serialize(attribute("po")).newest(attribute("v")));

@@ -6,7 +6,7 @@ use pushonce::{Delivery, IdempotentLayer, Lease, attribute, json_pointer, key_fn
 use serde_json::json;
 use tracing::Level;
 
-use crate::layer::fixture::{Runs, World, app, file, message, panics, push, send};
+use crate::fixture::{Runs, World, app, file, message, panics, push, send};
 use pushonce_testing::own::log::Log;
 
 #[tokio::test]
@@ -138,5 +138,5 @@ async fn two_pointers_give_the_key_of_their_joined_rules() {
     let handler = axum::routing::post(async |lease: pushonce::Lease| lease.key().text().to_owned());
     let layer = pushonce::IdempotentLayer::new("orders", pushonce::Store::memory()).key(["/shop", "/id"]);
     let order = pushonce_testing::Push::json(&serde_json::json!({ "shop": "acme", "id": 42 }));
-    assert_eq!(order.send(&crate::layer::fixture::app(handler, layer)).await.text(), "4.acme|2.42");
+    assert_eq!(order.send(&crate::fixture::app(handler, layer)).await.text(), "4.acme|2.42");
 }

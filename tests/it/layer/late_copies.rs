@@ -9,11 +9,11 @@ use axum::routing::post;
 use pushonce::inbox::Inbox;
 use pushonce::layer::PayloadCheck;
 use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer, Lease, Outcome, PubSub};
-use pushonce_testing::{Push, TokioClock};
+use pushonce_testing::Push;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::layer::fixture::{World, app};
+use crate::fixture::{World, app};
 
 const TTL: Duration = Duration::from_secs(3600);
 
@@ -21,7 +21,7 @@ type Options = fn(IdempotentLayer) -> IdempotentLayer;
 
 /// Returns how often the order is charged if the `early` events fail after that step, and `late` comes after the ttl.
 async fn charges(options: Options, failure: fn() -> Failure, early: &[&str], late: &str) -> usize {
-    let (world, charges) = (World::on(Arc::new(TokioClock::new())), Arc::new(AtomicUsize::new(0)));
+    let (world, charges) = (World::paused(), Arc::new(AtomicUsize::new(0)));
     let send = async |id: &str, fails: bool| {
         let charges = charges.clone();
         let handler = async move |lease: Lease| -> pushonce::Result {
@@ -63,7 +63,7 @@ async fn any_stored_event_resumes_whichever_ran_last() {
 
 #[tokio::test(start_paused = true)]
 async fn another_payload_inherits_no_steps_once_payloads_are_checked() {
-    let (world, charges) = (World::on(Arc::new(TokioClock::new())), Arc::new(AtomicUsize::new(0)));
+    let (world, charges) = (World::paused(), Arc::new(AtomicUsize::new(0)));
     let send = async |id: &str, check| {
         let charges = charges.clone();
         let handler = async move |lease: Lease| -> pushonce::Result {
@@ -127,7 +127,7 @@ async fn replace_steps(world: &World, effects: &Effects, layer: impl Fn() -> Ide
 #[tokio::test(start_paused = true)]
 async fn a_copy_is_a_duplicate_after_a_replay_beside_later_work() {
     for options in [IdempotentLayer::allow_replay as Options, IdempotentLayer::keep_requests] {
-        let (world, effects) = (World::on(Arc::new(TokioClock::new())), Effects::default());
+        let (world, effects) = (World::paused(), Effects::default());
         let layer = || options(world.layer().key("/order"));
         let id = Box::pin(replace_steps(&world, &effects, layer)).await;
         let fixed = effects.app(layer(), None);
@@ -142,7 +142,7 @@ async fn a_copy_is_a_duplicate_after_a_replay_beside_later_work() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_has_lost_its_steps_waits_for_an_operator_under_a_new_rule_too() {
-    let (world, effects) = (World::on(Arc::new(TokioClock::new())), Effects::default());
+    let (world, effects) = (World::paused(), Effects::default());
     let id = Box::pin(replace_steps(&world, &effects, || world.layer().key("/order").keep_requests())).await;
     let fixed = effects.app(world.layer().key("/id").keep_requests(), None);
 
@@ -154,7 +154,7 @@ async fn a_copy_that_has_lost_its_steps_waits_for_an_operator_under_a_new_rule_t
 
 #[tokio::test(start_paused = true)]
 async fn such_a_copy_leaves_the_later_work_its_steps_after_their_ttl() {
-    let (world, effects) = (World::on(Arc::new(TokioClock::new())), Effects::default());
+    let (world, effects) = (World::paused(), Effects::default());
     let layer = || world.layer().key("/order").keep_requests();
     let id = Box::pin(replace_steps(&world, &effects, layer)).await;
     sleep(2 * TTL).await;
@@ -169,7 +169,7 @@ async fn such_a_copy_leaves_the_later_work_its_steps_after_their_ttl() {
 #[tokio::test(start_paused = true)]
 async fn a_half_done_event_stays_listed_after_its_replay_is_refused_as_stale() {
     for new_key in ["/order", "/id"] {
-        let (world, effects) = (World::on(Arc::new(TokioClock::new())), Effects::default());
+        let (world, effects) = (World::paused(), Effects::default());
         let layer = |key| world.layer().key(key).keep_requests().serialize("/user").newest("/v");
         let version =
             |id: &str, v: u8| Push::json(&json!({ "order": "k", "id": id, "user": 1, "v": v })).id(id);
@@ -190,7 +190,7 @@ async fn a_half_done_event_stays_listed_after_its_replay_is_refused_as_stale() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_under_an_earlier_key_leaves_another_event_its_steps_under_todays() {
-    let (world, effects) = (World::on(Arc::new(TokioClock::new())), Effects::default());
+    let (world, effects) = (World::paused(), Effects::default());
     let layer = |key| world.layer().key(key).keep_requests();
     let send = async |id: &str, key, failure| {
         let push = Push::json(&json!({ "order": "k", "ref": "r", "id": id })).id(id);

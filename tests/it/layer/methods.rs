@@ -5,7 +5,7 @@ use http::Method;
 use pushonce::sender::IdempotencyKey;
 use pushonce_testing::own::log::Log;
 
-use crate::layer::fixture::{World, app, http, mentions, send};
+use crate::fixture::{World, app, http, mentions, send};
 
 #[tokio::test]
 async fn each_guarded_method_runs_once() {

@@ -9,7 +9,7 @@ use pushonce_testing::Push;
 use serde_json::{Value, json};
 use tracing::Level;
 
-use crate::layer::fixture::{World, app, message, push, with_data};
+use crate::fixture::{World, app, message, push, with_data};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
 

@@ -7,18 +7,17 @@ use axum::Router;
 use axum::routing::post;
 use pushonce::__private::entity_key;
 use pushonce::inbox::{Inbox, OpenFailure, ReplayOutcome};
-use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::sender::IdempotencyKey;
-use pushonce::store::{BoxFuture, Force, Reset};
+use pushonce::store::{Force, Reset};
 use pushonce::{
     Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease, attribute, json_pointer, publish_time,
 };
-use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::layer::fixture::{World, app, message, send, two_steps, wrapped};
+use crate::fixture::{World, app, message, send, two_steps, wrapped};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const RAN: (u16, &str) = (200, "ran");
@@ -48,7 +47,7 @@ enum Handler {
 
 impl Sync {
     fn new() -> Self {
-        Self { world: World::on(Arc::new(TokioClock::new())), writes: Arc::default() }
+        Self { world: World::paused(), writes: Arc::default() }
     }
 
     fn layer(&self) -> IdempotentLayer {
@@ -338,23 +337,9 @@ async fn events_without_a_key_wait_for_their_entity_and_compare_versions() {
     assert_eq!(sync.writes(), "a b d");
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Sent(pub(crate) Mutex<Vec<Message>>);
-
-impl Publisher for Sent {
-    fn publish<'a>(
-        &'a self,
-        _: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        self.0.lock().unwrap().push(message.clone());
-        Box::pin(async { Ok("1".into()) })
-    }
-}
-
 #[tokio::test]
 async fn a_copy_that_is_published_later_keeps_its_original_time() {
-    let (world, sent) = (World::new(), Arc::<Sent>::default());
+    let (world, sent) = (World::new(), FakeTopic::new());
     let layer = || world.layer().serialize(attribute("po")).newest(publish_time());
     let at = |id, second, attributes| json!({ "messageId": id, "publishTime": format!("2024-01-01T00:00:0{second}Z"), "attributes": attributes });
     let (sliced, plain) = (
@@ -363,7 +348,7 @@ async fn a_copy_that_is_published_later_keeps_its_original_time() {
     );
     assert_eq!(message(&sliced, &at("a", 1, json!({ "po": "1" }))).await.outcome(), "continued");
     assert_eq!(message(&plain, &at("b", 2, json!({ "po": "1" }))).await.result(), RAN);
-    let next = json!(sent.0.lock().unwrap()[0].attributes);
+    let next = json!(sent.messages()[0].attributes);
     assert_eq!(message(&sliced, &at("c", 3, next)).await.result(), LISTED);
 
     let rejecting = app(post(async || Failure::new(DeadLetter::new("no"))), layer());
@@ -377,7 +362,7 @@ async fn a_copy_that_is_published_later_keeps_its_original_time() {
         .filter_map(|failure| failure.request);
     let letter = letter.rev().find(|letter| letter.attributes["po"] == "2").unwrap();
     Box::pin(Inbox::new(&world.store).redrive(letter.id).to(&(sent.clone() as _), "topic")).await.unwrap();
-    let redriven = json!(sent.0.lock().unwrap()[1].attributes);
+    let redriven = json!(sent.messages()[1].attributes);
     assert_eq!(message(&plain, &at("g", 9, redriven)).await.result(), RAN);
     assert_eq!(message(&plain, &at("h", 2, json!({ "po": "2" }))).await.result(), RAN);
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::store::Backend;
+use pushonce::store::StoreError;
 use pushonce::store::record::{Ended, State};
-use pushonce::store::{BoxFuture, Record, StoreError, Stored, Swap, Version};
-use pushonce::{IdempotentLayer, IntoKey as _, Key, key_fn, mutex};
+use pushonce::{IdempotentLayer, IntoKey as _, key_fn, mutex};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::faulty_store::FaultyStore;
 use tokio::sync::oneshot;
 use tracing::Level;
 
-use crate::layer::fixture::{Runs, World, app, push};
+use crate::fixture::{Runs, World, app, push};
 use pushonce_testing::own::log::Log;
 
 #[tokio::test]
@@ -193,30 +193,17 @@ async fn a_store_outage_is_answered_503_without_a_run() {
     assert_eq!((runs.count(), world.state("m").await), (0, None));
 }
 
-/// A store whose records all have a newer format. It panics if one is overwritten.
-#[derive(Debug)]
-struct Newer;
-
-impl Backend for Newer {
-    fn read<'a>(&'a self, _: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        Box::pin(async { Err(StoreError::NewerFormat { found: 200, limit: 200 }) })
-    }
-
-    fn swap<'a>(
-        &'a self,
-        _: &'a Key,
-        seen: Option<&'a Version>,
-        _: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        assert!(seen.is_none(), "only a create may be sent, which the existing record refuses");
-        Box::pin(async { Err(StoreError::NewerFormat { found: 200, limit: 200 }) })
-    }
-}
-
 #[tokio::test]
 async fn a_record_of_a_newer_version_is_answered_503() {
     let (runs, (log, _guard)) = (Runs::default(), Log::capture());
-    let app = app(runs.answering(&[200]), IdempotentLayer::new("orders", Arc::new(Newer)));
+    let newer = || StoreError::NewerFormat { found: 200, limit: 200 };
+    let store = FaultyStore::over(pushonce::Store::memory()).on_read(async move |_| Err(newer())).on_swap(
+        async move |write| {
+            assert!(write.seen.is_none(), "only a create may be sent, which the existing record refuses");
+            Err(newer())
+        },
+    );
+    let app = app(runs.answering(&[200]), IdempotentLayer::new("orders", store.build()));
     assert_eq!(push(&app, "m").await.result(), (503, "unavailable"));
     let line = log.outcome();
     assert_eq!((line.field("event"), line.level), ("unavailable", Level::ERROR));

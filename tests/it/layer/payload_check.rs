@@ -5,7 +5,7 @@ use pushonce::layer::PayloadCheck;
 use serde_json::{Value, json};
 use tracing::Level;
 
-use crate::layer::fixture::{Runs, World, app, message, with_data};
+use crate::fixture::{Runs, World, app, message, with_data};
 use pushonce_testing::own::log::Log;
 
 fn order(id: &str, data: &str) -> Value {
@@ -75,7 +75,7 @@ async fn another_payload_does_not_inherit_steps() {
     for check in [PayloadCheck::Alert, PayloadCheck::Refuse] {
         let runs = Runs::default();
         let handler = axum::routing::post(async move |lease| {
-            let ack = crate::layer::fixture::two_steps(lease).await;
+            let ack = crate::fixture::two_steps(lease).await;
             if runs.add() == 0 { Err("later".into()) } else { ack }
         });
         let app = app(handler, World::new().layer().key(attribute("po")).payload_check(check));

@@ -3,7 +3,7 @@
 use axum::routing::post;
 use pushonce::{Delivery, header, sender};
 
-use crate::layer::fixture::{World, app, http, message, posted, send, with_data};
+use crate::fixture::{World, app, http, message, posted, send, with_data};
 
 #[tokio::test]
 async fn ordinary_json_runs_once() {

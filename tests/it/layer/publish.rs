@@ -1,20 +1,18 @@
 //! `Lease::publish` is a step whose event the next handler deduplicates.
 
-use std::sync::Arc;
-
 use axum::routing::post;
 use pushonce::publish::Topic;
 use pushonce::{Ack, IdempotentLayer, Lease};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::json;
 
-use crate::layer::fixture::{Runs, World, app, message, send, wrapped};
-use crate::layer::newest::Sent;
+use crate::fixture::{Runs, World, app, message, send, wrapped};
 
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 #[tokio::test]
 async fn an_event_that_is_published_twice_runs_once_downstream() {
-    let (world, sent, runs) = (World::new(), Arc::<Sent>::default(), Runs::default());
+    let (world, sent, runs) = (World::new(), FakeTopic::new(), Runs::default());
     let topic = Topic::new(sent.clone(), "projects/p/topics/t").unwrap();
     let handler = async move |lease: Lease| -> pushonce::Result {
         lease.publish("announce", topic.ordered("o1"), &json!({ "order": 1 })).await?;
@@ -30,7 +28,7 @@ async fn an_event_that_is_published_twice_runs_once_downstream() {
             world.forget("m");
         }
     }
-    let sent = sent.0.lock().unwrap().clone();
+    let sent = sent.messages();
     assert!(sent.len() == 4 && sent[..2] == sent[2..], "{sent:?}");
     assert_eq!((&sent[0].data[..], sent[0].ordering_key.as_deref()), (&br#"{"order":1}"#[..], Some("o1")));
     assert_eq!((&*sent[1].attributes["googclient_traceparent"], &sent[1].ordering_key), (TRACE, &None));
@@ -52,6 +50,6 @@ async fn a_reused_event_id_with_another_payload_is_logged() {
             &json!({ "messageId": id, "data": data, "attributes": { "pushonce-event-id": "a".repeat(64) } }),
         )
         .await;
-        assert_eq!(crate::layer::fixture::mentions(&log, "on the publisher's route"), warnings, "{id}");
+        assert_eq!(crate::fixture::mentions(&log, "on the publisher's route"), warnings, "{id}");
     }
 }

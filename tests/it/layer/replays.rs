@@ -7,7 +7,7 @@ use pushonce::sender::IdempotencyKey;
 use pushonce::{Lease, Retryable};
 use pushonce_testing::chaos::{Fault, On};
 
-use super::fixture::{Answer, World, app, posted, send};
+use crate::fixture::{Answer, World, app, posted, send};
 use crate::verbs::fixture::Log;
 
 fn api(world: &World, handler: MethodRouter) -> Router {

@@ -1,6 +1,5 @@
 //! Key rules that read the path, a header, the query or a form.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -12,11 +11,11 @@ use pushonce::{
 };
 use pushonce_core::key::Consumer;
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::own::log::Log;
-use pushonce_testing::own::outbox::Outbox;
 use serde_json::json;
 
-use crate::layer::fixture::{World, http, mentions, send};
+use crate::fixture::{World, http, mentions, send};
 
 const ORDER: &str = r#"{"id":1}"#;
 const TOPIC: &str = "projects/p/topics/t";
@@ -109,14 +108,14 @@ async fn callers_stay_apart_under_a_request_rule() {
 
 #[tokio::test]
 async fn a_tenant_reaches_the_worker_as_an_attribute() {
-    let (topic, (log, _guard)) = (Arc::<Outbox>::default(), Log::capture());
+    let (topic, (log, _guard)) = (FakeTopic::new(), Log::capture());
     let queue = enqueue_with_attributes(
         sender::header("x-id"),
         topic.clone(),
         TOPIC,
         [("tenant", path_param("tenant"))],
     );
-    let lossy = enqueue(sender::header("x-id"), Arc::<Outbox>::default(), TOPIC);
+    let lossy = enqueue(sender::header("x-id"), FakeTopic::new(), TOPIC);
     let door = Router::new().route("/{tenant}", post(queue)).route("/lossy/{tenant}", post(lossy));
     for (path, status) in [("a", 200), ("b", 200), ("a", 200), ("%20", 422), ("lossy/a", 200)] {
         assert_eq!(send(&door, http(&format!("POST /{path}"), &[("x-id", "1")], ORDER)).await.status, status);
@@ -133,7 +132,7 @@ async fn a_tenant_reaches_the_worker_as_an_attribute() {
 #[test]
 fn rules_that_cannot_work_fail_startup() {
     let layer = || World::new().layer();
-    let sliced = || layer().slices(Duration::from_secs(60), Arc::<Outbox>::default(), TOPIC);
+    let sliced = || layer().slices(Duration::from_secs(60), FakeTopic::new(), TOPIC);
     for (layer, cause) in [
         (layer().key(header("x tenant")), "HTTP header"),
         (layer().key(header("Authorization")), "credential"),

@@ -8,11 +8,11 @@ use axum::routing::post;
 use pushonce::inbox::Inbox;
 use pushonce::store::Force;
 use pushonce::{Ack, DeadLetter, IdempotentLayer, IntoKey as _, Lease, PubSub};
-use pushonce_testing::{Push, TokioClock};
+use pushonce_testing::Push;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::layer::fixture::{World, app};
+use crate::fixture::{World, app};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -38,7 +38,7 @@ const PASTS: [Past; 7] = [
 /// Returns how often the event after the last reset has run. Its own runtime ends the case's timer.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn runs_after(history: &[Past], options: fn(IdempotentLayer) -> IdempotentLayer) -> usize {
-    let (world, runs) = (World::on(Arc::new(TokioClock::new())), Arc::new(AtomicUsize::new(0)));
+    let (world, runs) = (World::paused(), Arc::new(AtomicUsize::new(0)));
     let counter = runs.clone();
     let handler = async move |lease: Lease, PubSub(event): PubSub<Value>| -> pushonce::Result {
         match event["do"].as_str().unwrap() {

@@ -5,7 +5,7 @@ use pushonce::layer::End;
 use pushonce::{Ack, Failure, Lease, RunError, Skip, lock};
 use serde_json::{Value, json};
 
-use crate::layer::fixture::{World, app, message, push};
+use crate::fixture::{World, app, message, push};
 use crate::layer::follower::{Follower, calls_until, task};
 use pushonce_testing::own::log::Log;
 

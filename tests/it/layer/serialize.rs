@@ -13,7 +13,7 @@ use pushonce_testing::chaos::{Fault, On};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::layer::fixture::{Answer, Runs, World, app, message, panics};
+use crate::fixture::{Answer, Runs, World, app, message, panics};
 use pushonce_testing::own::log::Log;
 
 /// A message of an order.

@@ -17,7 +17,7 @@ use tower::buffer::Buffer;
 use tower::limit::ConcurrencyLimit;
 use tower::{Layer as _, Service, ServiceExt as _};
 
-use crate::layer::fixture::{Runs, World, app, push, send};
+use crate::fixture::{Runs, World, app, push, send};
 
 type Answered = Pin<Box<dyn Future<Output = Result<Response<Full<Bytes>>, Infallible>> + Send>>;
 

@@ -10,12 +10,12 @@ use pushonce::inbox::{Cancelled, Inbox, WaitReason};
 use pushonce::signal::{SignalError, Signalled};
 use pushonce::store::{Backend as _, Filter, Force, Page};
 use pushonce::{Ack, IdempotentLayer, IntoKey as _, Key, Lease, Outcome, attribute};
+use pushonce_testing::ManualTimer;
 use pushonce_testing::own::log::Log;
-use pushonce_testing::{ManualTimer, TokioClock};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::layer::fixture::{World, app, mentions, message, push};
+use crate::fixture::{World, app, mentions, message, push};
 use crate::layer::wakes::{Tasks, started, wake};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ struct Shop {
 
 impl Shop {
     fn new() -> Self {
-        let world = World::on(Arc::new(TokioClock::new()));
+        let world = World::paused();
         Self { inbox: Inbox::new(&world.store), world, branches: Arc::default() }
     }
 

@@ -1,24 +1,22 @@
 //! What is logged if a cancel or a sleep doesn't do what its handler may expect.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
 use pushonce::inbox::Inbox;
 use pushonce::{Ack, IntoKey as _, Lease};
-use pushonce_testing::TokioClock;
 use pushonce_testing::own::log::Log;
 use tokio::time::sleep;
 
-use crate::layer::fixture::{World, app, mentions, push};
+use crate::fixture::{World, app, mentions, push};
 use crate::layer::wakes::started;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
 async fn an_event_that_a_cancel_skips_is_logged() {
-    let ((log, _guard), world) = (Log::capture(), World::on(Arc::new(TokioClock::new())));
+    let ((log, _guard), world) = (Log::capture(), World::paused());
     let layer = || world.layer();
     for (count, layer) in [layer(), layer().timers(), layer().deferred()].into_iter().enumerate() {
         let (app, id) = (started(app(post(async || ()), layer)), count.to_string());
@@ -31,7 +29,7 @@ async fn an_event_that_a_cancel_skips_is_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sleep_warns_if_its_time_has_moved_or_a_step_races_it() {
-    let ((log, _guard), world) = (Log::capture(), World::on(Arc::new(TokioClock::new())));
+    let ((log, _guard), world) = (Log::capture(), World::paused());
     let handler = async |lease: Lease| -> pushonce::Result {
         lease.sleep("fixed", 9 * SECOND).await?;
         lease.sleep_until("moved", lease.now() + 9 * SECOND).await?;
@@ -60,7 +58,7 @@ async fn a_sleep_warns_if_its_time_has_moved_or_a_step_races_it() {
 #[tokio::test]
 async fn no_step_overtakes_a_sleep_that_has_failed() {
     for is_accepted in [false, true] {
-        let runs = crate::layer::fixture::Runs::default();
+        let runs = crate::fixture::Runs::default();
         let reminders = runs.clone();
         let handler = async move |lease: pushonce::Lease| -> pushonce::Result {
             if is_accepted {
@@ -71,7 +69,7 @@ async fn no_step_overtakes_a_sleep_that_has_failed() {
             Ok(pushonce::Ack)
         };
         let layer = pushonce::IdempotentLayer::new("trials", pushonce::Store::memory());
-        let app = crate::layer::fixture::app(axum::routing::post(handler), layer);
+        let app = crate::fixture::app(axum::routing::post(handler), layer);
         let answer = pushonce_testing::Push::empty().send(&app).await;
         assert_eq!((runs.count(), answer.acked()), (is_accepted.into(), is_accepted));
         assert!(answer.error.is_none_or(|error| error.contains("`.timers()`")));

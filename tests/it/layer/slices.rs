@@ -8,15 +8,16 @@ use axum::routing::post;
 use futures_util::{StreamExt as _, stream};
 use pushonce::sender::{CloudScheduler, CloudTasks};
 use pushonce::{Ack, History, IdempotentLayer, Lease, Store};
-use pushonce_testing::own::outbox::Outbox;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::{PushSimulator, SimulationReport};
 
-use crate::simulator::fixture::{Diary, World, app, order, secs};
+use crate::fixture::{World, app};
+use crate::simulator::fixture::{Diary, order, secs};
 
 const NEXT: &str = "projects/p/topics/orders-next";
 
 /// A handler of `steps` steps of a minute each, which notes each step that it runs.
-fn long_job(world: &World, diary: &Diary, steps: usize, next: &Arc<Outbox>) -> Router {
+fn long_job(world: &World, diary: &Diary, steps: usize, next: &Arc<FakeTopic>) -> Router {
     let diary = diary.clone();
     let handler = async move |lease: Lease| -> pushonce::Result {
         assert_eq!(lease.history(), History::Fresh, "a slice is no failure");
@@ -30,11 +31,11 @@ fn long_job(world: &World, diary: &Diary, steps: usize, next: &Arc<Outbox>) -> R
         }
         Ok(Ack)
     };
-    app(post(handler), world.layer().slices(secs(480), next.clone(), NEXT))
+    app(post(handler), world.impatient_layer().slices(secs(480), next.clone(), NEXT))
 }
 
 /// Delivers a message, and then what its handler publishes.
-async fn delivered(app: Router, next: &Outbox) -> SimulationReport {
+async fn delivered(app: Router, next: &FakeTopic) -> SimulationReport {
     let mut simulator = PushSimulator::new(app).ack_deadline(secs(600)).dead_letter_after(5);
     simulator.publish(order("m", "po"));
     loop {
@@ -51,7 +52,7 @@ async fn delivered(app: Router, next: &Outbox) -> SimulationReport {
 
 #[tokio::test(start_paused = true)]
 async fn forty_steps_of_a_minute_take_five_deliveries() {
-    let (world, diary, next) = (World::new(), Diary::default(), Arc::<Outbox>::default());
+    let (world, diary, next) = (World::paused(), Diary::default(), FakeTopic::new());
     let report = delivered(long_job(&world, &diary, 40, &next), &next).await;
     let steps: Vec<_> = (1..=40).map(|step: u32| step.to_string()).collect();
     assert_eq!(diary.read(), steps, "each step ran once, in order");
@@ -61,7 +62,7 @@ async fn forty_steps_of_a_minute_take_five_deliveries() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slice_that_cannot_be_published_is_a_failure() {
-    let (world, diary, next) = (World::new(), Diary::default(), Arc::<Outbox>::default());
+    let (world, diary, next) = (World::paused(), Diary::default(), FakeTopic::new());
     let steps = diary.clone();
     let handler = async move |lease: Lease| -> pushonce::Result {
         for step in ["charge", "mail"] {
@@ -74,7 +75,7 @@ async fn a_slice_that_cannot_be_published_is_a_failure() {
         Ok(Ack)
     };
     next.down(true);
-    let app = app(post(handler), world.layer().slices(secs(0), next.clone(), NEXT));
+    let app = app(post(handler), world.impatient_layer().slices(secs(0), next.clone(), NEXT));
     let first = order("m", "po").send(&app).await;
     assert_eq!((first.status.as_u16(), first.outcome), (500, Some(pushonce::Outcome::Failed)));
     next.down(false);
@@ -89,7 +90,7 @@ async fn a_slice_that_cannot_be_published_is_a_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slice_has_the_history_of_the_one_before() {
-    let (world, diary, next) = (World::new(), Diary::default(), Arc::<Outbox>::default());
+    let (world, diary, next) = (World::paused(), Diary::default(), FakeTopic::new());
     let histories = diary.clone();
     let handler = async move |lease: Lease| -> pushonce::Result {
         histories.note(format!("{:?}", lease.history()));
@@ -101,14 +102,14 @@ async fn a_slice_has_the_history_of_the_one_before() {
         }
         Ok(Ack)
     };
-    delivered(app(post(handler), world.layer().slices(secs(0), next.clone(), NEXT)), &next).await;
+    delivered(app(post(handler), world.impatient_layer().slices(secs(0), next.clone(), NEXT)), &next).await;
     let failed = format!("{:?}", History::Failed { runs: 1 });
     assert_eq!(diary.read(), ["Fresh", &failed, &failed]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn steps_side_by_side_end_before_the_next_slice() {
-    let (world, diary, next) = (World::new(), Diary::default(), Arc::<Outbox>::default());
+    let (world, diary, next) = (World::paused(), Diary::default(), FakeTopic::new());
     let steps = diary.clone();
     let handler = async move |lease: Lease| -> pushonce::Result {
         let step = |number: u64| {
@@ -129,7 +130,8 @@ async fn steps_side_by_side_end_before_the_next_slice() {
         Ok(Ack)
     };
     let report =
-        delivered(app(post(handler), world.layer().slices(secs(60), next.clone(), NEXT)), &next).await;
+        delivered(app(post(handler), world.impatient_layer().slices(secs(60), next.clone(), NEXT)), &next)
+            .await;
     let mut ran: Vec<u64> = diary.read().iter().map(|step| step.parse().unwrap()).collect();
     ran.sort_unstable();
     assert_eq!(ran, (0..60).collect::<Vec<_>>(), "each step ran once");
@@ -138,7 +140,7 @@ async fn steps_side_by_side_end_before_the_next_slice() {
 
 #[test]
 fn slices_that_cannot_work_are_refused_at_start() {
-    let next = || (secs(60), Arc::<Outbox>::default());
+    let next = || (secs(60), FakeTopic::new());
     let with = |layer: IdempotentLayer, topic: &str| {
         let (slice, next) = next();
         layer.slices(slice, next, topic).check().is_ok()
@@ -166,7 +168,7 @@ async fn timed(lease: Lease, diary: Diary, name: String, seconds: u64, inner: im
 #[tokio::test(start_paused = true)]
 async fn steps_that_depend_on_each_other_neither_hang_nor_repeat() {
     for shape in ["buffered", "nested", "spawned"] {
-        let (world, diary, next) = (World::new(), Diary::default(), Arc::<Outbox>::default());
+        let (world, diary, next) = (World::paused(), Diary::default(), FakeTopic::new());
         let noted = diary.clone();
         let handler = async move |lease: Lease| {
             let inner = |n| timed(lease.clone(), noted.clone(), format!("inner-{n}"), 1, async {});
@@ -189,7 +191,7 @@ async fn steps_that_depend_on_each_other_neither_hang_nor_repeat() {
                 }
             }
         };
-        let layer = world.layer().time_limit(secs(200)).slices(secs(60), next.clone(), NEXT);
+        let layer = world.impatient_layer().time_limit(secs(200)).slices(secs(60), next.clone(), NEXT);
         let report = delivered(app(post(handler), layer), &next).await;
         let distinct: std::collections::BTreeSet<_> = diary.read().into_iter().collect();
         assert_eq!((diary.read().len(), distinct.len()), (120, 120), "{shape}: {report}");

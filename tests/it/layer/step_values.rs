@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::layer::fixture::{World, app, push};
+use crate::fixture::{World, app, push};
 
 /// A route whose step returns `value`, and which then fails. It notes what each run gets.
 fn returning<T>(value: T) -> (Router, Arc<Mutex<Vec<T>>>)

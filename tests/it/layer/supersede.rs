@@ -8,11 +8,10 @@ use axum::Router;
 use axum::routing::post;
 use pushonce::inbox::{Inbox, ReplayOutcome};
 use pushonce::{Ack, Delivery, IdempotentLayer, Lease, attribute};
-use pushonce_testing::TokioClock;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::layer::fixture::{World, app, message};
+use crate::fixture::{World, app, message};
 use crate::layer::wakes::started;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -25,7 +24,7 @@ struct Bookings {
 
 impl Bookings {
     fn new() -> Self {
-        let world = World::on(Arc::new(TokioClock::new()));
+        let world = World::paused();
         Self { inbox: Inbox::new(&world.store), world, mails: Arc::default() }
     }
 

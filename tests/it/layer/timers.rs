@@ -15,13 +15,13 @@ use pushonce::store::{Backend as _, Filter, Page};
 use pushonce::{
     Ack, Consumer, DeadLetter, Failure, IdempotentLayer, IntoKey as _, Key, Lease, RetryAfter, attribute,
 };
+use pushonce_testing::ManualTimer;
 use pushonce_testing::chaos::Trips;
 use pushonce_testing::own::log::Log;
-use pushonce_testing::{ManualTimer, TokioClock};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::layer::fixture::{Runs, World, app, http, mentions, message, push, send, with_data};
+use crate::fixture::{Runs, World, app, http, mentions, message, push, send, with_data};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -38,7 +38,7 @@ struct Trial {
 
 impl Trial {
     fn new() -> Self {
-        Self { world: World::on(Arc::new(TokioClock::new())), began: Instant::now(), effects: Arc::default() }
+        Self { world: World::paused(), began: Instant::now(), effects: Arc::default() }
     }
 
     async fn step(&self, lease: &Lease, name: &'static str) -> pushonce::Result<()> {

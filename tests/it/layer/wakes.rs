@@ -17,19 +17,19 @@ use pushonce::inbox::{EventState, Inbox};
 use pushonce::store::{Backend as _, BoxError, BoxFuture, Filter, Page};
 use pushonce::timer::{Wake, mark_wakes};
 use pushonce::{Ack, Consumer, Delivery, IdempotentLayer, IntoKey as _, Key, Lease, attribute, sender};
+use pushonce_testing::ManualTimer;
 use pushonce_testing::own::log::Log;
-use pushonce_testing::{ManualTimer, TokioClock};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::layer::fixture::{Answer, Runs, World, app, http, mentions, message, push, send};
+use crate::fixture::{Answer, Runs, World, app, http, mentions, message, push, send};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn world() -> World {
-    World::on(Arc::new(TokioClock::new()))
+    World::paused()
 }
 
 /// A handler that takes its time, and notes the order of its messages.

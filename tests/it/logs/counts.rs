@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::store::{Backend, BoxFuture, Memory, Record, StoreError, Stored, Swap, Version};
-use pushonce::{Consumer, Key, Outcome, Store};
+use pushonce::{Consumer, Outcome, Store};
 use pushonce_testing::TokioClock;
+use pushonce_testing::own::faulty_store::FaultyStore;
 use serde_json::{Value, json};
 
 use crate::logs::fixture::{World, app, message};
@@ -52,37 +52,18 @@ async fn each_outcome_has_its_field() {
     }
 }
 
-/// Passes for a database, and counts the writes of the activity.
-#[derive(Debug, Default)]
-struct Durable(Memory, AtomicUsize);
-
-impl Backend for Durable {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.0.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        self.1.fetch_add(usize::from(key.consumer().as_str() == "pushonce-activity"), SeqCst);
-        self.0.swap(key, seen, next)
-    }
-
-    fn outlives_process(&self) -> bool {
-        true
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_activity_costs_a_write_a_minute_with_traffic_and_none_without() {
-    let backend = Arc::new(Durable::default());
-    let store = Store::from(backend.clone()).with_clock(Arc::new(TokioClock::default()));
+    let writes = Arc::new(AtomicUsize::new(0));
+    let counted = writes.clone();
+    let store = FaultyStore::over(Store::memory()).durable().on_swap(async move |write| {
+        counted.fetch_add(usize::from(write.key.consumer().as_str() == "pushonce-activity"), SeqCst);
+        write.send().await
+    });
+    let store = store.build().with_clock(Arc::new(TokioClock::default()));
     let orders = Consumer::new("orders").unwrap();
     for second in 0..170 {
-        assert_eq!(backend.1.load(SeqCst), second / 61);
+        assert_eq!(writes.load(SeqCst), second / 61);
         [Outcome::Ran, Outcome::Duplicate, Outcome::Duplicate]
             .iter()
             .for_each(|outcome| store.count(&orders, *outcome));
@@ -90,9 +71,9 @@ async fn the_activity_costs_a_write_a_minute_with_traffic_and_none_without() {
     }
     tokio::time::sleep(Duration::from_secs(1200)).await;
     let recent = store.activity().await.unwrap()["orders"];
-    assert_eq!((recent.succeeded, recent.duplicates, backend.1.load(SeqCst)), (170, 340, 3));
+    assert_eq!((recent.succeeded, recent.duplicates, writes.load(SeqCst)), (170, 340, 3));
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let old = store.activity().await.unwrap()["orders"];
-    assert_eq!((old.succeeded, old.last_success_us, backend.1.load(SeqCst)), (0, recent.last_success_us, 3));
+    assert_eq!((old.succeeded, old.last_success_us, writes.load(SeqCst)), (0, recent.last_success_us, 3));
     assert!(old.last_success_us.is_some());
 }

@@ -1,6 +1,6 @@
 //! Shared by the tests: pushes with secrets, and handlers.
 
-pub(crate) use crate::layer::fixture::{World, app};
+pub(crate) use crate::fixture::{World, app};
 
 use axum::Router;
 use axum::routing::{MethodRouter, post};

@@ -1,17 +1,16 @@
 //! Hashed keys: no line shows their text, except for an uncertain outcome.
 
 use pushonce::Store;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Memory, Record, StoreError, Stored, Swap, Version};
+use pushonce::store::StoreError;
 use pushonce::{
     Failure, IdempotentLayer, IntoKey as _, Key, KeyInLogs, Lease, Outcome, at_most_once, attribute, lock,
     mutex,
 };
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::faulty_store::FaultyStore;
 
 use crate::logs::fixture::{World, answering, app, message};
 use crate::logs::lines::{Entry, Lines};
@@ -82,33 +81,19 @@ async fn misuse_shows_the_hash() {
     assert!(entries.iter().all(|entry| entry.text("error").contains(HASHED)), "{entries:#?}");
 }
 
-/// A store whose writes after the claim fail with an error that quotes the key, as some servers do.
-#[derive(Debug)]
-struct Quoting(Memory);
-
-impl Backend for Quoting {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.0.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        if seen.is_none() {
-            return self.0.swap(key, seen, next);
-        }
-        let error = StoreError::unavailable(format!("too much contention on {}", key.stored_name(1500)));
-        Box::pin(async { Err(error) })
-    }
+/// An error that quotes the key, as those of some servers do.
+fn contention(key: &Key) -> StoreError {
+    StoreError::unavailable(format!("too much contention on {}", key.stored_name(1500)))
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_key_is_removed_from_store_errors() {
     let (lines, _guard) = Lines::capture();
-    let store: Store = Arc::new(Quoting(Memory::new())).into();
+    let store = FaultyStore::over(Store::memory())
+        .on_swap(
+            async |write| if write.seen.is_none() { write.send().await } else { Err(contention(&write.key)) },
+        )
+        .build();
     let layer = IdempotentLayer::new("orders", store.clone()).key(attribute("mail"));
     let layer = layer.key_in_logs(KeyInLogs::Hashed).lease(Duration::from_secs(30));
     let slow = post(async || {
@@ -125,32 +110,13 @@ async fn a_key_is_removed_from_store_errors() {
 #[tokio::test(start_paused = true)]
 async fn an_entity_is_removed_from_store_errors() {
     let (lines, _guard) = Lines::capture();
-    let store: Store = Arc::new(QuotingEntities(Memory::new())).into();
+    // Only the claim of an entity reads.
+    let store = FaultyStore::over(Store::memory()).on_read(async |read| Err(contention(&read.key))).build();
     let layer = IdempotentLayer::new("orders", store).serialize(attribute("mail"));
     let app = app(answering(200), layer.key_in_logs(KeyInLogs::Hashed));
     assert_eq!(push(&app).await, Some(Outcome::Unavailable));
     let entry = lines.outcome();
     assert!(entry.text("error").contains("too much contention on") && !entry.says("ada"), "{entry:?}");
-}
-
-/// A store whose reads fail with an error that quotes the key. Only the claim of an entity reads.
-#[derive(Debug)]
-struct QuotingEntities(Memory);
-
-impl Backend for QuotingEntities {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        let error = StoreError::unavailable(format!("too much contention on {}", key.stored_name(1500)));
-        Box::pin(async { Err(error) })
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        self.0.swap(key, seen, next)
-    }
 }
 
 #[tokio::test(start_paused = true)]

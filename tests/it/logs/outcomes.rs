@@ -16,10 +16,11 @@ use pushonce_testing::{ManualClock, Push};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
-use crate::layer::fixture::two_steps;
+use crate::fixture::two_steps;
 use crate::logs::fixture::{PAYLOAD, SUBSCRIPTION, TOKEN, World, answering, app, message, push};
-use crate::logs::given_up::{AcceptAll, AllCancelled};
+use crate::logs::given_up::AllCancelled;
 use crate::logs::lines::{Entry, Lines};
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 /// Checks events, and collects their outcomes.
 struct Seen {
@@ -140,7 +141,7 @@ async fn every_outcome_has_its_event_its_severity_and_its_fields() {
     let refused = seen.next(Outcome::Refused, "ERROR", 400);
     assert_eq!((refused.get("message_id"), refused.get("key")), (&Value::Null, &Value::Null));
 
-    let dead = world.layer().dead_letters(Arc::new(AcceptAll), "projects/p/topics/dead");
+    let dead = world.layer().dead_letters(FakeTopic::new(), "projects/p/topics/dead");
     push(&app(post(async || Failure::new(DeadLetter::new("no such article"))), dead), "11").await;
     let dead = seen.next(Outcome::DeadLettered, "ERROR", 200);
     has_message(&dead, "11");
@@ -156,7 +157,7 @@ async fn every_outcome_has_its_event_its_severity_and_its_fields() {
     assert_eq!((skipped.text("message_id"), skipped.text("key")), ("12", "orders:t"));
     assert!(skipped.text("error").ends_with("cancelled"), "{skipped:?}");
 
-    let next = world.layer().slices(Duration::ZERO, Arc::new(AcceptAll), "projects/p/topics/next");
+    let next = world.layer().slices(Duration::ZERO, FakeTopic::new(), "projects/p/topics/next");
     push(&app(post(two_steps), next), "13").await;
     has_message(&seen.next(Outcome::Continued, "INFO", 200), "13");
 

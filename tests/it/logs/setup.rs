@@ -81,7 +81,7 @@ async fn serve_logs_the_warnings_from_before_it_started_the_log() {
     const CHILD: &str = "PUSHONCE_TEST_SERVES";
     if std::env::var_os(CHILD).is_some() {
         let layer = pushonce::IdempotentLayer::new("orders", pushonce::Store::memory()).key("/a").key("/b");
-        let app = crate::layer::fixture::app(axum::routing::post(async || ()), layer);
+        let app = crate::fixture::app(axum::routing::post(async || ()), layer);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serving = pushonce::serve(app).listener(listener).into_future();
         return assert!(futures_util::FutureExt::now_or_never(serving).is_none());

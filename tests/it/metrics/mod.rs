@@ -1,6 +1,6 @@
 //! Tests of the metrics.
 
-use crate::layer::fixture;
+use crate::fixture;
 use pushonce_testing::own::{alone as process, given_up};
 
 mod alone;

@@ -15,8 +15,9 @@ use serde_json::json;
 use tokio::sync::Notify;
 
 use crate::metrics::fixture::{World, app, message, panics, posted, push, send, with_data, wrapped};
-use crate::metrics::given_up::{AcceptAll, AllCancelled};
+use crate::metrics::given_up::AllCancelled;
 use crate::metrics::samples::{RECORDER, in_flight, listen, outcomes, times};
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 /// Sends pushes, and keeps the outcomes of their answers.
 struct Pushes {
@@ -199,7 +200,7 @@ async fn unguarded_work_is_counted_and_timed() {
 async fn rejected_messages_are_counted_as_dead_lettered() {
     listen();
     let (_world, layer) = layer("rejected");
-    let layer = layer.dead_letters(Arc::new(AcceptAll), "projects/p/topics/dead");
+    let layer = layer.dead_letters(FakeTopic::new(), "projects/p/topics/dead");
     let app = app(post(async || Failure::new(DeadLetter::new("no"))), layer);
     for outcome in ["dead-lettered", "duplicate"] {
         assert_eq!(push(&app, "m").await.outcome(), outcome);

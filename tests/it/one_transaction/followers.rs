@@ -4,26 +4,26 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use pushonce::layer::{End, Follow, Wanted};
-use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::record::{Progress, State};
 use pushonce::store::{BoxError, BoxFuture};
 use pushonce::{DeadLetter, Lease};
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 use crate::one_transaction::fake::{FakeSql, Fault};
 use crate::one_transaction::fixture::*;
 
-/// A follower that records the ends of messages, and a publisher that counts dead letters.
+/// A follower that records the ends of messages, and the topic of their dead letters.
 #[derive(Debug, Clone, Default)]
-struct Recorder(Arc<Mutex<(Vec<End>, usize)>>);
+struct Recorder(Arc<Mutex<Vec<End>>>, Arc<FakeTopic>);
 
 impl Recorder {
     fn ends(&self) -> Vec<End> {
-        self.0.lock().unwrap().0.clone()
+        self.0.lock().unwrap().clone()
     }
 
     fn published(&self) -> usize {
-        self.0.lock().unwrap().1
+        self.1.count()
     }
 }
 
@@ -36,18 +36,11 @@ impl Follow for Recorder {
     }
     fn ended<'a>(&'a self, id: &'a str, end: End) -> BoxFuture<'a, Result<(), BoxError>> {
         assert_eq!(id, "m");
-        self.0.lock().unwrap().0.push(end);
+        self.0.lock().unwrap().push(end);
         Box::pin(async { Ok(()) })
     }
     fn redriven<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async { Ok(()) })
-    }
-}
-
-impl Publisher for Recorder {
-    fn publish<'a>(&'a self, _: &'a str, _: &'a Message) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        self.0.lock().unwrap().1 += 1;
-        Box::pin(async { Ok("1".into()) })
     }
 }
 
@@ -58,7 +51,7 @@ where
     W: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
     let layer = world.layer().follow(recorder.clone());
-    world.app(layer.dead_letters(Arc::new(recorder.clone()), "projects/p/topics/dead"), work)
+    world.app(layer.dead_letters(recorder.1.clone(), "projects/p/topics/dead"), work)
 }
 
 /// Sends the message of the task `m`.

@@ -106,7 +106,7 @@ async fn a_completion_renews_the_lease_after_a_tenth_of_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_has_lost_its_versioned_entity_cannot_commit() {
-    use crate::layer::fixture::message;
+    use crate::fixture::message;
     for how in ["commit", "completion", "step"] {
         let world = World::new();
         let layer = |store| {

@@ -13,7 +13,7 @@ use pushonce_testing::own::payload::Push;
 use serde_json::{Value, json};
 
 use super::fixture::{counted, layer, of, senders, sent, world};
-use crate::layer::fixture::{Runs, send};
+use crate::fixture::{Runs, send};
 
 #[tokio::test]
 async fn each_event_of_a_batch_runs_once() {

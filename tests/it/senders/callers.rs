@@ -1,6 +1,5 @@
 //! Callers never share a key or see each other's data, whatever the key rule.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -11,11 +10,11 @@ use pushonce::store::Force;
 use pushonce::{
     Ack, IdempotentLayer, IntoKey, KeyRule, Lease, Store, attribute, json_pointer, key_fn, message_id,
 };
-use pushonce_testing::own::outbox::Outbox;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::json;
 
 use super::fixture::{counted, world};
-use crate::layer::fixture::{Runs, send};
+use crate::fixture::{Runs, send};
 
 fn accounts() -> IdempotencyKey {
     IdempotencyKey::of(|head| Some(head.headers.get("x-account")?.to_str().ok()?.to_owned()))
@@ -104,7 +103,7 @@ async fn a_conflict_does_not_name_the_other_request() {
 
 #[tokio::test]
 async fn callers_stay_apart_behind_a_queue() {
-    let (topic, runs) = (Arc::<Outbox>::default(), Runs::default());
+    let (topic, runs) = (FakeTopic::new(), Runs::default());
     let door = Router::new().route("/", post(enqueue(accounts(), topic.clone(), "projects/p/topics/t")));
     for account in ["a", "b", "a", "b"] {
         order(&door, account, ORDER).await;

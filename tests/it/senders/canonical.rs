@@ -4,7 +4,7 @@ use axum::routing::post;
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::IdempotencyKey;
 
-use crate::layer::fixture::{World, app, http, message, send, with_data};
+use crate::fixture::{World, app, http, message, send, with_data};
 
 async fn is_replayed(first: (&str, &str), retry: (&str, &str)) -> bool {
     let app = app(post(async || ()), World::new().layer().sender(IdempotencyKey::of_anyone()));

@@ -11,7 +11,7 @@ use pushonce_testing::own::hmac::signed;
 use pushonce_testing::own::log::Log;
 
 use super::fixture::SLACK;
-use crate::layer::fixture::{Answer, Runs, World, app, http, mentions, send};
+use crate::fixture::{Answer, Runs, World, app, http, mentions, send};
 
 const COMMANDS: [&str; 4] = [
     "command=%2Fbuild&trigger_id=1",

@@ -6,19 +6,19 @@ use axum::Router;
 use axum::routing::post;
 use pushonce::sender::{EventarcAdvanced, GitHub, enqueue};
 use pushonce::{Delivery, IdempotentLayer, attribute};
-use pushonce_testing::own::outbox::Outbox;
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 use super::fixture::{GITHUB, changed, counted, forge, sent, world};
-use crate::layer::fixture::{Runs, send};
+use crate::fixture::{Runs, send};
 
-fn door(topic: &Arc<Outbox>) -> Router {
+fn door(topic: &Arc<FakeTopic>) -> Router {
     let queue = enqueue(GitHub::secret(GITHUB), topic.clone(), "projects/p/topics/github");
     Router::new().route("/", post(queue))
 }
 
 #[tokio::test]
 async fn an_event_that_comes_twice_runs_once_behind_the_queue() {
-    let (topic, (world, _clock)) = (Arc::<Outbox>::default(), world(0));
+    let (topic, (world, _clock)) = (FakeTopic::new(), world(0));
     let door = door(&topic);
     assert_eq!(sent(&door, "github-1").await.status, 200);
     assert_eq!(sent(&door, "github-2-redelivery").await.status, 200);
@@ -43,7 +43,7 @@ async fn an_event_that_comes_twice_runs_once_behind_the_queue() {
 
 #[tokio::test]
 async fn nothing_is_acked_before_the_queue_has_it() {
-    let topic = Arc::<Outbox>::default();
+    let topic = FakeTopic::new();
     topic.down(true);
     assert_eq!(sent(&door(&topic), "github-1").await.status, 503);
     topic.down(false);
@@ -63,7 +63,7 @@ async fn an_attribute_can_be_the_key() {
 
 #[tokio::test]
 async fn a_cloud_event_keeps_its_id_and_type() {
-    let topic = Arc::<Outbox>::default();
+    let topic = FakeTopic::new();
     let queue = enqueue(EventarcAdvanced, topic.clone(), "projects/p/topics/events");
     let door = Router::new().route("/", post(queue));
     assert_eq!(sent(&door, "eventarc-advanced-1").await.status, 200);

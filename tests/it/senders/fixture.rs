@@ -17,7 +17,7 @@ use pushonce_testing::ManualClock;
 use pushonce_testing::own::payload::Push;
 use tokio::net::TcpListener;
 
-use crate::layer::fixture::{Answer, Runs, World, send};
+use crate::fixture::{Answer, Runs, World, send};
 
 /// From the start of a `ManualClock` to 17 December 2026, 9:00 UTC, when the recorded requests were signed.
 const RECORDED: Duration = Duration::from_secs(1_797_498_000 - 1_767_225_600);

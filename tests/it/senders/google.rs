@@ -7,7 +7,7 @@ use pushonce::{IdempotentLayer, attribute, message_id};
 use pushonce_testing::own::log::Log;
 
 use super::fixture::{changed, counted, sent, world};
-use crate::layer::fixture::{Runs, send};
+use crate::fixture::{Runs, send};
 
 #[tokio::test]
 async fn a_forced_run_leaves_the_tick_and_clock_skew_repeats_none() {

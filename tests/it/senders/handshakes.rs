@@ -9,7 +9,7 @@ use pushonce_testing::own::log::Log;
 use pushonce_testing::own::payload::Push;
 
 use super::fixture::{GITHUB, SLACK, counted, layer, of, sent, world};
-use crate::layer::fixture::{Runs, http, mentions, send};
+use crate::fixture::{Runs, http, mentions, send};
 
 #[tokio::test]
 async fn event_grid_is_validated() {

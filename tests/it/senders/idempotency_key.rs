@@ -14,7 +14,7 @@ use pushonce_testing::own::payload::Push;
 use serde_json::{Value, json};
 
 use super::fixture::{changed, layer, of, request, sent, world};
-use crate::layer::fixture::{Answer, Runs, World, send};
+use crate::fixture::{Answer, Runs, World, send};
 
 fn clients() -> Arc<dyn Sender> {
     Arc::new(IdempotencyKey::of_anyone())

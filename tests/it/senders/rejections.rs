@@ -5,7 +5,7 @@ use pushonce::sender::{EventGrid, GitHub, Sender as _, SignedWebhook, StandardWe
 use pushonce_testing::own::hmac::signed;
 
 use super::fixture::counted;
-use crate::layer::fixture::{Runs, World, http, posted, send};
+use crate::fixture::{Runs, World, http, posted, send};
 
 #[tokio::test]
 async fn a_rejection_names_its_cause() {

@@ -20,8 +20,8 @@ use pushonce_testing::{Push, PushFault, PushSimulator, Retries};
 use tower::{ServiceExt as _, service_fn};
 
 use super::fixture::{SLACK, STANDARD_WEBHOOKS, STRIPE, counted, layer, of, senders, sent, world};
-use crate::layer::fixture::Runs;
-use crate::simulator::fixture::World;
+use crate::fixture::Runs;
+use crate::fixture::World;
 
 /// The recorded request, signed for this time if its sender signs the time.
 fn request(name: &str, now: SystemTime) -> Request<Body> {
@@ -50,7 +50,7 @@ fn request(name: &str, now: SystemTime) -> Request<Body> {
 
 /// Returns after which time the event was handled, or `None` if it was lost.
 async fn survives(name: &'static str, sender: &Arc<dyn Sender>, retries: Retries) -> Option<Duration> {
-    let world = World::new();
+    let world = World::paused();
     // A crashed instance writes nothing more.
     let dying = Chaos::new(world.store.clone());
     let app = |store: Store, route| {

@@ -14,7 +14,7 @@ use tower::Layer as _;
 use super::fixture::{
     EVENT_BRIDGE, GITHUB, SEND_GRID, SLACK, STANDARD_WEBHOOKS, STRIPE, counted, sent, world,
 };
-use crate::layer::fixture::{Runs, World, http, mentions, push, send};
+use crate::fixture::{Runs, World, http, mentions, push, send};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

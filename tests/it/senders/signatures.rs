@@ -15,7 +15,7 @@ use pushonce_testing::own::payload::Push;
 use serde_json::Value;
 
 use super::fixture::{SHOPIFY, STRIPE, changed, counted, forge, layer, of, senders, sent, world};
-use crate::layer::fixture::{Runs, World, app, send};
+use crate::fixture::{Runs, World, app, send};
 
 const VECTORS: &str = include_str!("../../payloads/senders/vectors.json");
 

@@ -5,7 +5,7 @@ use pushonce_testing::own::hmac::signed;
 use pushonce_testing::own::log::Log;
 
 use super::fixture::{SLACK, STRIPE, changed, counted, forge, sent, world};
-use crate::layer::fixture::{Runs, World, http, mentions, send};
+use crate::fixture::{Runs, World, http, mentions, send};
 
 const SECRET: &str = "kestrel-webhook-secret";
 

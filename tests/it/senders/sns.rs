@@ -8,7 +8,7 @@ use pushonce::sender::{Sender, Sns};
 use serde_json::Value;
 
 use super::fixture::{Aws, SNS, changed, counted, layer, sent, world};
-use crate::layer::fixture::{Runs, send};
+use crate::fixture::{Runs, send};
 
 #[tokio::test]
 async fn the_handler_gets_the_message() {

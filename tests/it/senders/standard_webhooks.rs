@@ -3,7 +3,7 @@
 use pushonce::sender::StandardWebhooks;
 
 use super::fixture::{STANDARD_WEBHOOKS, SVIX, changed, counted, forge, sent, world};
-use crate::layer::fixture::{Runs, http, send};
+use crate::fixture::{Runs, http, send};
 
 fn public_key() -> StandardWebhooks {
     StandardWebhooks::secret("whpk_3cMtwToYYJH4KaM5uymBG65+NNZNpPz2u2tOulXrXYs=")

@@ -12,7 +12,7 @@ use pushonce_testing::chaos::{Fault, On};
 use tokio::sync::watch;
 
 use super::fixture::{changed, counted, forge, layer, request, senders, sent, world};
-use crate::layer::fixture::{Runs, send};
+use crate::fixture::{Runs, send};
 
 const PAGE: &str = include_str!("../../../docs/sender-statuses.md");
 

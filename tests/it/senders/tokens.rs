@@ -11,7 +11,7 @@ use pushonce::sender::{CloudScheduler, CloudTasks, EventGrid, EventarcAdvanced, 
 use tokio::net::TcpListener;
 
 use super::fixture::{changed, sent, world};
-use crate::layer::fixture::send;
+use crate::fixture::send;
 
 const TENANT: &str = "8c1f6a52-0000-4000-8000-7d6e5f4a3b2c";
 

@@ -13,12 +13,13 @@ use pushonce::{Ack, Delivery, History, IdempotentLayer, Lease, Outcome, attribut
 use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{Ending, Push, PushFault, PushSimulator};
 
-use crate::simulator::fixture::{Diary, World, answering, app, endings, order, outcomes, secs, sent};
+use crate::fixture::{Runs, World, app};
+use crate::simulator::fixture::{Diary, endings, order, outcomes, secs, sent};
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_handler_never_runs_twice_at_once() {
-    let (world, diary) = (World::new(), Diary::default());
-    let mut simulator = PushSimulator::new(app(diary.noting(secs(25)), world.layer()))
+    let (world, diary) = (World::paused(), Diary::default());
+    let mut simulator = PushSimulator::new(app(diary.noting(secs(25)), world.impatient_layer()))
         .retry_policy(secs(10), secs(600))
         .dead_letter_after(5);
     let report = simulator.publish(order("m-1", "po-1")).run().await;
@@ -32,8 +33,8 @@ async fn a_slow_handler_never_runs_twice_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_retry_policy_slow_work_is_dead_lettered() {
-    let (world, diary) = (World::new(), Diary::default());
-    let simulator = || PushSimulator::new(app(diary.noting(secs(25)), world.layer()));
+    let (world, diary) = (World::paused(), Diary::default());
+    let simulator = || PushSimulator::new(app(diary.noting(secs(25)), world.impatient_layer()));
     let report = simulator().dead_letter_after(12).publish(order("m-1", "po-1")).run().await;
     assert_eq!(report.dead_letters.len(), 1, "although its handler succeeds: {report}");
     assert!(report.dead_letters[0].at < secs(11), "{report}");
@@ -42,7 +43,7 @@ async fn without_a_retry_policy_slow_work_is_dead_lettered() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_sees_the_history_of_its_failures() {
-    let (world, diary) = (World::new(), Diary::default());
+    let (world, diary) = (World::paused(), Diary::default());
     let noted = diary.clone();
     let handler = post(async move |lease: Lease| {
         noted.note(format!("{:?}", lease.history()));
@@ -52,7 +53,7 @@ async fn a_retry_sees_the_history_of_its_failures() {
             StatusCode::BAD_GATEWAY
         }
     });
-    let mut simulator = PushSimulator::new(app(handler, world.layer()))
+    let mut simulator = PushSimulator::new(app(handler, world.impatient_layer()))
         .retry_policy(secs(10), secs(600))
         .dead_letter_after(5);
     let report = simulator.publish(order("m-1", "po-1")).run().await;
@@ -63,7 +64,7 @@ async fn a_retry_sees_the_history_of_its_failures() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_holder_cannot_change_the_record() {
-    let (world, diary) = (World::new(), Diary::default());
+    let (world, diary) = (World::paused(), Diary::default());
     let noted = diary.clone();
     let handler = post(async move |lease: Lease| {
         let history = lease.history();
@@ -91,7 +92,7 @@ async fn a_replaced_holder_cannot_change_the_record() {
     let busy = Some(Outcome::InProgress);
     assert_eq!(outcomes(&report, "m-1"), [None, busy, busy, Some(Outcome::Ran)], "{report}");
     assert_eq!(sent(&report, "m-1"), [0, 20, 40, 80].map(secs));
-    let done = world.record("m-1").await.unwrap();
+    let done = world.record(("orders", "m-1")).await.unwrap();
     assert_eq!((done.state, done.runs), (State::Done, 1), "one run before the one that is recorded");
 
     simulator.run_for(secs(60)).await;
@@ -103,7 +104,7 @@ async fn a_replaced_holder_cannot_change_the_record() {
     );
     let ids: Vec<_> = diary[..2].iter().map(|line| line.rsplit(' ').next().unwrap()).collect();
     assert_eq!(ids[0], ids[1], "the vendor can drop the repeat");
-    let after = world.record("m-1").await.unwrap();
+    let after = world.record(("orders", "m-1")).await.unwrap();
     assert_eq!((after.state, after.fence, after.token), (State::Done, done.fence, done.token));
 }
 
@@ -111,7 +112,7 @@ async fn a_replaced_holder_cannot_change_the_record() {
 async fn queue(messages: usize, work: Duration, backoff: RangeInclusive<f64>, seed: u64) {
     // Seeds the jitter of the layer's waits.
     pushonce_core::random::seed(seed);
-    let world = World::new();
+    let world = World::paused();
     let busy = Arc::new(AtomicUsize::new(0));
     let (alone, ran) = (busy.clone(), Diary::default());
     let noted = ran.clone();
@@ -122,7 +123,7 @@ async fn queue(messages: usize, work: Duration, backoff: RangeInclusive<f64>, se
         noted.note(delivery.message_id().unwrap());
     });
     let mut simulator =
-        PushSimulator::new(app(handler, world.layer().wait(secs(5)).serialize(attribute("po_id"))))
+        PushSimulator::new(app(handler, world.impatient_layer().wait(secs(5)).serialize(attribute("po_id"))))
             .sizing(&Sizing::default())
             .backoff_factor(backoff)
             .seed(seed);
@@ -151,9 +152,9 @@ async fn none_of_a_hundred_messages_for_one_entity_is_dead_lettered() {
 
 #[tokio::test(start_paused = true)]
 async fn a_message_without_a_key_runs_only_if_allowed() {
-    let (world, diary) = (World::new(), Diary::default());
+    let (world, diary) = (World::paused(), Diary::default());
     let bare = || Push::json(&serde_json::json!({ "po": "1" })).id("m-1").unwrapped_without_metadata();
-    let allowed = app(diary.noting(Duration::ZERO), world.layer().allow_unguarded());
+    let allowed = app(diary.noting(Duration::ZERO), world.impatient_layer().allow_unguarded());
     let mut simulator = PushSimulator::new(allowed)
         .retry_policy(secs(10), secs(600))
         .faults(move |_, attempt| (attempt < 3).then_some(PushFault::LostAnswer));
@@ -161,7 +162,7 @@ async fn a_message_without_a_key_runs_only_if_allowed() {
     assert_eq!(outcomes(&report, "m-1"), [Some(Outcome::Unguarded); 3], "{report}");
     assert_eq!(diary.count("none"), 3, "nothing remembers that it ran");
 
-    let strict = app(answering(&[200]), world.layer());
+    let strict = app(Runs::default().answering(&[200]), world.impatient_layer());
     let report = PushSimulator::new(strict).dead_letter_after(5).publish(bare()).run().await;
     assert_eq!(outcomes(&report, "m-1"), [Some(Outcome::Unkeyed); 5], "{report}");
     assert_eq!(report.dead_letters.len(), 1);

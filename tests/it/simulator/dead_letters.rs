@@ -5,19 +5,20 @@ use axum::routing::post;
 use pushonce::{Ack, Delivery, Outcome, attribute};
 use pushonce_testing::{PushFault, PushSimulator};
 
-use crate::simulator::fixture::{Diary, World, answering, app, order, outcomes, secs};
+use crate::fixture::{Runs, World, app};
+use crate::simulator::fixture::{Diary, order, outcomes, secs};
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_message_is_dead_lettered_after_its_attempts() {
     for attempts in [1, 5, 12, 100] {
-        let (world, diary) = (World::new(), Diary::default());
+        let (world, diary) = (World::paused(), Diary::default());
         let noted = diary.clone();
         let handler = post(async move |delivery: Delivery| {
             let id = delivery.message_id().unwrap().to_owned();
             noted.note(id.clone());
             if id == "poison" { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK }
         });
-        let mut simulator = PushSimulator::new(app(handler, world.layer()))
+        let mut simulator = PushSimulator::new(app(handler, world.impatient_layer()))
             .retry_policy(secs(10), secs(600))
             .dead_letter_after(attempts);
         for id in ["m-1", "poison", "m-2"] {
@@ -34,8 +35,8 @@ async fn a_failing_message_is_dead_lettered_after_its_attempts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_names_its_source() {
-    let world = World::new();
-    let mut source = PushSimulator::new(app(answering(&[500]), world.layer()))
+    let world = World::paused();
+    let mut source = PushSimulator::new(app(Runs::default().answering(&[500]), world.impatient_layer()))
         .subscription("projects/kestrel-orders-demo/subscriptions/orders-push")
         .retry_policy(secs(10), secs(600))
         .dead_letter_after(10);
@@ -57,7 +58,7 @@ async fn a_dead_letter_names_its_source() {
         noted.note(delivery.subscription().unwrap());
         Ack
     });
-    let dead_letters = app(handler, world.layer());
+    let dead_letters = app(handler, world.impatient_layer());
     let mut receiver = PushSimulator::new(dead_letters)
         .subscription("projects/kestrel-orders-demo/subscriptions/orders-dlq-push");
     let received = receiver.publish(letter.push.clone()).run().await;
@@ -86,8 +87,10 @@ async fn a_dead_letter_names_its_source() {
 #[tokio::test(start_paused = true)]
 async fn a_business_key_skips_a_redriven_dead_letter() {
     for (by_order, runs) in [(false, 2), (true, 1)] {
-        let (world, diary) = (World::new(), Diary::default());
-        let layer = || if by_order { world.layer().key(attribute("po_id")) } else { world.layer() };
+        let (world, diary) = (World::paused(), Diary::default());
+        let layer = || {
+            if by_order { world.impatient_layer().key(attribute("po_id")) } else { world.impatient_layer() }
+        };
         // The work is done, but every answer is lost.
         let mut source = PushSimulator::new(app(diary.noting(secs(0)), layer()))
             .retry_policy(secs(10), secs(600))

@@ -17,7 +17,8 @@ use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{PushFault, PushSimulator};
 use tower::{ServiceExt as _, service_fn};
 
-use crate::simulator::fixture::{World, app, order, secs};
+use crate::fixture::{World, app};
+use crate::simulator::fixture::{order, secs};
 
 struct Choice {
     lease: Duration,
@@ -32,7 +33,7 @@ impl Choice {
     /// The holder of the first delivery crashes. Returns when the message ran again, and how many attempts that cost.
     /// `None` if the sender gave up.
     async fn crash(&self, pauses: Option<[u64; 4]>) -> Option<(Duration, usize)> {
-        let world = World::new();
+        let world = World::paused();
         // A crashed instance renews and completes nothing.
         let cut_off = Chaos::new(world.store.clone());
         for call in [On::Renew, On::Complete, On::Release] {
@@ -59,7 +60,7 @@ impl Choice {
 
     /// Returns how many of twenty runs, of two to ten minutes, were repeated after an outage of the store.
     async fn repeated(&self, outage: Duration) -> u32 {
-        let world = World::new();
+        let world = World::paused();
         let chaos = Chaos::new(world.store.clone());
         let runs = Arc::new(AtomicU32::new(0));
         let counted = runs.clone();

@@ -15,11 +15,12 @@ use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{PushFault, PushSimulator, SimulationReport};
 use tower::ServiceExt as _;
 
-use crate::simulator::fixture::{World, app, order, outcomes, secs};
+use crate::fixture::{World, app};
+use crate::simulator::fixture::{order, outcomes, secs};
 
 /// Sends an event to an instance that crashes after this time, and then to another instance with these settings.
 async fn crash_after(time: Duration, set: impl Fn(IdempotentLayer) -> IdempotentLayer) -> SimulationReport {
-    let world = World::new();
+    let world = World::paused();
     let dying = Chaos::new(world.store.clone());
     let layer = |store: Store| IdempotentLayer::new("orders", store);
     let first = app(post(pending::<Ack>), layer(world.behind(&dying)));

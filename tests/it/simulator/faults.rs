@@ -5,12 +5,13 @@ use std::time::Duration;
 use pushonce::Outcome;
 use pushonce_testing::{Ending, PushFault, PushSimulator, SimulationReport};
 
-use crate::simulator::fixture::{Diary, World, app, bare, endings, order, outcomes, secs, sent};
+use crate::fixture::{World, app};
+use crate::simulator::fixture::{Diary, bare, endings, order, outcomes, secs, sent};
 
 /// Delivers one message whose first delivery has a fault. The handler takes a second.
 async fn first(fault: PushFault) -> (SimulationReport, usize) {
-    let (world, diary) = (World::new(), Diary::default());
-    let mut simulator = PushSimulator::new(app(diary.noting(secs(1)), world.layer()))
+    let (world, diary) = (World::paused(), Diary::default());
+    let mut simulator = PushSimulator::new(app(diary.noting(secs(1)), world.impatient_layer()))
         .retry_policy(secs(10), secs(600))
         .dead_letter_after(5)
         .faults(move |id, attempt| (id == "m-1" && attempt == 1).then_some(fault));
@@ -73,8 +74,8 @@ async fn after_a_lost_ack_the_redelivery_is_a_duplicate() {
 #[tokio::test(start_paused = true)]
 async fn every_message_runs_once_despite_all_faults() {
     for seed in 0..10 {
-        let (world, diary) = (World::new(), Diary::default());
-        let mut simulator = PushSimulator::new(app(diary.noting(secs(7)), world.layer()))
+        let (world, diary) = (World::paused(), Diary::default());
+        let mut simulator = PushSimulator::new(app(diary.noting(secs(7)), world.impatient_layer()))
             .retry_policy(secs(10), secs(600))
             .backoff_factor(0.5..=1.5)
             .reordering(secs(60))

@@ -1,53 +1,30 @@
-//! Shared by the tests: a store on tokio's clock, and handlers that keep a diary.
+//! What the tests of the simulator add to the fixture.
 
 use pushonce::Store;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::StatusCode;
 use axum::routing::{MethodRouter, post};
-use pushonce::store::{Memory, Record};
-use pushonce::{Delivery, IdempotentLayer, IntoKey, Outcome};
-use pushonce_testing::{Chaos, Ending, Push, PushSimulator, SimulationReport, TokioClock};
+use pushonce::{Delivery, IdempotentLayer, Outcome};
+use pushonce_testing::{Chaos, Ending, Push, PushSimulator, SimulationReport};
+
+use crate::fixture::{Runs, World};
 
 pub(crate) const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// The memory store on tokio's clock.
-#[derive(Clone)]
-pub(crate) struct World {
-    pub(crate) clock: Arc<TokioClock>,
-    pub(crate) store: Store,
-}
-
 impl World {
-    pub(crate) fn new() -> Self {
-        let clock = Arc::new(TokioClock::new());
-        Self { store: Store::new(Memory::with_clock(clock.clone())).with_clock(clock.clone()), clock }
-    }
-
     /// The same store behind `chaos`.
     pub(crate) fn behind(&self, chaos: &Arc<Chaos>) -> Store {
-        Store::from(chaos).with_clock(self.clock.clone())
+        Store::from(chaos).with_clock(self.store.clock().clone())
     }
 
     /// The layer of the consumer `orders`. A second copy does not wait, so that the times are round numbers.
-    pub(crate) fn layer(&self) -> IdempotentLayer {
-        IdempotentLayer::new("orders", self.store.clone()).wait(Duration::ZERO)
+    pub(crate) fn impatient_layer(&self) -> IdempotentLayer {
+        self.layer().wait(Duration::ZERO)
     }
-
-    pub(crate) async fn record(&self, text: &str) -> Option<Record> {
-        let key = ("orders", text).into_key().unwrap();
-        self.store.read(&key).await.unwrap().map(|stored| stored.record)
-    }
-}
-
-/// A route under a layer.
-pub(crate) fn app(route: MethodRouter, layer: IdempotentLayer) -> Router {
-    Router::new().route("/", route.layer(layer))
 }
 
 /// Notes of the handlers, in order.
@@ -78,19 +55,9 @@ impl Diary {
     }
 }
 
-/// A handler that answers these statuses in turn, and then repeats the last.
-pub(crate) fn answering(statuses: &[u16]) -> MethodRouter {
-    let (runs, statuses) = (AtomicU32::new(0), statuses.to_vec());
-    let runs = Arc::new(runs);
-    post(async move || {
-        let at = (runs.fetch_add(1, Ordering::SeqCst) as usize).min(statuses.len() - 1);
-        StatusCode::from_u16(statuses[at]).unwrap()
-    })
-}
-
 /// A simulator for a service without the layer that answers these statuses in turn.
 pub(crate) fn bare(statuses: &[u16]) -> PushSimulator<Router> {
-    PushSimulator::new(Router::new().route("/", answering(statuses)))
+    PushSimulator::new(Router::new().route("/", Runs::default().answering(statuses)))
 }
 
 /// A message with this id and order number.

@@ -9,19 +9,21 @@ use axum::routing::post;
 use pushonce::sizing::Sizing;
 use pushonce_testing::{PushFault, PushSimulator, SimulationReport};
 
+use crate::fixture::{World, app};
 use crate::simulator::cases::cases;
-use crate::simulator::fixture::{World, app, order, secs};
+use crate::simulator::fixture::{order, secs};
 
 /// Delivers a message whose handler never ends the first time, fails the second time and then succeeds.
 /// Pub/Sub hangs up on the first delivery after `patience`.
 async fn hung(sizing: Sizing, patience: Duration, backoff: f64) -> SimulationReport {
-    let (world, runs) = (World::new(), Arc::new(AtomicU32::new(0)));
+    let (world, runs) = (World::paused(), Arc::new(AtomicU32::new(0)));
     let handler = post(async move || match runs.fetch_add(1, Ordering::SeqCst) {
         0 => std::future::pending().await,
         1 => StatusCode::BAD_GATEWAY,
         _ => StatusCode::OK,
     });
-    let layer = world.layer().lease(sizing.lease).time_limit(sizing.time_limit).wait(Duration::ZERO);
+    let layer =
+        world.impatient_layer().lease(sizing.lease).time_limit(sizing.time_limit).wait(Duration::ZERO);
     PushSimulator::new(app(handler, layer))
         .sizing(&sizing)
         .backoff_factor(backoff..=backoff)

@@ -7,7 +7,8 @@ use axum::routing::post;
 use pushonce::{Delivery, History, Lease, Outcome};
 use pushonce_testing::{Ending, Push, PushFault, PushSimulator, SimulationReport};
 
-use crate::simulator::fixture::{Diary, World, app, bare, endings, order, outcomes, secs, sent};
+use crate::fixture::{World, app};
+use crate::simulator::fixture::{Diary, bare, endings, order, outcomes, secs, sent};
 
 fn keyed(id: &str, key: &str) -> Push {
     order(id, key).ordering_key(key)
@@ -38,9 +39,11 @@ async fn without_ordering_a_key_has_no_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn one_message_of_a_key_is_outstanding_at_a_time() {
-    let (world, diary) = (World::new(), Diary::default());
-    let mut simulator =
-        PushSimulator::new(app(diary.noting(secs(2)), world.layer())).ordered().reordering(secs(60)).seed(5);
+    let (world, diary) = (World::paused(), Diary::default());
+    let mut simulator = PushSimulator::new(app(diary.noting(secs(2)), world.impatient_layer()))
+        .ordered()
+        .reordering(secs(60))
+        .seed(5);
     for number in 0..5 {
         simulator.publish(keyed(&format!("a-{number}"), "a"));
     }
@@ -54,8 +57,9 @@ async fn one_message_of_a_key_is_outstanding_at_a_time() {
 #[tokio::test(start_paused = true)]
 async fn a_redelivery_repeats_the_later_messages_of_its_key() {
     let lost = |id: &str, attempt| (id == "a-1" && attempt == 1).then_some(PushFault::LostAck);
-    let (world, diary) = (World::new(), Diary::default());
-    let mut simulator = PushSimulator::new(app(diary.noting(secs(4)), world.layer())).ordered().faults(lost);
+    let (world, diary) = (World::paused(), Diary::default());
+    let mut simulator =
+        PushSimulator::new(app(diary.noting(secs(4)), world.impatient_layer())).ordered().faults(lost);
     for id in ["a-1", "a-2", "a-3"] {
         simulator.publish(keyed(id, "a"));
     }
@@ -74,8 +78,9 @@ async fn a_redelivery_repeats_the_later_messages_of_its_key() {
 #[tokio::test(start_paused = true)]
 async fn a_twin_keeps_its_key_waiting_until_both_are_answered() {
     let twin = |id: &str, attempt| (id == "a-1" && attempt == 1).then_some(PushFault::Twin);
-    let (world, diary) = (World::new(), Diary::default());
-    let mut simulator = PushSimulator::new(app(diary.noting(secs(4)), world.layer())).ordered().faults(twin);
+    let (world, diary) = (World::paused(), Diary::default());
+    let mut simulator =
+        PushSimulator::new(app(diary.noting(secs(4)), world.impatient_layer())).ordered().faults(twin);
     let report = simulator.publish(keyed("a-1", "a")).publish(keyed("a-2", "a")).run().await;
     assert_eq!(endings(&report, "a-1"), [Ending::Acked, Ending::Nacked], "{report}");
     assert_eq!(
@@ -86,7 +91,7 @@ async fn a_twin_keeps_its_key_waiting_until_both_are_answered() {
 
 /// Each message fails twice, and some handlers take longer than the ack deadline.
 async fn effects(ordered: bool, seed: u64) -> (Vec<String>, SimulationReport) {
-    let (world, diary) = (World::new(), Diary::default());
+    let (world, diary) = (World::paused(), Diary::default());
     let noted = diary.clone();
     let handler = post(async move |lease: Lease, delivery: Delivery| {
         let runs = match lease.history() {
@@ -102,7 +107,7 @@ async fn effects(ordered: bool, seed: u64) -> (Vec<String>, SimulationReport) {
         noted.note(id);
         StatusCode::OK
     });
-    let mut simulator = PushSimulator::new(app(handler, world.layer()))
+    let mut simulator = PushSimulator::new(app(handler, world.impatient_layer()))
         .retry_policy(secs(1), secs(60))
         .backoff_factor(0.5..=1.5)
         .fault_rate(PushFault::LostAnswer, 0.1)
@@ -143,7 +148,7 @@ async fn effects_keep_their_order_despite_faults() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_unblocks_its_ordering_key() {
-    let (world, diary) = (World::new(), Diary::default());
+    let (world, diary) = (World::paused(), Diary::default());
     let noted = diary.clone();
     let handler = post(async move |delivery: Delivery| {
         let id = delivery.message_id().unwrap();
@@ -155,7 +160,7 @@ async fn a_dead_letter_unblocks_its_ordering_key() {
         );
         StatusCode::OK
     });
-    let service = app(handler, world.layer());
+    let service = app(handler, world.impatient_layer());
     let mut simulator =
         PushSimulator::new(service.clone()).ordered().retry_policy(secs(10), secs(600)).dead_letter_after(5);
     for id in ["a-1", "a-2", "a-3"] {

@@ -10,7 +10,8 @@ use axum::routing::post;
 use pushonce::sizing::Sizing;
 use pushonce_testing::{Ending, Push, PushFault, PushSimulator};
 
-use crate::simulator::fixture::{answering, bare, endings, secs, sent};
+use crate::fixture::Runs;
+use crate::simulator::fixture::{bare, endings, secs, sent};
 
 fn m(id: &str) -> Push {
     Push::empty().id(id)
@@ -202,13 +203,14 @@ async fn a_simulation_can_stop_and_go_on() {
 #[tokio::test(start_paused = true)]
 async fn a_seed_decides_the_whole_simulation() {
     async fn simulated(seed: u64) -> String {
-        let mut simulator =
-            PushSimulator::new(Router::new().route("/", answering(&[500, 200, 503, 204, 204])))
-                .retry_policy(secs(1), secs(60))
-                .backoff_factor(0.5..=1.5)
-                .reordering(secs(30))
-                .dead_letter_after(5)
-                .seed(seed);
+        let mut simulator = PushSimulator::new(
+            Router::new().route("/", Runs::default().answering(&[500, 200, 503, 204, 204])),
+        )
+        .retry_policy(secs(1), secs(60))
+        .backoff_factor(0.5..=1.5)
+        .reordering(secs(30))
+        .dead_letter_after(5)
+        .seed(seed);
         for fault in [
             PushFault::LostRequest,
             PushFault::LostAnswer,

@@ -12,7 +12,8 @@ use pushonce::store::Memory;
 use pushonce::{IdempotentLayer, Outcome, attribute};
 use pushonce_testing::{Attempt, Claims, KeyServer, PushSimulator, TokioClock};
 
-use crate::simulator::fixture::{Diary, app, order, outcomes, secs};
+use crate::fixture::app;
+use crate::simulator::fixture::{Diary, order, outcomes, secs};
 
 const AUDIENCE: &str = "https://orders.example.run.app";
 const PUSHER: &str = "pusher@project.iam.gserviceaccount.com";

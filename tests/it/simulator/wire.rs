@@ -10,7 +10,8 @@ use pushonce::{Delivery, Outcome};
 use pushonce_testing::{Push, PushSimulator, Spelling};
 use serde_json::{Value, json};
 
-use crate::simulator::fixture::{World, app, outcomes, secs};
+use crate::fixture::{World, app};
+use crate::simulator::fixture::{outcomes, secs};
 
 type Seen = Arc<Mutex<Vec<(HeaderMap, Bytes)>>>;
 
@@ -73,14 +74,15 @@ async fn without_a_dead_letter_policy_no_attempt_is_sent() {
 
 #[tokio::test(start_paused = true)]
 async fn the_layer_reads_every_shape_and_spelling() {
-    let world = World::new();
+    let world = World::paused();
     let route = post(async |delivery: Delivery| {
         assert_eq!((delivery.ordering_key(), delivery.attribute("origin")), (Some("k"), Some("Zürich")));
         assert!(delivery.publish_time().is_some());
         if delivery.attempt() < Some(2) { StatusCode::BAD_GATEWAY } else { StatusCode::OK }
     });
-    let mut simulator =
-        PushSimulator::new(app(route, world.layer())).retry_policy(secs(10), secs(600)).dead_letter_after(5);
+    let mut simulator = PushSimulator::new(app(route, world.impatient_layer()))
+        .retry_policy(secs(10), secs(600))
+        .dead_letter_after(5);
     let push = |id: &str| Push::json("x").id(id).ordering_key("k").attribute("origin", "Zürich");
     simulator.publish(push("both")).publish(push("camel").spelling(Spelling::Camel));
     simulator.publish(push("snake").spelling(Spelling::Snake)).publish(push("unwrapped").unwrapped());

@@ -4,11 +4,12 @@ use pushonce::store::record::{Ended, Progress, State};
 use pushonce::{History, RunError, Skip};
 use pushonce_testing::chaos::{Fault, On};
 
-use crate::verbs::fixture::{Log, Runs, World, begin, is_unavailable, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{Log, begin, is_unavailable, seconds, slow};
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_runs_once_and_then_returns_none() {
-    let world = World::new();
+    let world = World::paused();
     assert_eq!(world.at_most_once("k").run(async { Ok("mailed") }).await.unwrap(), Some("mailed"));
     assert_eq!(world.receipt("k").await.progress, Progress::Finished);
     let trips = world.chaos.take();
@@ -29,7 +30,7 @@ async fn failures_panics_and_timeouts_are_logged_as_lost() {
     ];
     for work in works {
         let (log, _guard) = Log::capture();
-        let (world, again) = (World::new(), Runs::default());
+        let (world, again) = (World::paused(), Runs::default());
         let guarded = world.at_most_once("k").time_limit(seconds(1));
         let failed = guarded.run(work()).await;
         assert!(matches!(failed, Err(RunError::Work(_))), "{failed:?}");
@@ -46,7 +47,7 @@ async fn failures_panics_and_timeouts_are_logged_as_lost() {
 #[tokio::test(start_paused = true)]
 async fn a_duplicate_of_finished_work_is_not_lost() {
     let (log, _guard) = Log::capture();
-    let world = World::new();
+    let world = World::paused();
     for _ in 0..2 {
         world.at_most_once("k").run(async { Ok(()) }).await.unwrap();
     }
@@ -55,7 +56,7 @@ async fn a_duplicate_of_finished_work_is_not_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn running_work_is_in_progress_and_not_lost() {
-    let (world, again) = (World::new(), Runs::default());
+    let (world, again) = (World::paused(), Runs::default());
     let work = slow(seconds(60));
     let first = begin(world.at_most_once("k").run(work)).await;
     let second = world.at_most_once("k").run(again.work()).await;
@@ -66,7 +67,7 @@ async fn running_work_is_in_progress_and_not_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_on_a_held_lock_is_in_progress() {
-    let (world, again) = (World::new(), Runs::default());
+    let (world, again) = (World::paused(), Runs::default());
     let work = slow(seconds(60));
     let first = begin(world.lock("k").run(work)).await;
     let held = world.at_most_once("k").run(again.work()).await;
@@ -77,7 +78,7 @@ async fn at_most_once_on_a_held_lock_is_in_progress() {
 
 #[tokio::test(start_paused = true)]
 async fn the_ttl_of_at_most_once_starts_at_the_claim() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let work = slow(seconds(40));
     world.at_most_once("k").ttl(seconds(60)).run(work).await.unwrap();
     tokio::time::sleep(seconds(19)).await;
@@ -88,7 +89,7 @@ async fn the_ttl_of_at_most_once_starts_at_the_claim() {
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_sees_the_history_of_a_lock() {
-    let world = World::new();
+    let world = World::paused();
     world.lock("k").run(async { Err::<(), _>("no".into()) }).await.unwrap_err();
     let work = |lease: pushonce::Lease| async move { Ok(lease.history()) };
     let history = world.at_most_once("k").run_with(work).await.unwrap();
@@ -103,7 +104,7 @@ async fn at_most_once_sees_the_history_of_a_lock() {
 #[tokio::test(start_paused = true)]
 async fn at_most_once_runs_after_a_lost_answer() {
     for fault in [Fault::LoseAnswer, Fault::LoseBefore, Fault::Late(seconds(1))] {
-        let (world, runs) = (World::new(), Runs::default());
+        let (world, runs) = (World::paused(), Runs::default());
         world.chaos.next(On::Claim, fault);
         assert_eq!(world.at_most_once("k").run(runs.work()).await.unwrap(), Some(()), "{fault:?}");
         tokio::time::sleep(seconds(10)).await;
@@ -114,7 +115,7 @@ async fn at_most_once_runs_after_a_lost_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unconfirmed_at_most_once_claim_is_undone() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     world.chaos.always(On::Claim, Fault::LoseAnswer);
     world.chaos.always(On::Read, Fault::Fail);
     world.chaos.always(On::Release, Fault::Fail);
@@ -135,10 +136,10 @@ async fn an_unconfirmed_at_most_once_claim_is_undone() {
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_is_never_uncertain() {
-    let (world, calls) = (World::new(), Runs::default());
+    let (world, calls) = (World::paused(), Runs::default());
     world.chaos.always(On::Complete, Fault::Fail);
     let hook = calls.clone();
-    let guarded = world.at_most_once("k").on_uncertain(move |_| hook.add());
+    let guarded = world.at_most_once("k").on_uncertain(move |_| _ = hook.add());
     assert_eq!(guarded.run(async { Ok("mailed") }).await.unwrap(), Some("mailed"));
     assert_eq!(calls.count(), 0);
     world.chaos.heal();

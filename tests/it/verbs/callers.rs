@@ -5,11 +5,12 @@ use pushonce::store::record::State;
 use pushonce_testing::chaos::{Fault, On};
 use tracing::Instrument as _;
 
-use crate::verbs::fixture::{Log, Runs, World, begin, hang_up, is_unavailable, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{Log, begin, hang_up, is_unavailable, seconds};
 
 #[tokio::test(start_paused = true)]
 async fn a_hang_up_does_not_stop_the_work() {
-    let (world, started, ended) = (World::new(), Runs::default(), Runs::default());
+    let (world, started, ended) = (World::paused(), Runs::default(), Runs::default());
     let work = {
         let (started, ended) = (started.clone(), ended.clone());
         async move {
@@ -28,7 +29,7 @@ async fn a_hang_up_does_not_stop_the_work() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_after_a_hang_up_is_released() {
-    let world = World::new();
+    let world = World::paused();
     let work = async {
         tokio::time::sleep(seconds(10)).await;
         Err::<(), _>("no".into())
@@ -40,7 +41,7 @@ async fn a_failure_after_a_hang_up_is_released() {
 #[tokio::test(start_paused = true)]
 async fn a_hang_up_during_the_claim_still_runs_the_work() {
     for fault in [Fault::Stall(seconds(2)), Fault::LoseAnswer, Fault::LoseBefore, Fault::Late(seconds(2))] {
-        let world = World::new();
+        let world = World::paused();
         world.chaos.next(On::Claim, fault);
         hang_up(begin(world.lock("k").run(async { Ok(()) })).await).await;
         world.until("k", State::Done).await;
@@ -49,13 +50,13 @@ async fn a_hang_up_during_the_claim_still_runs_the_work() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_claim_is_undone_after_a_hang_up() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     world.chaos.always(On::Claim, Fault::LoseAnswer);
     world.chaos.always(On::Read, Fault::Fail);
     world.chaos.always(On::Release, Fault::LoseBefore);
     hang_up(begin(world.lock("k").lease(seconds(90)).run(runs.work())).await).await;
     tokio::time::sleep(seconds(40)).await;
-    assert_eq!(world.state("k").await, Some(State::Claimed));
+    assert_eq!(world.key_state("k").await, Some(State::Claimed));
     world.chaos.heal();
     world.until("k", State::Released).await;
     assert_eq!((runs.count(), world.record("k").await.unwrap().runs), (0, 0));
@@ -64,7 +65,7 @@ async fn an_unanswered_claim_is_undone_after_a_hang_up() {
 #[tokio::test(start_paused = true)]
 async fn an_uncertain_outcome_is_reported_after_a_hang_up() {
     let (log, _guard) = Log::capture();
-    let (world, calls) = (World::new(), Runs::default());
+    let (world, calls) = (World::paused(), Runs::default());
     world.chaos.always(On::Complete, Fault::Fail);
     let hook = calls.clone();
     let guarded = world.lock("k").on_uncertain(move |key| {
@@ -81,7 +82,7 @@ async fn an_uncertain_outcome_is_reported_after_a_hang_up() {
 #[tokio::test(start_paused = true)]
 async fn the_work_runs_in_the_span_of_its_caller() {
     let (_log, _guard) = Log::capture();
-    let world = World::new();
+    let world = World::paused();
     let span = tracing::info_span!("request");
     let inside =
         world.lock("k").run(async { Ok(tracing::Span::current().id()) }).instrument(span.clone()).await;
@@ -91,7 +92,7 @@ async fn the_work_runs_in_the_span_of_its_caller() {
 
 #[tokio::test(start_paused = true)]
 async fn the_undo_of_a_claim_ends_with_its_lease() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Swap, Fault::LoseBefore);
     assert!(is_unavailable(&world.lock("k").lease(seconds(60)).run(async { Ok(()) }).await));
     world.chaos.take();

@@ -3,7 +3,8 @@
 use pushonce::store::record::State;
 use pushonce::{History, RunError, Skip, TimedOut};
 
-use crate::verbs::fixture::{Runs, World, find, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{find, seconds, slow};
 
 /// Counts when it is dropped.
 struct Dropped(Runs);
@@ -16,7 +17,7 @@ impl Drop for Dropped {
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_stops_the_work_and_keeps_the_claim() {
-    let (world, dropped) = (World::new(), Runs::default());
+    let (world, dropped) = (World::paused(), Runs::default());
     let (began, held) = (tokio::time::Instant::now(), Dropped(dropped.clone()));
     let work = async move {
         let _held = held;
@@ -36,8 +37,8 @@ async fn a_timeout_stops_the_work_and_keeps_the_claim() {
 
 #[tokio::test(start_paused = true)]
 async fn work_that_succeeds_at_the_limit_is_recorded() {
-    let world = World::new();
+    let world = World::paused();
     let work = slow(seconds(10));
     world.lock("k").time_limit(seconds(10)).run(work).await.unwrap();
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }

@@ -7,13 +7,14 @@ use pushonce::{Guarded, Lock, RunError, Skip};
 use pushonce_testing::chaos::{Fault, On};
 use tokio::time::Instant;
 
-use crate::verbs::fixture::{Log, Runs, World, begin, is_unavailable, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{Log, begin, is_unavailable, seconds, slow};
 
 /// A lock, and the number of its calls of `on_uncertain`.
 fn watched(world: &World) -> (Guarded<Lock>, Runs) {
     let calls = Runs::default();
     let hook = calls.clone();
-    (world.lock("k").on_uncertain(move |_| hook.add()), calls)
+    (world.lock("k").on_uncertain(move |_| _ = hook.add()), calls)
 }
 
 #[tokio::test(start_paused = true)]
@@ -21,20 +22,20 @@ async fn a_completion_is_retried_before_the_answer() {
     for fault in
         [Fault::LoseBefore, Fault::LoseAnswer, Fault::Late(seconds(1)), Fault::Fail, Fault::Stall(seconds(2))]
     {
-        let world = World::new();
+        let world = World::paused();
         world.chaos.next(On::Complete, fault);
         let (guarded, calls) = watched(&world);
         guarded.run(async { Ok(()) }).await.unwrap();
-        assert_eq!((world.state("k").await, calls.count()), (Some(State::Done), 0), "{fault:?}");
+        assert_eq!((world.key_state("k").await, calls.count()), (Some(State::Done), 0), "{fault:?}");
         tokio::time::sleep(seconds(10)).await;
-        assert_eq!(world.state("k").await, Some(State::Done), "{fault:?}");
+        assert_eq!(world.key_state("k").await, Some(State::Done), "{fault:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_success_during_an_outage_is_recorded_later() {
     let (log, _guard) = Log::capture();
-    let (world, began) = (World::new(), Instant::now());
+    let (world, began) = (World::paused(), Instant::now());
     world.chaos.always(On::Complete, Fault::LoseBefore);
     let (guarded, calls) = watched(&world);
     assert_eq!(guarded.run(async { Ok("charged") }).await.unwrap(), "charged");
@@ -43,15 +44,15 @@ async fn a_success_during_an_outage_is_recorded_later() {
     let events = log.event("uncertain");
     assert!(events.len() == 1 && events[0].contains("ERROR") && events[0].contains(":k"), "{events:?}");
     tokio::time::sleep(seconds(300)).await;
-    assert_eq!(world.state("k").await, Some(State::Claimed));
+    assert_eq!(world.key_state("k").await, Some(State::Claimed));
     world.chaos.heal();
     tokio::time::sleep(seconds(31)).await;
-    assert_eq!((world.state("k").await, calls.count()), (Some(State::Done), 1));
+    assert_eq!((world.key_state("k").await, calls.count()), (Some(State::Done), 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pending_completion_blocks_a_rerun_in_its_process() {
-    let (world, again) = (World::new(), Runs::default());
+    let (world, again) = (World::paused(), Runs::default());
     world.chaos.always(On::Complete, Fault::LoseBefore);
     world.lock("k").lease(seconds(10)).run(async { Ok(()) }).await.unwrap();
     tokio::time::sleep(seconds(60)).await;
@@ -66,7 +67,7 @@ async fn a_pending_completion_blocks_a_rerun_in_its_process() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stored_completion_counts_before_its_holder_knows() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.next(On::Complete, Fault::Stall(seconds(2)));
     let holder = begin(world.lock("k").run(async { Ok(()) })).await;
     // The completion is stored, but the holder has no answer yet.
@@ -78,7 +79,7 @@ async fn a_stored_completion_counts_before_its_holder_knows() {
 
 #[tokio::test(start_paused = true)]
 async fn retries_slow_down_during_an_outage() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Complete, Fault::Fail);
     world.lock("k").run(async { Ok(()) }).await.unwrap();
     tokio::time::sleep(seconds(700)).await;
@@ -93,7 +94,7 @@ async fn retries_slow_down_during_an_outage() {
 async fn a_hanging_completion_blocks_a_rerun() {
     // The lease lapses during the first round of tries, or during the next one.
     for (lease, lapsed) in [(3, 4), (15, 17)] {
-        let (world, again) = (World::new(), Runs::default());
+        let (world, again) = (World::paused(), Runs::default());
         world.chaos.always(On::Complete, Fault::LoseBefore);
         world.chaos.always(On::Read, Fault::Stall(seconds(60)));
         let holder = begin(world.lock("k").lease(seconds(lease)).run(async { Ok(()) })).await;
@@ -109,7 +110,7 @@ async fn a_hanging_completion_blocks_a_rerun() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_can_wait_for_a_pending_completion() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Complete, Fault::LoseBefore);
     world.lock("k").run(async { Ok(()) }).await.unwrap();
     world.chaos.heal();
@@ -120,7 +121,7 @@ async fn a_run_can_wait_for_a_pending_completion() {
 #[tokio::test(start_paused = true)]
 async fn a_replaced_holder_cannot_complete_and_is_uncertain() {
     let (log, _guard) = Log::capture();
-    let world = World::new();
+    let world = World::paused();
     let (guarded, calls) = watched(&world);
     let work = slow(seconds(30));
     world.chaos.always(On::Renew, Fault::Fail);
@@ -142,7 +143,7 @@ async fn a_replaced_holder_cannot_complete_and_is_uncertain() {
 #[tokio::test(start_paused = true)]
 async fn a_release_that_comes_too_late_is_noted() {
     let (log, _guard) = Log::capture();
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Renew, Fault::Fail);
     let work = async {
         tokio::time::sleep(seconds(30)).await;
@@ -157,7 +158,7 @@ async fn a_release_that_comes_too_late_is_noted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_release_blocks_only_until_the_lease_lapses() {
-    let (world, again) = (World::new(), Runs::default());
+    let (world, again) = (World::paused(), Runs::default());
     world.chaos.always(On::Release, Fault::Fail);
     let failed = world.lock("k").lease(seconds(10)).run(async { Err::<(), _>("no".into()) }).await;
     assert!(matches!(failed, Err(RunError::Work(_))), "{failed:?}");
@@ -168,7 +169,7 @@ async fn a_failed_release_blocks_only_until_the_lease_lapses() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_holder_cannot_release() {
-    let world = World::new();
+    let world = World::paused();
     let zombie = async {
         tokio::time::sleep(seconds(30)).await;
         Err::<(), _>("no".into())
@@ -184,12 +185,12 @@ async fn a_replaced_holder_cannot_release() {
     assert!(matches!(zombie.await.unwrap(), Err(RunError::Work(_))));
     assert_eq!(world.record("k").await.unwrap(), record);
     heir.await.unwrap().unwrap();
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_release_is_retried_after_an_outage() {
-    let (world, began) = (World::new(), Instant::now());
+    let (world, began) = (World::paused(), Instant::now());
     world.chaos.always(On::Release, Fault::Fail);
     let failed = world.lock("k").run(async { Err::<(), _>("no".into()) }).await;
     assert!(matches!(failed, Err(RunError::Work(_))), "{failed:?}");
@@ -203,10 +204,10 @@ async fn a_release_is_retried_after_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_mutex_release_is_not_uncertain() {
     for fault in [Fault::LoseAnswer, Fault::LoseBefore] {
-        let (world, calls) = (World::new(), Runs::default());
+        let (world, calls) = (World::paused(), Runs::default());
         world.chaos.always(On::Release, fault);
         let hook = calls.clone();
-        world.mutex("k").on_uncertain(move |_| hook.add()).run(async { Ok(()) }).await.unwrap();
+        world.mutex("k").on_uncertain(move |_| _ = hook.add()).run(async { Ok(()) }).await.unwrap();
         assert_eq!(calls.count(), 0, "{fault:?}");
         world.chaos.heal();
         world.until("k", State::Released).await;

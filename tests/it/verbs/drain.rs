@@ -8,7 +8,8 @@ use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Fault, On};
 use tokio::time::Instant;
 
-use crate::verbs::fixture::{Log, Runs, SECOND, World, begin, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{Log, SECOND, begin, seconds, slow};
 
 fn is_shutdown<T>(result: &Result<T, RunError>) -> bool {
     matches!(result, Err(RunError::Shutdown(_)))
@@ -17,7 +18,7 @@ fn is_shutdown<T>(result: &Result<T, RunError>) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_drain_lets_work_finish_and_admits_no_more() {
     let _background = isolate_background();
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let work = slow(seconds(3));
     let caller = begin(world.lock("k").run(work)).await;
     let drained = begin(drain(seconds(8))).await;
@@ -28,26 +29,26 @@ async fn a_drain_lets_work_finish_and_admits_no_more() {
     assert_eq!(drained.await.unwrap(), Drained { cancelled: false, left: 0 });
     assert!(began.elapsed() < seconds(4), "{:?}", began.elapsed());
     caller.await.unwrap().unwrap();
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_stops_long_work_and_keeps_its_claim() {
     let _background = isolate_background();
-    let world = World::new();
+    let world = World::paused();
     let work = slow(seconds(60));
     let lapsing = begin(world.lock("lapsing").run(work)).await;
     let began = Instant::now();
     assert_eq!(drain(seconds(8)).await, Drained { cancelled: true, left: 0 });
     assert!(began.elapsed() <= seconds(8), "{:?}", began.elapsed());
     assert!(is_shutdown(&lapsing.await.unwrap()));
-    assert_eq!(world.state("lapsing").await, Some(State::Claimed));
+    assert_eq!(world.key_state("lapsing").await, Some(State::Claimed));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_refuses_waiting_runs_at_once() {
     let _background = isolate_background();
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let work = slow(seconds(3));
     let holder = begin(world.mutex("k").run(work)).await;
     let waiter = begin(world.mutex("k").wait(seconds(60)).run(runs.work())).await;
@@ -56,13 +57,13 @@ async fn a_drain_refuses_waiting_runs_at_once() {
     assert!(began.elapsed() <= Duration::from_millis(250), "{:?}", began.elapsed());
     assert_eq!(drained.await.unwrap(), Drained { cancelled: false, left: 0 });
     holder.await.unwrap().unwrap();
-    assert_eq!((runs.count(), world.state("k").await), (0, Some(State::Released)));
+    assert_eq!((runs.count(), world.key_state("k").await), (0, Some(State::Released)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_claim_during_a_drain_is_released_without_a_run() {
     let _background = isolate_background();
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     world.chaos.next(On::Claim, Fault::Stall(seconds(2)));
     let caller = begin(world.lock("k").run(runs.work())).await;
     assert_eq!(drain(seconds(8)).await, Drained { cancelled: false, left: 0 });
@@ -74,20 +75,20 @@ async fn a_claim_during_a_drain_is_released_without_a_run() {
 #[tokio::test(start_paused = true)]
 async fn a_drain_waits_for_pending_completions() {
     let _background = isolate_background();
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Complete, Fault::LoseBefore);
     world.lock("k").run(async { Ok(()) }).await.unwrap();
     let drained = begin(drain(seconds(8))).await;
     tokio::time::sleep(SECOND).await;
     world.chaos.heal();
     assert_eq!(drained.await.unwrap(), Drained { cancelled: false, left: 0 });
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_counts_completions_that_were_not_stored() {
     let _background = isolate_background();
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Complete, Fault::LoseBefore);
     world.lock("k").run(async { Ok(()) }).await.unwrap();
     let began = Instant::now();
@@ -98,19 +99,19 @@ async fn a_drain_counts_completions_that_were_not_stored() {
 #[tokio::test(start_paused = true)]
 async fn work_that_succeeds_at_cancellation_is_recorded() {
     let _background = isolate_background();
-    let world = World::new();
+    let world = World::paused();
     world.chaos.next(On::Complete, Fault::Fail);
     let just = slow(seconds(7));
     let caller = begin(world.lock("k").run(just)).await;
     let _ = drain(seconds(8)).await;
     caller.await.unwrap().unwrap();
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_at_most_once_work_is_logged_as_lost() {
     let _background = isolate_background();
-    let (world, (log, _guard)) = (World::new(), Log::capture());
+    let (world, (log, _guard)) = (World::paused(), Log::capture());
     let work = slow(seconds(60));
     let caller = begin(world.at_most_once("k").run(work)).await;
     let _ = drain(seconds(8)).await;

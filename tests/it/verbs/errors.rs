@@ -6,7 +6,8 @@ use pushonce::store::{BoxError, StoreError};
 use pushonce::{InvalidKey, Misuse, Panicked, RunError, Shutdown, Skip, lock};
 use pushonce_testing::chaos::{Fault, On};
 
-use crate::verbs::fixture::{SECOND, World, begin, find};
+use crate::fixture::World;
+use crate::verbs::fixture::{SECOND, begin, find};
 
 /// Wraps an error, as `anyhow` does with a context.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +33,7 @@ fn every_error_is_send_sync_and_static() {
 
 #[tokio::test(start_paused = true)]
 async fn every_variant_has_its_own_type_as_its_source() {
-    let world = World::new();
+    let world = World::paused();
     world.lock("done").run(async { Ok(()) }).await.unwrap();
     let error = boxed(world.lock("done").run(async { Ok(()) }).await.unwrap_err());
     assert!(matches!(find::<Skip>(&*error), Some(Skip::Duplicate { .. })), "{error:?}");
@@ -65,7 +66,7 @@ async fn every_variant_has_its_own_type_as_its_source() {
 
 #[tokio::test(start_paused = true)]
 async fn a_final_store_error_is_returned_at_once() {
-    let (world, began) = (World::new(), tokio::time::Instant::now());
+    let (world, began) = (World::paused(), tokio::time::Instant::now());
     world.chaos.always(On::Any, Fault::Refuse);
     let refused = world.lock("k").run(async { Ok(()) }).await;
     assert!(matches!(&refused, Err(RunError::Store(StoreError::Refused { .. }))), "{refused:?}");
@@ -83,7 +84,7 @@ async fn the_question_mark_accepts_any_error() {
     async fn of_its_own_type() -> Result<u8, std::num::ParseIntError> {
         "7".parse()
     }
-    let world = World::new();
+    let world = World::paused();
     let failed = world.lock("text").run(async { Ok(text()?) }).await.unwrap_err();
     assert_eq!(failed.source().unwrap().to_string(), "a text");
     let value = world.lock("number").run(async { Ok("1".parse::<u8>()? + portable()?) }).await.unwrap();
@@ -98,6 +99,6 @@ async fn the_question_mark_accepts_any_error() {
 
 #[test]
 fn debug_shows_key_and_settings_of_a_verb() {
-    let shown = format!("{:?}", World::new().lock(("orders", "po-1")).lease(77 * SECOND));
+    let shown = format!("{:?}", World::paused().lock(("orders", "po-1")).lease(77 * SECOND));
     assert!(shown.contains("po-1") && shown.contains("77s") && !shown.contains("Memory"), "{shown}");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use pushonce::{DeadLetter, Lease, Store, lock};
 use pushonce_testing::own::log::Log;
 
-use crate::layer::fixture::mentions;
+use crate::fixture::mentions;
 
 #[derive(Default)]
 struct Mailbox {

@@ -1,20 +1,16 @@
-//! Shared by the tests: a store with faults, a clock and a log.
+//! What the tests of the verbs add to the fixture.
 
-use pushonce::Store;
 use std::future::Future;
 use std::io::Write;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use pushonce::store::Backend;
 use pushonce::store::record::{Receipt, State};
-use pushonce::store::{Memory, Record};
-use pushonce::{AtMostOnce, Clock, Guarded, IntoKey, Lock, RunError, at_most_once, lock, mutex};
-use pushonce_testing::TokioClock;
-use pushonce_testing::chaos::Chaos;
+use pushonce::{AtMostOnce, Guarded, IntoKey, Lock, RunError, at_most_once, lock, mutex};
 use tracing::Dispatch;
 use tracing_subscriber::fmt::MakeWriter;
+
+use crate::fixture::{Runs, World};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,34 +18,7 @@ pub(crate) const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-pub(crate) struct World {
-    pub(crate) chaos: Arc<Chaos>,
-    pub(crate) store: Store,
-    pub(crate) memory: Arc<Memory>,
-}
-
 impl World {
-    /// A world on tokio's clock, which most tests pause.
-    pub(crate) fn new() -> Self {
-        Self::on(Arc::new(TokioClock::new()))
-    }
-
-    pub(crate) fn on(clock: Arc<dyn Clock>) -> Self {
-        let memory = Arc::new(Memory::with_clock(clock.clone()));
-        let chaos = Chaos::new(memory.clone());
-        Self { store: Store::from(&chaos).with_clock(clock), chaos, memory }
-    }
-
-    /// Another instance of the service, on the same records and without this one's faults.
-    pub(crate) fn other_instance(&self) -> Self {
-        let chaos = Chaos::new(self.memory.clone());
-        Self {
-            store: Store::from(&chaos).with_clock(self.store.clock().clone()),
-            chaos,
-            memory: self.memory.clone(),
-        }
-    }
-
     /// A `lock` that does not wait for a holder.
     pub(crate) fn lock(&self, key: impl IntoKey) -> Guarded<Lock> {
         lock(key, &self.store).wait(Duration::ZERO)
@@ -63,13 +32,7 @@ impl World {
         at_most_once(key, &self.store).wait(Duration::ZERO)
     }
 
-    /// The record of a key, read without the faults.
-    pub(crate) async fn record(&self, key: impl IntoKey) -> Option<Record> {
-        let key = key.into_key().unwrap();
-        self.memory.read(&key).await.unwrap().map(|stored| stored.record)
-    }
-
-    pub(crate) async fn state(&self, key: impl IntoKey) -> Option<State> {
+    pub(crate) async fn key_state(&self, key: impl IntoKey) -> Option<State> {
         self.record(key).await.map(|record| record.state)
     }
 
@@ -80,7 +43,7 @@ impl World {
     /// Waits until the key has this state, for ten minutes at most.
     pub(crate) async fn until(&self, key: &str, state: State) {
         let there = async {
-            while self.state(key).await != Some(state) {
+            while self.key_state(key).await != Some(state) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
@@ -90,19 +53,7 @@ impl World {
     }
 }
 
-/// Counts runs.
-#[derive(Clone, Default)]
-pub(crate) struct Runs(Arc<AtomicU32>);
-
 impl Runs {
-    pub(crate) fn count(&self) -> u32 {
-        self.0.load(Ordering::SeqCst)
-    }
-
-    pub(crate) fn add(&self) {
-        self.0.fetch_add(1, Ordering::SeqCst);
-    }
-
     /// Work that counts its run and succeeds.
     pub(crate) fn work(
         &self,

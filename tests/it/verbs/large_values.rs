@@ -11,7 +11,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
-use super::fixture::{Runs, SECOND, World, find, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{SECOND, find, seconds};
 
 const MIB: usize = 1024 * 1024;
 
@@ -48,7 +49,7 @@ async fn chunks(world: &World) -> Vec<(Key, Stored)> {
 
 #[tokio::test(start_paused = true)]
 async fn a_value_that_cannot_be_stored_leaves_its_step_done() {
-    let (worlds, runs) = ([World::new(), World::new()], Runs::default());
+    let (worlds, runs) = ([World::paused(), World::paused()], Runs::default());
     for _ in 0..2 {
         let error = fail_after(&worlds[0], &runs, 1, "x".repeat(MIB - 1)).await;
         assert!(
@@ -62,7 +63,7 @@ async fn a_value_that_cannot_be_stored_leaves_its_step_done() {
 
 #[tokio::test(start_paused = true)]
 async fn the_step_that_exceeds_the_total_is_done_too() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     for _ in 0..2 {
         let error = fail_after(&world, &runs, 17, "x".repeat(1_000_000)).await;
         assert!(matches!(find(&error), Some(StepError::TooLarge { name, .. }) if name == "16"), "{error:?}");
@@ -72,7 +73,7 @@ async fn the_step_that_exceeds_the_total_is_done_too() {
 
 #[tokio::test(start_paused = true)]
 async fn one_step_too_many_is_rejected_before_it_runs() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     for _ in 0..2 {
         let error = fail_after(&world, &runs, 10_001, ()).await;
         assert!(matches!(find(&error), Some(StepError::TooMany { name }) if name == "10000"), "{error:?}");
@@ -83,7 +84,7 @@ async fn one_step_too_many_is_rejected_before_it_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_chunk_is_an_error_and_repeats_nothing() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     fail_after(&world, &runs, 1, "x".repeat(100_000)).await;
     world.memory.forget(&chunks(&world).await[0].0);
     let error = fail_after(&world, &runs, 1, String::new()).await;
@@ -93,7 +94,7 @@ async fn a_missing_chunk_is_an_error_and_repeats_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn an_inspected_record_has_all_steps_that_fit() {
-    let world = World::new();
+    let world = World::paused();
     fail_after(&world, &Runs::default(), 1_000, ()).await;
     let inspected = world.store.inspect(&"k".into_key().unwrap()).await.unwrap().unwrap();
     assert_eq!(inspected.record.steps().unwrap().len(), 1_000);
@@ -101,7 +102,7 @@ async fn an_inspected_record_has_all_steps_that_fit() {
 
 #[tokio::test(start_paused = true)]
 async fn chunks_outlive_a_key_that_keeps_failing_and_are_blanked_by_its_success() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     fail_after(&world, &runs, 1, "x".repeat(100_000)).await;
     for _ in 0..5 {
         sleep(seconds(6 * 86_400)).await;
@@ -117,7 +118,7 @@ async fn chunks_outlive_a_key_that_keeps_failing_and_are_blanked_by_its_success(
 
 #[tokio::test(start_paused = true)]
 async fn a_large_value_is_stored_with_the_release_after_an_outage() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     world.chaos.next(On::Swap, Fault::Stall(SECOND));
     world.chaos.always(On::Swap, Fault::Fail);
     let error = fail_after(&world, &runs, 1, "x".repeat(100_000)).await;
@@ -131,7 +132,7 @@ async fn a_large_value_is_stored_with_the_release_after_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn a_result_that_could_not_be_read_back_is_rejected() {
     let nested = |levels| (0..levels).fold(serde_json::json!(1), |inner, _| serde_json::json!([inner]));
-    let world = World::new();
+    let world = World::paused();
     let work = move |lease: Lease| async move {
         let error = lease.set_result(nested(121)).unwrap_err();
         assert!(matches!(error.downcast_ref(), Some(StepError::ResultTooDeep)));
@@ -145,7 +146,7 @@ async fn a_result_that_could_not_be_read_back_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn no_step_begins_while_many_values_wait_for_the_store() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let value = "x".repeat(1_000_000);
     let run = async |key: usize| {
         let (runs, value) = (runs.clone(), value.clone());

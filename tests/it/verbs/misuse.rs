@@ -6,7 +6,8 @@ use pushonce::store::record::State;
 use pushonce::store::record::Verb;
 use pushonce::{InvalidKey, Misuse, RunError, lock, mutex};
 
-use crate::verbs::fixture::{Runs, World, begin, find, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{begin, find, seconds};
 
 fn wrong_verb<T: std::fmt::Debug>(result: Result<T, RunError>) -> (Verb, Verb) {
     match result {
@@ -17,7 +18,7 @@ fn wrong_verb<T: std::fmt::Debug>(result: Result<T, RunError>) -> (Verb, Verb) {
 
 #[tokio::test(start_paused = true)]
 async fn a_mutex_on_a_live_lock_is_misuse() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     let holder = begin(world.lock("k").ttl(seconds(60)).run(async move { Ok(released.await?) })).await;
     assert_eq!(wrong_verb(world.mutex("k").run(runs.work()).await), (Verb::Lock, Verb::Mutex));
@@ -37,7 +38,7 @@ async fn a_mutex_on_a_live_lock_is_misuse() {
 
 #[tokio::test(start_paused = true)]
 async fn other_verbs_on_a_held_mutex_are_misuse() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     let holder = begin(world.mutex("k").run(async move { Ok(released.await?) })).await;
     assert_eq!(wrong_verb(world.lock("k").run(runs.work()).await), (Verb::Mutex, Verb::Lock));
@@ -45,12 +46,12 @@ async fn other_verbs_on_a_held_mutex_are_misuse() {
     release.send(()).unwrap();
     holder.await.unwrap().unwrap();
     world.lock("k").run(runs.work()).await.unwrap();
-    assert_eq!((runs.count(), world.state("k").await), (1, Some(State::Done)));
+    assert_eq!((runs.count(), world.key_state("k").await), (1, Some(State::Done)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_mutex_on_a_lapsed_lock_runs() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let holder = world.lock("k").lease(seconds(10)).time_limit(seconds(1));
     holder.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
     wrong_verb(world.mutex("k").run(runs.work()).await);
@@ -61,19 +62,19 @@ async fn a_mutex_on_a_lapsed_lock_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn taking_a_key_inside_its_own_work_is_misuse() {
-    let world = World::new();
+    let world = World::paused();
     let (store, began) = (world.store.clone(), tokio::time::Instant::now());
     let inner = async move { Ok(mutex("k", &store).run(async { Ok(()) }).await?) };
     let outer = world.mutex("k").run(inner).await.unwrap_err();
     assert!(matches!(outer, RunError::Work(_)), "{outer:?}");
     assert!(matches!(find::<Misuse>(&outer), Some(Misuse::Reentrant { .. })), "{outer:?}");
     assert_eq!(began.elapsed(), seconds(0));
-    assert_eq!(world.state("k").await, Some(State::Released));
+    assert_eq!(world.key_state("k").await, Some(State::Released));
 }
 
 #[tokio::test(start_paused = true)]
 async fn taking_a_key_two_levels_below_is_misuse() {
-    let world = World::new();
+    let world = World::paused();
     let store = world.store.clone();
     let innermost = {
         let store = store.clone();
@@ -86,7 +87,7 @@ async fn taking_a_key_two_levels_below_is_misuse() {
 
 #[tokio::test(start_paused = true)]
 async fn the_same_key_on_another_store_is_another_key() {
-    let world = World::new();
+    let world = World::paused();
     let other: Store = Store::memory();
     let inner = async move { Ok(lock("k", &other).run(async { Ok("both") }).await?) };
     assert_eq!(world.lock("k").run(inner).await.unwrap(), "both");
@@ -95,7 +96,7 @@ async fn the_same_key_on_another_store_is_another_key() {
 #[tokio::test(start_paused = true)]
 async fn invalid_settings_are_refused_before_the_claim() {
     use std::time::Duration;
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     for bad in [Duration::ZERO, Duration::from_nanos(1), Duration::MAX] {
         for (setting, guarded) in [
             ("lease", world.lock("k").lease(bad)),
@@ -119,7 +120,7 @@ async fn invalid_settings_are_refused_before_the_claim() {
 
 #[tokio::test(start_paused = true)]
 async fn a_blank_key_is_refused_before_the_claim() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let refused = world.lock(("orders", " ")).run(runs.work()).await;
     assert!(matches!(refused, Err(RunError::Key(InvalidKey::Blank { .. }))), "{refused:?}");
     assert_eq!((runs.count(), world.chaos.trips().swaps), (0, 0));
@@ -128,7 +129,7 @@ async fn a_blank_key_is_refused_before_the_claim() {
 #[tokio::test(start_paused = true)]
 async fn settings_range_from_a_millisecond_to_a_century() {
     use std::time::Duration;
-    let (world, work) = (World::new(), || async { Ok(()) });
+    let (world, work) = (World::paused(), || async { Ok(()) });
     let (shortest, longest) = (Duration::from_millis(1), seconds(100 * 366 * 24 * 60 * 60));
     let least = Duration::from_nanos(1);
     for (at, (limit, beyond)) in
@@ -156,7 +157,7 @@ async fn settings_range_from_a_millisecond_to_a_century() {
 
 #[tokio::test(start_paused = true)]
 async fn one_step_name_in_a_loop_is_logged_once() {
-    let (world, (log, _guard)) = (World::new(), super::fixture::Log::capture());
+    let (world, (log, _guard)) = (World::paused(), super::fixture::Log::capture());
     // A replay in a later run is no reuse.
     for (rounds, warnings) in [(1, 0), (1, 0), (3, 1)] {
         let ran = world.lock("k").run_with(move |lease| async move {
@@ -176,7 +177,7 @@ fn work_that_is_dropped_with_its_runtime_is_logged() {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let world = World::new();
+        let world = World::paused();
         world.lock("ends").run(async { Ok(()) }).await.unwrap();
         super::fixture::begin(world.lock("runs").run(std::future::pending::<Result<(), _>>())).await;
     });

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use pushonce::History;
 use pushonce::store::record::{Ended, State};
 
-use crate::verbs::fixture::{Runs, SECOND, World, begin, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{SECOND, begin, seconds};
 
 #[tokio::test(start_paused = true)]
 async fn a_mutex_runs_one_at_a_time_and_drops_none() {
-    let (world, inside, runs) = (World::new(), Arc::new(AtomicU32::new(0)), Runs::default());
+    let (world, inside, runs) = (World::paused(), Arc::new(AtomicU32::new(0)), Runs::default());
     let mut callers = Vec::new();
     for _ in 0..5 {
         let (inside, runs) = (inside.clone(), runs.clone());
@@ -31,7 +32,7 @@ async fn a_mutex_runs_one_at_a_time_and_drops_none() {
 
 #[tokio::test(start_paused = true)]
 async fn a_success_clears_the_history_of_a_mutex() {
-    let world = World::new();
+    let world = World::paused();
     world.mutex("k").run(async { Err::<(), _>("no".into()) }).await.unwrap_err();
     let history = world.mutex("k").run_with(|lease| async move { Ok(lease.history()) }).await.unwrap();
     assert_eq!(history, History::Failed { runs: 1 });
@@ -43,7 +44,7 @@ async fn a_success_clears_the_history_of_a_mutex() {
 
 #[tokio::test(start_paused = true)]
 async fn the_fence_rises_with_every_claim() {
-    let world = World::new();
+    let world = World::paused();
     let mut last = 0;
     for _ in 0..4 {
         let fence = world.mutex("k").run_with(|lease| async move { Ok(lease.fence()) }).await.unwrap();

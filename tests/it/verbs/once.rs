@@ -7,12 +7,13 @@ use pushonce::store::record::{Progress, State};
 use pushonce::{History, RunError, Skip};
 use pushonce_testing::ManualClock;
 
-use crate::verbs::fixture::{Runs, World, begin, crash, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{begin, crash, seconds, slow};
 
 #[tokio::test(start_paused = true)]
 async fn a_recorded_key_is_skipped_until_its_ttl_has_passed() {
     // After the ttl a late redelivery runs again, so the default ttl is Pub/Sub's retention.
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     world.lock("k").ttl(seconds(60)).run(runs.work()).await.unwrap();
     tokio::time::sleep(seconds(59)).await;
     // The ttl in the record counts, not the one of the second run.
@@ -28,7 +29,7 @@ async fn a_recorded_key_is_skipped_until_its_ttl_has_passed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_first_message_costs_two_trips_and_a_duplicate_one() {
-    let world = World::new();
+    let world = World::paused();
     world.lock("k").run(async { Ok(()) }).await.unwrap();
     let first = world.chaos.take();
     assert_eq!((first.reads, first.swaps), (0, 2));
@@ -39,7 +40,7 @@ async fn a_first_message_costs_two_trips_and_a_duplicate_one() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_work_runs_again_with_its_history() {
-    let world = World::new();
+    let world = World::paused();
     for failures in 1..=2 {
         let failed = world.lock("k").run(async { Err::<(), _>("no".into()) }).await;
         assert!(matches!(failed, Err(RunError::Work(_))), "{failed:?}");
@@ -51,7 +52,7 @@ async fn failed_work_runs_again_with_its_history() {
 
 #[tokio::test(start_paused = true)]
 async fn a_concurrent_duplicate_is_in_progress() {
-    let world = World::new();
+    let world = World::paused();
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     let first = begin(world.lock("k").lease(seconds(60)).run(async move { Ok(released.await?) })).await;
     // After a third of the lease it was just renewed.
@@ -94,15 +95,15 @@ fn a_crashed_holder_is_replaced_when_its_lease_lapses() {
 
 #[tokio::test(start_paused = true)]
 async fn work_is_recorded_after_its_lease_if_not_replaced() {
-    let world = World::new();
+    let world = World::paused();
     let work = slow(seconds(30));
     world.lock("k").lease(seconds(10)).run(work).await.unwrap();
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_consumers_may_use_the_same_key_text() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     world.lock(("stock", "po-1")).run(runs.work()).await.unwrap();
     world.lock(("mail", "po-1")).run(runs.work()).await.unwrap();
     assert_eq!(runs.count(), 2);
@@ -116,13 +117,13 @@ async fn effect_id(world: &World, key: (&'static str, &'static str), name: &'sta
 #[tokio::test(start_paused = true)]
 async fn an_effect_id_differs_for_each_consumer_key_and_name() {
     let ids = [
-        effect_id(&World::new(), ("orders", "po-1"), "charge").await,
-        effect_id(&World::new(), ("orders", "po-1"), "mail").await,
-        effect_id(&World::new(), ("orders", "po-2"), "charge").await,
-        effect_id(&World::new(), ("stock", "po-1"), "charge").await,
-        effect_id(&World::new(), ("orders", "po-1c"), "harge").await,
-        effect_id(&World::new(), ("orders", "po-1"), "").await,
-        effect_id(&World::new(), ("orders", "ü".repeat(2000).leak()), "ü").await,
+        effect_id(&World::paused(), ("orders", "po-1"), "charge").await,
+        effect_id(&World::paused(), ("orders", "po-1"), "mail").await,
+        effect_id(&World::paused(), ("orders", "po-2"), "charge").await,
+        effect_id(&World::paused(), ("stock", "po-1"), "charge").await,
+        effect_id(&World::paused(), ("orders", "po-1c"), "harge").await,
+        effect_id(&World::paused(), ("orders", "po-1"), "").await,
+        effect_id(&World::paused(), ("orders", "ü".repeat(2000).leak()), "ü").await,
     ];
     assert!(ids.iter().all(|id| id.len() <= 64 && id.is_ascii()), "{ids:?}");
     assert_eq!(ids.iter().collect::<HashSet<_>>().len(), ids.len());
@@ -130,7 +131,7 @@ async fn an_effect_id_differs_for_each_consumer_key_and_name() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rerun_has_the_same_effect_id() {
-    let world = World::new();
+    let world = World::paused();
     let (sender, receiver) = std::sync::mpsc::channel();
     for _ in 0..2 {
         let sender = sender.clone();
@@ -145,7 +146,7 @@ async fn a_rerun_has_the_same_effect_id() {
     assert!(low < high);
     // This id must never change, or a deployment could cause a second charge.
     assert_eq!(
-        effect_id(&World::new(), ("orders", "po-1"), "charge").await,
+        effect_id(&World::paused(), ("orders", "po-1"), "charge").await,
         "27cfeab316e701ac7777a8cdd488e6c4ba36c6957d82705b920faef14d5a75c3"
     );
 }

@@ -1,20 +1,19 @@
 //! A store that is away for long, and instances that compete for a key.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use futures_util::future::join_all;
 use pushonce::store::record::State;
-use pushonce::store::{Backend, BoxFuture, Cached, Memory, Record, StoreError, Stored, Swap, Version};
-use pushonce::{Key, RunError, Skip, Store, lock, mutex};
+use pushonce::store::{Cached, StoreError};
+use pushonce::{RunError, Skip, Store, lock, mutex};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::faulty_store::FaultyStore;
 use tokio::time::sleep;
 
-use super::fixture::{Runs, SECOND, World, begin, is_unavailable, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{SECOND, begin, is_unavailable, seconds, slow};
 
 #[tokio::test(start_paused = true)]
 async fn pending_completions_are_flushed_when_the_store_is_back() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Complete, Fault::Fail);
     let keys: Vec<_> = (0..20).map(|n| n.to_string()).collect();
     let ran = join_all(keys.iter().map(|key| world.lock(key.as_str()).run(slow(SECOND)))).await;
@@ -24,25 +23,25 @@ async fn pending_completions_are_flushed_when_the_store_is_back() {
     world.chaos.heal();
     sleep(seconds(2)).await;
     for key in keys {
-        assert_eq!(world.state(key).await, Some(State::Done));
+        assert_eq!(world.key_state(key).await, Some(State::Done));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_instance_does_not_take_over_its_own_running_key() {
-    let (world, copies) = (World::new(), Runs::default());
+    let (world, copies) = (World::paused(), Runs::default());
     let running = begin(world.lock("k").run(slow(seconds(60)))).await;
     world.chaos.always(On::Renew, Fault::Fail);
     sleep(seconds(35)).await;
     let copy = world.lock("k").run(copies.work()).await;
     assert!(matches!(copy, Err(RunError::Skipped(Skip::InProgress { .. }))), "{copy:?}");
     running.await.unwrap().unwrap();
-    assert_eq!((copies.count(), world.state("k").await), (0, Some(State::Done)));
+    assert_eq!((copies.count(), world.key_state("k").await), (0, Some(State::Done)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_instance_does_not_starve_a_waiter_elsewhere() {
-    let world = World::new();
+    let world = World::paused();
     for _ in 0..2 {
         let store = world.store.clone();
         begin(async move {
@@ -57,7 +56,7 @@ async fn a_busy_instance_does_not_starve_a_waiter_elsewhere() {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_on_a_distant_store_is_not_rejected() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Any, Fault::Stall(SECOND / 10));
     let runs = (0..2_000).map(|n| tokio::spawn(world.lock(n.to_string()).run(slow(SECOND))));
     assert!(join_all(runs).await.into_iter().all(|ran| ran.unwrap().is_ok()));
@@ -65,7 +64,7 @@ async fn a_burst_on_a_distant_store_is_not_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn handles_of_one_backend_share_its_limit() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Any, Fault::Stall(seconds(60)));
     let runs: Vec<_> =
         (0..500).map(|n| tokio::spawn(lock(n.to_string(), &world.chaos).run(slow(SECOND)))).collect();
@@ -73,38 +72,17 @@ async fn handles_of_one_backend_share_its_limit() {
     assert_eq!(world.memory.len(), 32);
 }
 
-/// A fake that is away for its first check, misconfigured for its second, and then sound.
-#[derive(Debug, Default)]
-struct Late(Memory, AtomicU32);
-
-impl Backend for Late {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.0.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        self.0.swap(key, seen, next)
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(std::future::ready(match self.1.fetch_add(1, Ordering::SeqCst) {
-            0 => Err(StoreError::unavailable("away")),
-            1 => Err(StoreError::refused("autocommit is off")),
-            _ => Ok(()),
-        }))
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_store_that_was_away_at_startup_is_checked_before_its_first_claim() {
     for is_cached in [false, true] {
-        let (late, runs) = (Arc::new(Late::default()), Runs::default());
-        let store = Store::from(&late);
+        let (checks, runs) = (Runs::default(), Runs::default());
+        let counted = checks.clone();
+        let store = FaultyStore::over(Store::memory()).on_check(async move |()| match counted.add() {
+            0 => Err(StoreError::unavailable("away")),
+            1 => Err(StoreError::refused("autocommit is off")),
+            _ => Ok(()),
+        });
+        let store = store.build();
         store.ready().await.unwrap();
         let store = if is_cached { Store::new(Cached::new(store)) } else { store };
         let refused = lock("a", &store).run(runs.work()).await;
@@ -112,6 +90,6 @@ async fn a_store_that_was_away_at_startup_is_checked_before_its_first_claim() {
         for key in ["a", "b"] {
             lock(key, &store).run(runs.work()).await.unwrap();
         }
-        assert_eq!((runs.count(), late.1.load(Ordering::SeqCst)), (2, 3));
+        assert_eq!((runs.count(), checks.count()), (2, 3));
     }
 }

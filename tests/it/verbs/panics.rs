@@ -2,16 +2,14 @@
 
 use pushonce::Store;
 use std::panic::panic_any;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use pushonce::store::Backend;
 use pushonce::store::record::{Ended, State};
-use pushonce::store::{BoxFuture, Record, StoreError, Stored, Swap, Version};
-use pushonce::{History, Key, Panicked, RunError, lock};
+use pushonce::{History, Panicked, RunError, lock};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::faulty_store::FaultyStore;
 
-use crate::verbs::fixture::{Runs, World, begin, find, hang_up, is_unavailable, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{begin, find, hang_up, is_unavailable, seconds};
 
 /// Panics when it is dropped.
 #[derive(Debug)]
@@ -43,14 +41,14 @@ async fn released_as_unknown(world: &World, failed: Result<(), RunError>, said: 
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_releases_the_key_as_unknown() {
-    let world = World::new();
+    let world = World::paused();
     let failed = world.lock("k").run(async { panic!("no {}", "luck") }).await;
     released_as_unknown(&world, failed, "no luck").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_the_closure_releases_the_key() {
-    let world = World::new();
+    let world = World::paused();
     let failed = world
         .lock("k")
         .run_with(|lease| {
@@ -63,14 +61,14 @@ async fn a_panic_in_the_closure_releases_the_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_payload_may_panic_when_dropped() {
-    let world = World::new();
+    let world = World::paused();
     let failed = world.lock("k").run(async { panic_any(Bomb) }).await;
     released_as_unknown(&world, failed, "no message").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_work_may_panic_when_dropped() {
-    let world = World::new();
+    let world = World::paused();
     let work = async {
         let _bomb = Bomb;
         std::future::pending::<Result<(), _>>().await
@@ -83,7 +81,7 @@ async fn cancelled_work_may_panic_when_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unused_value_may_panic_when_dropped() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Complete, Fault::Fail);
     hang_up(begin(world.lock("k").run(async { Ok(Bomb) })).await).await;
     tokio::time::sleep(seconds(10)).await;
@@ -93,7 +91,7 @@ async fn an_unused_value_may_panic_when_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unused_error_may_panic_when_dropped() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Release, Fault::Fail);
     hang_up(begin(world.lock("k").run(async { Err::<(), _>(Bomb.into()) })).await).await;
     tokio::time::sleep(seconds(10)).await;
@@ -103,7 +101,7 @@ async fn an_unused_error_may_panic_when_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hook_that_panics_does_not_change_the_result() {
-    let (world, calls) = (World::new(), Runs::default());
+    let (world, calls) = (World::paused(), Runs::default());
     world.chaos.always(On::Complete, Fault::Fail);
     let hook = calls.clone();
     let guarded = world.lock("k").on_uncertain(move |_| {
@@ -116,74 +114,29 @@ async fn a_hook_that_panics_does_not_change_the_result() {
     world.until("k", State::Done).await;
 }
 
-/// A store that panics once, before or after it writes a record with this state.
-#[derive(Debug)]
-struct Flawed {
-    inner: Store,
-    at: State,
-    written: bool,
-    spent: AtomicBool,
-}
-
-impl Flawed {
-    fn over(world: &World, at: State, written: bool) -> Store {
-        Arc::new(Self { inner: world.store.clone(), at, written, spent: false.into() }).into()
-    }
-}
-
-impl Backend for Flawed {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.inner.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        let panics = next.state == self.at && !self.spent.swap(true, Ordering::SeqCst);
-        assert!(!panics || self.written, "a flaw of the store");
-        Box::pin(async move {
-            let swapped = self.inner.swap(key, seen, next).await;
-            assert!(!panics, "a flaw of the store");
-            swapped
-        })
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_store_panic_does_not_lose_finished_work() {
     for written in [false, true] {
-        let world = World::new();
-        let store = Flawed::over(&world, State::Done, written);
+        let world = World::paused();
+        let completions = Runs::default();
+        // It panics once, before or after it has written the completion.
+        let store = FaultyStore::over(&world.store).on_swap(move |write| {
+            let panics = write.next.state == State::Done && completions.add() == 0;
+            assert!(!panics || written, "a flaw of the store");
+            async move { write.send().await.inspect(|_| assert!(!panics, "a flaw of the store")) }
+        });
+        let store = store.build();
         let done = lock("k", &store).run(async { Ok("done") }).await;
         assert_eq!(done.unwrap(), "done", "written: {written}");
-        assert_eq!(world.state("k").await, Some(State::Done), "written: {written}");
+        assert_eq!(world.key_state("k").await, Some(State::Done), "written: {written}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_store_panic_during_the_claim_is_unavailable() {
-    #[derive(Debug)]
-    struct Broken;
-
-    impl Backend for Broken {
-        fn read<'a>(&'a self, _: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-            panic!("a flaw of the store")
-        }
-
-        fn swap<'a>(
-            &'a self,
-            _: &'a Key,
-            _: Option<&'a Version>,
-            _: &'a Record,
-        ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-            panic!("a flaw of the store")
-        }
-    }
-
-    let (store, runs): (Store, _) = (Arc::new(Broken).into(), Runs::default());
+    let store = FaultyStore::over(Store::memory())
+        .on_swap(|_| -> std::future::Ready<_> { panic!("a flaw of the store") });
+    let (store, runs) = (store.build(), Runs::default());
     assert!(is_unavailable(&lock("k", &store).run(runs.work()).await));
     assert_eq!(runs.count(), 0);
 }

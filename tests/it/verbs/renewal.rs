@@ -11,7 +11,8 @@ use pushonce::{History, IntoKey, Lease, RunError, Skip};
 use pushonce_testing::ManualClock;
 use pushonce_testing::chaos::{Fault, On};
 
-use crate::verbs::fixture::{Runs, SECOND, World, begin, crash, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{SECOND, begin, crash, seconds, slow};
 
 fn in_progress<T: std::fmt::Debug>(result: Result<T, RunError>) -> Duration {
     match result {
@@ -22,7 +23,7 @@ fn in_progress<T: std::fmt::Debug>(result: Result<T, RunError>) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lease_protects_long_work() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let work = slow(seconds(60));
     let holder = begin(world.lock("k").lease(seconds(9)).run(work)).await;
     let fence = world.record("k").await.unwrap().fence;
@@ -61,7 +62,7 @@ fn a_crash_frees_the_key_within_a_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_renewal_counts_from_sending_the_claim() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.next(On::Claim, Fault::Stall(Duration::from_millis(2900)));
     let work = slow(seconds(20));
     let holder = begin(world.lock("k").lease(seconds(9)).run(work)).await;
@@ -86,7 +87,7 @@ async fn lost_within(limit: Duration, lease: Lease) -> Result<Duration, BoxError
 /// A change of a default is a breaking change.
 #[tokio::test(start_paused = true)]
 async fn the_default_durations_stay_the_same() {
-    let (world, began) = (World::new(), tokio::time::Instant::now());
+    let (world, began) = (World::paused(), tokio::time::Instant::now());
     let endless = world.lock("k").run(std::future::pending::<Result<(), _>>()).await;
     assert!(matches!(endless, Err(RunError::Work(_))), "{endless:?}");
     assert_eq!(began.elapsed().as_secs(), 900);
@@ -96,7 +97,7 @@ async fn the_default_durations_stay_the_same() {
 
 #[tokio::test(start_paused = true)]
 async fn renewals_stop_at_the_time_limit() {
-    let world = World::new();
+    let world = World::paused();
     let guarded = world.lock("k").lease(seconds(9)).time_limit(seconds(30));
     guarded.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
     assert!(in_progress(world.lock("k").run(async { Ok(()) }).await) <= seconds(9));
@@ -106,7 +107,7 @@ async fn renewals_stop_at_the_time_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_renewed_after_an_outage() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let holder = begin(world.lock("k").lease(seconds(30)).run(slow(seconds(600)))).await;
     world.chaos.always(On::Any, Fault::LoseBefore);
     tokio::time::sleep(seconds(300)).await;
@@ -114,7 +115,7 @@ async fn a_lease_is_renewed_after_an_outage() {
     tokio::time::sleep(seconds(10)).await;
     in_progress(world.lock("k").run(runs.work()).await);
     holder.await.unwrap().unwrap();
-    assert_eq!((runs.count(), world.state("k").await), (0, Some(State::Done)));
+    assert_eq!((runs.count(), world.key_state("k").await), (0, Some(State::Done)));
 }
 
 /// Runs on real time and real threads, because the handler blocks its thread.
@@ -178,7 +179,7 @@ async fn a_blocked_runtime_is_logged() {
 #[tokio::test(start_paused = true)]
 async fn a_pause_of_an_idle_instance_is_not_logged() {
     let (log, _guard) = crate::verbs::fixture::Log::capture();
-    let world = World::new();
+    let world = World::paused();
     world.lock("k").run(slow(SECOND)).await.unwrap();
     tokio::time::advance(seconds(600)).await;
     world.lock("other").run(slow(SECOND)).await.unwrap();
@@ -187,7 +188,7 @@ async fn a_pause_of_an_idle_instance_is_not_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn quick_work_costs_no_renewal() {
-    let world = World::new();
+    let world = World::paused();
     for _ in 0..3 {
         world.lock("k").run(slow(seconds(9))).await.ok();
     }
@@ -208,16 +209,16 @@ async fn a_lease_lost_during_a_suspension_is_noticed() {
 
 #[tokio::test(start_paused = true)]
 async fn without_renewals_the_lease_is_lost_at_its_end() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Renew, Fault::Fail);
     let held = world.lock("k").lease(seconds(9)).run_with(until_lost).await.unwrap();
     assert!(held >= seconds(9) && held < seconds(10), "{held:?}");
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_short_outage_does_not_lose_the_lease() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Any, Fault::Fail);
     world.chaos.heal();
     let holder = begin(world.lock("k").lease(seconds(9)).run_with(|lease: Lease| async move {
@@ -239,7 +240,7 @@ async fn a_replaced_holder_never_takes_its_key_back() {
     let world = World::on(Arc::new(clock.clone()));
     let (noticed, uncertain) = (Runs::default(), Runs::default());
     let hook = uncertain.clone();
-    let guarded = world.lock("k").lease(seconds(9)).on_uncertain(move |_| hook.add());
+    let guarded = world.lock("k").lease(seconds(9)).on_uncertain(move |_| _ = hook.add());
     let lost = noticed.clone();
     let frozen = begin(guarded.run_with(|lease: Lease| async move {
         lease.lost().await;
@@ -256,48 +257,48 @@ async fn a_replaced_holder_never_takes_its_key_back() {
     assert_eq!(world.record("k").await.unwrap().holder, holder);
     release.send(()).unwrap();
     heir.await.unwrap().unwrap();
-    assert_eq!((world.state("k").await, uncertain.count()), (Some(State::Done), 1));
+    assert_eq!((world.key_state("k").await, uncertain.count()), (Some(State::Done), 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_deleted_record_ends_the_lease_at_once() {
-    let (world, uncertain) = (World::new(), Runs::default());
+    let (world, uncertain) = (World::paused(), Runs::default());
     let hook = uncertain.clone();
-    let guarded = world.lock("k").lease(seconds(9)).on_uncertain(move |_| hook.add());
+    let guarded = world.lock("k").lease(seconds(9)).on_uncertain(move |_| _ = hook.add());
     let holder = begin(guarded.run_with(until_lost)).await;
     world.memory.forget(&"k".into_key().unwrap());
     let held = holder.await.unwrap().unwrap();
     assert!(held <= seconds(4), "{held:?}");
-    assert_eq!((world.state("k").await, uncertain.count()), (None, 1));
+    assert_eq!((world.key_state("k").await, uncertain.count()), (None, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pending_renewal_cannot_undo_the_completion() {
     for fault in [Fault::Stall(SECOND), Fault::Late(SECOND), Fault::LoseAnswer, Fault::LoseBefore] {
-        let world = World::new();
+        let world = World::paused();
         world.chaos.next(On::Renew, fault);
         let work = slow(Duration::from_millis(3100));
         world.lock("k").lease(seconds(9)).run(work).await.unwrap();
         tokio::time::sleep(seconds(20)).await;
         assert!(!world.chaos.has_next(), "{fault:?}: no renewal was in flight");
-        assert_eq!(world.state("k").await, Some(State::Done), "{fault:?}");
+        assert_eq!(world.key_state("k").await, Some(State::Done), "{fault:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_renewal_does_not_delay_the_answer() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.next(On::Renew, Fault::Stall(seconds(30)));
     let began = tokio::time::Instant::now();
     let work = slow(seconds(11));
     world.lock("k").lease(seconds(30)).run(work).await.unwrap();
     assert!(began.elapsed() <= Duration::from_millis(12_500), "{:?}", began.elapsed());
-    assert_eq!(world.state("k").await, Some(State::Done));
+    assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_renews_its_lease() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let first = begin(world.at_most_once("k").lease(seconds(9)).run_with(|lease: Lease| async move {
         tokio::select! {
             () = lease.lost() => Err("lost".into()),

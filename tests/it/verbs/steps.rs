@@ -11,7 +11,8 @@ use pushonce::{IntoKey as _, Lease, Misuse, Outcome, RunError, StepError, outcom
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::log::Log;
 
-use crate::verbs::fixture::{Runs, World, find, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{find, seconds};
 
 /// Runs a lock whose work gets its lease.
 async fn run<T, W>(world: &World, work: impl FnOnce(Lease) -> W + Send + 'static) -> Result<T, RunError>
@@ -34,7 +35,7 @@ async fn counted(lease: &Lease, name: &str, runs: &Runs) -> Result<u32, BoxError
 
 #[tokio::test(start_paused = true)]
 async fn a_rerun_goes_on_after_the_last_finished_step() {
-    let (world, charges, mails) = (World::new(), Runs::default(), Runs::default());
+    let (world, charges, mails) = (World::paused(), Runs::default(), Runs::default());
     for fails in [true, true, false] {
         let (charges, mails) = (charges.clone(), mails.clone());
         let ran = run(&world, move |lease| async move {
@@ -54,7 +55,7 @@ async fn a_rerun_goes_on_after_the_last_finished_step() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_gets_the_same_effect_id_in_each_run() {
-    let world = World::new();
+    let world = World::paused();
     let id = |fails: bool| {
         run(&world, move |lease| async move {
             let expected = lease.effect_id("charge");
@@ -69,7 +70,7 @@ async fn a_step_gets_the_same_effect_id_in_each_run() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_costs_one_trip_and_a_kept_one_none() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     for swaps in [1 + 2 + 1, 1 + 1] {
         world.chaos.take();
         let runs = runs.clone();
@@ -89,7 +90,7 @@ async fn a_step_costs_one_trip_and_a_kept_one_none() {
 
 #[tokio::test(start_paused = true)]
 async fn steps_that_end_together_are_stored_together() {
-    let world = World::new();
+    let world = World::paused();
     // While the first step is being stored, the others end.
     world.chaos.always(On::Renew, Fault::Stall(seconds(1)));
     run(&world, |lease| async move {
@@ -106,7 +107,7 @@ async fn steps_that_end_together_are_stored_together() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_that_is_not_polled_delays_no_other() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.always(On::Renew, Fault::Stall(seconds(1)));
     run(&world, |lease| async move {
         let mail = |n| lease.step(format!("mail-{n}"), async move |_| Ok::<_, BoxError>(n));
@@ -123,7 +124,7 @@ async fn a_step_that_is_not_polled_delays_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn the_same_step_twice_at_once_runs_once() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let counter = runs.clone();
     world.chaos.always(On::Renew, Fault::Stall(seconds(1)));
     let ran = run(&world, move |lease| async move {
@@ -146,7 +147,7 @@ async fn the_same_step_twice_at_once_runs_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_is_cut_off_keeps_the_steps_that_have_ended() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let counter = runs.clone();
     world.chaos.next(On::Renew, Fault::Stall(seconds(60)));
     let charge = move |lease: Lease| async move {
@@ -163,7 +164,7 @@ async fn a_run_that_is_cut_off_keeps_the_steps_that_have_ended() {
 #[tokio::test(start_paused = true)]
 async fn a_step_is_kept_although_its_answer_is_lost() {
     for fault in [Fault::LoseAnswer, Fault::LoseBefore, Fault::Fail, Fault::Late(seconds(1))] {
-        let (world, runs) = (World::new(), Runs::default());
+        let (world, runs) = (World::paused(), Runs::default());
         for fails in [true, false] {
             let (runs, chaos) = (runs.clone(), world.chaos.clone());
             let ran = run(&world, move |lease| async move {
@@ -179,7 +180,7 @@ async fn a_step_is_kept_although_its_answer_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_is_kept_although_the_instance_was_paused_meanwhile() {
-    let world = World::new();
+    let world = World::paused();
     world.chaos.next(On::Renew, Fault::Stall(seconds(30)));
     let ran = run(&world, |lease| async move {
         let step = lease.step("charge", async |_| Ok::<_, BoxError>(7));
@@ -195,7 +196,7 @@ async fn a_step_is_kept_although_the_instance_was_paused_meanwhile() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_keeps_a_step_that_the_store_did_not_confirm() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let (counter, chaos) = (runs.clone(), world.chaos.clone());
     let ran = run(&world, move |lease| async move {
         chaos.always(On::Renew, Fault::Fail);
@@ -212,7 +213,7 @@ async fn a_release_keeps_a_step_that_the_store_did_not_confirm() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_keeps_a_step_that_was_cut_off_while_it_waited_for_another() {
-    let world = World::new();
+    let world = World::paused();
     let mails = Runs::default();
     for fails in [true, false] {
         let (counter, chaos) = (mails.clone(), world.chaos.clone());
@@ -243,7 +244,7 @@ async fn a_release_keeps_a_step_that_was_cut_off_while_it_waited_for_another() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_holder_keeps_and_begins_no_step() {
-    let (world, begun) = (Arc::new(World::new()), Runs::default());
+    let (world, begun) = (Arc::new(World::paused()), Runs::default());
     let (inner, counter) = (world.clone(), begun.clone());
     let ran = run(&world, move |lease| async move {
         let reset =
@@ -265,7 +266,7 @@ async fn a_replaced_holder_keeps_and_begins_no_step() {
 
 #[tokio::test(start_paused = true)]
 async fn a_done_key_keeps_no_steps() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let done = runs.clone();
     run(&world, move |lease| async move { counted(&lease, "charge", &done).await }).await.unwrap();
     let record = world.record("k").await.unwrap();
@@ -280,13 +281,13 @@ async fn a_result_may_have_32_kib() {
         assert!(lease.set_result("x".repeat(RESULT_LIMIT - 1)).is_err());
         Ok(())
     };
-    run(&World::new(), work).await.unwrap();
+    run(&World::paused(), work).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_occurrence_after_the_ttl_begins_without_steps() {
     let runs = Runs::default();
-    let world = World::new();
+    let world = World::paused();
     for (pause, expected) in [(0, 1), (50, 1), (100, 2)] {
         tokio::time::sleep(seconds(pause)).await;
         let counter = runs.clone();
@@ -301,7 +302,7 @@ async fn an_occurrence_after_the_ttl_begins_without_steps() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_at_most_once_is_never_repeated() {
-    let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
+    let (world, runs, (log, _guard)) = (World::paused(), Runs::default(), Log::capture());
     for expected in [None, Some(None)] {
         let counter = runs.clone();
         let ran = run(&world, move |lease| async move {
@@ -323,7 +324,7 @@ async fn a_step_at_most_once_is_never_repeated() {
 #[tokio::test(start_paused = true)]
 async fn a_mark_goes_if_its_work_never_began() {
     for fault in [Fault::Fail, Fault::LoseAnswer, Fault::Stall(seconds(60)), Fault::Stall(seconds(1))] {
-        let (world, runs) = (World::new(), Runs::default());
+        let (world, runs) = (World::paused(), Runs::default());
         for fails in [true, false] {
             let (counter, chaos) = (runs.clone(), world.chaos.clone());
             let ran = run(&world, move |lease| async move {
@@ -348,7 +349,7 @@ async fn a_mark_goes_if_its_work_never_began() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_that_cannot_be_kept_does_not_begin() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let twice = runs.clone();
     let ran = run(&world, move |lease| async move {
         let inner = lease.clone();
@@ -373,7 +374,7 @@ fn error_text(error: &(dyn std::error::Error + 'static)) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_value_of_another_type_is_an_error_that_names_its_step() {
-    let world = World::new();
+    let world = World::paused();
     let before = run(&world, |lease| async move {
         lease.step("charge", async |_| Ok::<_, BoxError>("EUR 12".to_owned())).await.map(drop)?;
         Err::<(), _>("later".into())
@@ -390,7 +391,7 @@ async fn a_value_of_another_type_is_an_error_that_names_its_step() {
 
 #[tokio::test(start_paused = true)]
 async fn a_value_that_is_too_large_leaves_the_others() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     for _ in 0..2 {
         let counter = runs.clone();
         let ran = run(&world, move |lease| async move {
@@ -408,7 +409,7 @@ async fn a_value_that_is_too_large_leaves_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn steps_of_different_keys_never_mix() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     for key in ["a", "b"] {
         let counter = runs.clone();
         let ran = world.lock(key).run_with(move |lease| async move {
@@ -422,7 +423,7 @@ async fn steps_of_different_keys_never_mix() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_step_keeps_its_lease() {
-    let world = World::new();
+    let world = World::paused();
     let ran = world.lock("k").lease(seconds(10)).run_with(|lease| async move {
         let wait = async |_: String| {
             tokio::time::sleep(seconds(60)).await;
@@ -437,7 +438,7 @@ async fn a_long_step_keeps_its_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_permanent_failure_is_recorded() {
-    let world = World::new();
+    let world = World::paused();
     for (shipping, expected) in [
         (Err("timeout"), "the step `ship` failed"),
         (Err("sold out"), "refund: sold out"),

@@ -5,7 +5,8 @@ use std::time::Duration;
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Fault, On};
 
-use crate::verbs::fixture::{Runs, World, is_unavailable, seconds};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{is_unavailable, seconds};
 
 const LEASE: Duration = seconds(30);
 
@@ -13,7 +14,7 @@ const LEASE: Duration = seconds(30);
 async fn too_many_pending_undos_refuse_at_most_once() {
     let _background = isolate_background();
     // Claims have no answer, and no undo succeeds.
-    let (out, well, runs) = (World::new(), World::new(), Runs::default());
+    let (out, well, runs) = (World::paused(), World::paused(), Runs::default());
     out.chaos.always(On::Swap, Fault::LoseBefore);
     let gives_up = |n| tokio::spawn(out.at_most_once(format!("k{n}")).lease(LEASE).run(async { Ok(()) }));
     // One at a time, because admission control would reject most of a burst before it is sent.
@@ -31,7 +32,7 @@ async fn too_many_pending_undos_refuse_at_most_once() {
     assert_eq!((runs.count(), well.chaos.take().swaps), (1, 0));
     well.lock("another verb").run(runs.work()).await.unwrap();
     // Such a claim lapses by itself, so it is not undone now.
-    let crowded = World::new();
+    let crowded = World::paused();
     crowded.chaos.always(On::Swap, Fault::LoseBefore);
     assert!(is_unavailable(&crowded.lock("k").lease(LEASE).run(async { Ok(()) }).await));
     crowded.chaos.take();

@@ -7,11 +7,12 @@ use pushonce::{RunError, Skip};
 use pushonce_testing::chaos::{Fault, On};
 use tokio::time::Instant;
 
-use crate::verbs::fixture::{Runs, World, begin, hang_up, seconds, slow};
+use crate::fixture::{Runs, World};
+use crate::verbs::fixture::{begin, hang_up, seconds, slow};
 
 #[tokio::test(start_paused = true)]
 async fn a_run_waits_five_seconds_for_a_holder() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let holder = begin(world.mutex("k").run(std::future::pending::<Result<(), _>>())).await;
     let began = Instant::now();
     let waited = world.mutex("k").run(runs.work()).await;
@@ -23,7 +24,7 @@ async fn a_run_waits_five_seconds_for_a_holder() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_copy_waits_and_becomes_a_duplicate() {
-    let world = World::new();
+    let world = World::paused();
     let work = || slow(seconds(3));
     let holder = begin(world.lock("k").run(work())).await;
     let began = Instant::now();
@@ -36,7 +37,7 @@ async fn a_second_copy_waits_and_becomes_a_duplicate() {
 
 #[tokio::test(start_paused = true)]
 async fn at_most_sixteen_copies_wait() {
-    let world = World::new();
+    let world = World::paused();
     let holder = begin(world.lock("k").run(std::future::pending::<Result<(), _>>())).await;
     let copy = || begin(world.lock("k").wait(seconds(60)).run(async { Ok(()) }));
     let mut waiting = Vec::new();
@@ -53,7 +54,7 @@ async fn at_most_sixteen_copies_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_run_starts_when_the_lease_lapses() {
-    let (world, began) = (World::new(), Instant::now());
+    let (world, began) = (World::paused(), Instant::now());
     let dead = world.mutex("k").lease(Duration::from_millis(2020)).time_limit(Duration::from_millis(600));
     dead.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
     let at = world.mutex("k").run(async move { Ok(began.elapsed()) }).await.unwrap();
@@ -62,7 +63,7 @@ async fn a_waiting_run_starts_when_the_lease_lapses() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_run_ends_with_its_caller() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let work = slow(seconds(3));
     let holder = begin(world.mutex("k").run(work)).await;
     let waiter = begin(world.mutex("k").wait(seconds(60)).run(runs.work())).await;
@@ -73,12 +74,12 @@ async fn a_waiting_run_ends_with_its_caller() {
     assert_eq!(world.chaos.take(), pushonce_testing::chaos::Trips::default());
     holder.await.unwrap().unwrap();
     tokio::time::sleep(seconds(60)).await;
-    assert_eq!((runs.count(), world.state("k").await), (0, Some(State::Released)));
+    assert_eq!((runs.count(), world.key_state("k").await), (0, Some(State::Released)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_claim_is_released_if_its_caller_hung_up() {
-    let (world, runs) = (World::new(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let work = slow(seconds(3));
     let holder = begin(world.mutex("k").run(work)).await;
     // Delays the claim that wins, so that its caller can hang up meanwhile.

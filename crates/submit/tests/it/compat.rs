@@ -8,14 +8,13 @@ use pushonce::Clock as _;
 use pushonce::store::{Memory, Page};
 use pushonce_submit::Submitter;
 use pushonce_submit::dead_letter::{DeadLetterPage, DeadLetters, receiver};
-use pushonce_testing::own::outbox::Outbox;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::{ManualClock, Push};
 
 #[tokio::test]
 async fn a_task_is_stamped_by_the_given_clock() {
     let clock = Arc::new(ManualClock::new());
-    let submitter =
-        Submitter::new(Arc::new(Memory::new()), Arc::new(Outbox::default()), "tasks").clock(clock.clone());
+    let submitter = Submitter::new(Arc::new(Memory::new()), FakeTopic::new(), "tasks").clock(clock.clone());
     let task = submitter.submit("charge", &7).send().await.unwrap().task;
     assert_eq!(SystemTime::from(task.created_at), clock.wall());
 }

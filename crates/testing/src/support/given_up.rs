@@ -1,20 +1,7 @@
-//! A publisher and a `Follow` for tests of dead letters and of cancelled tasks.
-
-use std::sync::Arc;
+//! A `Follow` for tests of cancelled tasks.
 
 use pushonce::layer::{End, Follow, Wanted};
-use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::{BoxError, BoxFuture};
-
-/// A publisher that accepts every message.
-#[derive(Debug)]
-pub struct AcceptAll;
-
-impl Publisher for AcceptAll {
-    fn publish<'a>(&'a self, _: &'a str, _: &'a Message) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async { Ok("1".into()) })
-    }
-}
 
 /// A `Follow` that says that every task is cancelled.
 #[derive(Debug)]

@@ -1,14 +1,12 @@
 //! Runs the program `pushonce` on a store, and fills that store with keys, tasks and dead letters.
 
 use pushonce::Store;
-use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::BoxFuture;
 use pushonce::store::{Force, Reset};
 use pushonce::{IntoKey as _, lock};
 use pushonce_submit::{Submitted, Submitter};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use sqlx::SqlitePool;
 
@@ -103,17 +101,7 @@ impl Asked {
     }
 
     pub(crate) async fn submitted(&self, key: &str) -> Submitted {
-        let submitter = Submitter::new(self.store.clone(), Arc::new(Nowhere), "projects/p/topics/t");
+        let submitter = Submitter::new(self.store.clone(), FakeTopic::new(), "projects/p/topics/t");
         submitter.submit("charge", &json!({"order": key})).idempotency_key(key).send().await.unwrap()
-    }
-}
-
-/// A publisher that reports success and drops the message.
-#[derive(Debug)]
-struct Nowhere;
-
-impl Publisher for Nowhere {
-    fn publish<'a>(&'a self, _: &'a str, _: &'a Message) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async { Ok("m-1".into()) })
     }
 }

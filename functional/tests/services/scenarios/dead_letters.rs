@@ -6,10 +6,10 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::post;
 use http::StatusCode;
-use pushonce::publish::{self, PublishError, Publisher};
-use pushonce::store::BoxFuture;
+use pushonce::publish::Publisher;
 use pushonce::store::record::{Progress, State};
 use pushonce::{DeadLetter, Failure, IdempotentLayer};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
@@ -23,32 +23,18 @@ scenarios! {
 }
 
 /// Publishes to the emulator over its REST interface.
-#[derive(Debug)]
-struct Rest(PubSub);
-
-impl Publisher for Rest {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a publish::Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let sent = message
-                .attributes
-                .iter()
-                .fold(Message::new(&message.data), |sent, (name, value)| sent.attribute(name, value));
-            let sent = match &message.ordering_key {
-                Some(key) => sent.ordering_key(key),
-                None => sent,
-            };
-            Ok(self.0.publish(topic, sent).await.into())
-        })
-    }
+fn over_rest(pubsub: PubSub) -> Arc<dyn Publisher> {
+    FakeTopic::calling(async move |topic, message| {
+        let mut sent = Message::new(&message.data);
+        sent = message.attributes.iter().fold(sent, |sent, (name, value)| sent.attribute(name, value));
+        sent = message.ordering_key.iter().fold(sent, |sent, key| sent.ordering_key(key));
+        Ok(pubsub.publish(&topic, sent).await.into())
+    })
 }
 
 /// Serves two routes until the test ends: one handler rejects the message, the other fails every time.
 async fn serve(stage: &Stage) -> String {
-    let publisher: Arc<dyn Publisher> = Arc::new(Rest(stage.pubsub.clone()));
+    let publisher = over_rest(stage.pubsub.clone());
     let layer = IdempotentLayer::new("messages", stage.store.clone()).dead_letters(publisher, "dead");
     let rejects = post(async || Failure::new(DeadLetter::new("no such order"))).layer(layer);
     let app = Router::new()

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::store::Backend;
 use pushonce::store::record::State;
-use pushonce::store::{BoxError, BoxFuture, Record, StoreError, Stored, Swap, Version};
-use pushonce::{Ack, Failure, History, IdempotentLayer, Key, Lease, Outcome, attribute};
+use pushonce::store::{BoxError, BoxFuture, Swap};
+use pushonce::{Ack, Failure, History, IdempotentLayer, Lease, Outcome, attribute};
+use pushonce_testing::own::faulty_store::FaultyStore;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -77,7 +77,7 @@ pub(crate) fn layer(store: Store) -> IdempotentLayer {
 /// A service that requests one effect for each order from the supplier.
 pub(crate) fn service(store: Store, supplier: SocketAddr, own: Own, dice: Dice) -> Router {
     let (own, dice) = (Arc::new(own), Arc::new(dice));
-    let store = Arc::new(UpTo { store, own: own.clone(), dice: dice.clone() });
+    let store = reporting_completions(store, own.clone(), dice.clone());
     let handler = move |lease: Lease| {
         let (own, dice) = (own.clone(), dice.clone());
         async move {
@@ -132,40 +132,22 @@ pub(crate) async fn effect(
     Ok(())
 }
 
-/// A store that reports when a key is completed.
-#[derive(Debug)]
-struct UpTo {
-    store: Store,
-    own: Arc<Own>,
-    dice: Arc<Dice>,
-}
-
-impl Backend for UpTo {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.store.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        if next.state != State::Done || key.consumer().as_str() != CONSUMER {
-            return self.store.swap(key, seen, next);
+fn reporting_completions(store: Store, own: Arc<Own>, dice: Arc<Dice>) -> Store {
+    let store = FaultyStore::over(store).on_swap(async move |write| {
+        if write.next.state != State::Done || write.key.consumer().as_str() != CONSUMER {
+            return write.send().await;
         }
-        Box::pin(async move {
-            let run = Name { key: key.text().to_owned(), fence: next.fence };
-            self.own.at(Point::BeforeComplete, &run);
-            let mut sent = self.store.swap(key, seen, next);
-            let swapped = under_way(&mut sent, &self.dice, || self.own.at(Point::CompleteSent, &run)).await;
-            if let Ok(Swap::Written(_)) = swapped {
-                journal::recorded(&run);
-                self.own.at(Point::CompleteAnswered, &run);
-            }
-            swapped
-        })
-    }
+        let run = Name { key: write.key.text().to_owned(), fence: write.next.fence };
+        own.at(Point::BeforeComplete, &run);
+        let mut sent: BoxFuture<'_, _> = Box::pin(write.send());
+        let swapped = under_way(&mut sent, &dice, || own.at(Point::CompleteSent, &run)).await;
+        if let Ok(Swap::Written(_)) = swapped {
+            journal::recorded(&run);
+            own.at(Point::CompleteAnswered, &run);
+        }
+        swapped
+    });
+    store.build()
 }
 
 /// Sends a request, calls `strike` a moment later, and then waits for the answer.

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::Router;
 use pushonce::Outcome;
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::BoxFuture;
+use pushonce::publish::{PublishError, Publisher};
 use pushonce_submit::{SubmitError, TaskState};
 
 use crate::submit_crashes::caller::{Answers, Caller};
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
-use crate::submit_crashes::work::{self, Topic};
+use crate::submit_crashes::work;
 use functional::on_servers;
+use pushonce_testing::own::fake_topic::FakeTopic;
 
 on_servers! {
     all {
@@ -22,44 +21,27 @@ on_servers! {
     }
 }
 
-/// A publisher that answers only after the worker has handled the message.
-#[derive(Debug)]
-struct Overtaken {
-    topic: Topic,
-    supplier: Arc<Supplier>,
-    worker: Router,
-    answer: Heard,
-}
-
 #[derive(Debug, Clone, Copy)]
 enum Heard {
     Published,
     Nothing,
 }
 
-impl Publisher for Overtaken {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let published = self.topic.publish(topic, message).await;
-            let push = work::pushes(&self.supplier).pop().unwrap();
-            assert_eq!(push.send(&self.worker).await.outcome, Some(Outcome::Ran));
-            match self.answer {
-                Heard::Published => published,
-                Heard::Nothing => Err(PublishError::Unanswered { what: "cut off".to_owned(), source: None }),
-            }
-        })
-    }
-}
-
 async fn overtaken(site: &Site, answer: Heard) -> (Caller, Arc<Supplier>) {
     let supplier = Arc::new(Supplier::start().await);
     let to = work::address(&supplier.url("/"));
     let worker = work::worker(site.store(), to);
-    let publisher = Arc::new(Overtaken { topic: Topic(to), supplier: supplier.clone(), worker, answer });
+    // It responds only after the worker has handled the message.
+    let seen = supplier.clone();
+    let publisher = FakeTopic::calling(async move |topic, message| {
+        let published = work::topic(to).publish(&topic, &message).await;
+        let push = work::pushes(&seen).pop().unwrap();
+        assert_eq!(push.send(&worker).await.outcome, Some(Outcome::Ran));
+        match answer {
+            Heard::Published => published,
+            Heard::Nothing => Err(PublishError::Unanswered { what: "cut off".to_owned(), source: None }),
+        }
+    });
     (caller(site, publisher), supplier)
 }
 

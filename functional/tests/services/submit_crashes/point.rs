@@ -5,10 +5,10 @@ use std::fmt;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use pushonce::Key;
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Record, StoreError, Stored, Swap, Version};
+use pushonce::publish::Publisher;
+use pushonce::store::Swap;
+use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::own::faulty_store::FaultyStore;
 
 /// The consumers of the records of keys and tasks.
 pub(crate) const KEYS: &str = "pushonce-idempotency";
@@ -98,49 +98,25 @@ impl fmt::Display for Point {
     }
 }
 
-/// A store or publisher that works normally until it reaches the point.
-#[derive(Debug)]
-pub(crate) struct UpTo<T>(pub(crate) Option<Point>, pub(crate) T);
-
-impl Backend for UpTo<Store> {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.1.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        let space = Some(key.consumer().as_str());
-        Box::pin(async move {
-            if let Some(point) = self.0.filter(|point| point.before() == space) {
-                point.stand_still();
-            }
-            let swapped = self.1.swap(key, seen, next).await;
-            if let Some(point) = self.0.filter(|point| point.after() == space)
-                && matches!(swapped, Ok(Swap::Written(_)))
-            {
-                point.stand_still();
-            }
-            swapped
-        })
-    }
+/// A store that works normally until it reaches the point.
+pub(crate) fn store_up_to(point: Option<Point>, store: Store) -> Store {
+    let store = FaultyStore::over(store).on_swap(async move |write| {
+        let space = Some(write.key.consumer().as_str());
+        if let Some(point) = point.filter(|point| point.before() == space) {
+            point.stand_still();
+        }
+        match (write.send().await, point.filter(|point| point.after() == space)) {
+            (Ok(Swap::Written(_)), Some(point)) => point.stand_still(),
+            (swapped, _) => swapped,
+        }
+    });
+    store.build()
 }
 
-impl Publisher for UpTo<Arc<dyn Publisher>> {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let published = self.1.publish(topic, message).await;
-            match self.0 {
-                Some(point @ Point::AfterPublish) if published.is_ok() => point.stand_still(),
-                _ => published,
-            }
-        })
-    }
+/// The same for a publisher.
+pub(crate) fn publisher_up_to(point: Option<Point>, publisher: Arc<dyn Publisher>) -> Arc<dyn Publisher> {
+    FakeTopic::calling(async move |topic, message| match (publisher.publish(&topic, &message).await, point) {
+        (Ok(_), Some(point @ Point::AfterPublish)) => point.stand_still(),
+        (published, _) => published,
+    })
 }

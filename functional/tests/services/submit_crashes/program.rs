@@ -9,10 +9,10 @@ use pushonce_submit::SubmitError;
 use pushonce_submit::publish::CloudPubSub;
 use tokio::process::Command;
 
-use crate::submit_crashes::point::{Point, UpTo};
+use crate::submit_crashes::point::{Point, publisher_up_to, store_up_to};
 use crate::submit_crashes::process::Process;
 use crate::submit_crashes::site::Site;
-use crate::submit_crashes::work::{self, Topic};
+use crate::submit_crashes::work;
 use crate::submit_crashes::{client, pause};
 
 /// The test that takes the role if the environment names one.
@@ -83,7 +83,7 @@ async fn play(role: &str) {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let point = Point::named(&variable(POINT));
     let store: Store = store::connect(&variable("PUSHONCE_STORE")).unwrap();
-    let store: Store = Arc::new(UpTo(point, store)).into();
+    let store = store_up_to(point, store);
     let supplier = work::address(&variable(SUPPLIER));
     if role == "worker" {
         let listener = tokio::net::TcpListener::bind(client::local(0)).await.unwrap();
@@ -91,12 +91,9 @@ async fn play(role: &str) {
         let serving = pushonce::serve(work::worker(store, supplier)).listener(listener);
         return serving.until(std::future::pending()).await.unwrap();
     }
-    let publisher: Arc<dyn Publisher> = if role == "producer" {
-        Arc::new(CloudPubSub::from_env().unwrap())
-    } else {
-        Arc::new(Topic(supplier))
-    };
-    let publisher: Arc<dyn Publisher> = Arc::new(UpTo(point, publisher));
+    let publisher: Arc<dyn Publisher> =
+        if role == "producer" { Arc::new(CloudPubSub::from_env().unwrap()) } else { work::topic(supplier) };
+    let publisher = publisher_up_to(point, publisher);
     loop {
         match work::submit(store.clone(), publisher.clone(), &variable(TOPIC), &variable(KEY)).await {
             Ok(_) => return,

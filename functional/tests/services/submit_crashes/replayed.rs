@@ -1,7 +1,5 @@
 //! Tests a producer that dies after its publish, and whose task is completed before the next submission.
 
-use std::sync::Arc;
-
 use pushonce::Outcome;
 
 use crate::submit_crashes::PATIENCE;
@@ -10,7 +8,7 @@ use crate::submit_crashes::point::Point;
 use crate::submit_crashes::program::Role;
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
-use crate::submit_crashes::work::{self, Topic};
+use crate::submit_crashes::work;
 use functional::on_servers;
 
 on_servers! {
@@ -22,7 +20,7 @@ on_servers! {
 async fn a_dead_producers_finished_task_is_replayed_at_once(site: &Site) {
     let supplier = Supplier::start().await;
     let to = work::address(&supplier.url("/"));
-    let mut caller = caller(site, Arc::new(Topic(to)));
+    let mut caller = caller(site, work::topic(to));
     let producer = Role::Submitter { key: &caller.key };
     let mut producer = producer.start(site, &supplier.url("/"), Some(Point::AfterPublish));
     producer.await_log(PATIENCE, &Point::AfterPublish.announcement()).await;

@@ -15,7 +15,7 @@ use crate::submit_crashes::program::{self, Role};
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
 use crate::submit_crashes::totals::Totals;
-use crate::submit_crashes::work::{self, CONSUMER, Topic};
+use crate::submit_crashes::work::{self, CONSUMER};
 use crate::submit_crashes::{PATIENCE, client};
 
 /// A key on a store, with its own topic and supplier.
@@ -40,7 +40,7 @@ pub(crate) struct Finished {
 impl Round {
     pub(crate) async fn new(site: Arc<Site>, point: Point, key: String) -> Self {
         let (store, supplier) = (site.store(), Supplier::start().await);
-        let publisher = Arc::new(Topic(work::address(&supplier.url("/"))));
+        let publisher = work::topic(work::address(&supplier.url("/")));
         let caller = Caller {
             store: store.clone(),
             publisher,

@@ -9,11 +9,11 @@ use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
 use http::Request;
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::BoxFuture;
+use pushonce::publish::{PublishError, Publisher};
 use pushonce::{Ack, Failure, IdempotentLayer, Lease};
 use pushonce_submit::{SubmitError, Submitted, Submitter, Tasks};
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 
 use crate::submit_crashes::client;
@@ -66,27 +66,14 @@ pub(crate) fn address(url: &str) -> SocketAddr {
 }
 
 /// A topic that outlives its publisher, because the supplier keeps the messages.
-#[derive(Debug)]
-pub(crate) struct Topic(pub(crate) SocketAddr);
-
-impl Publisher for Topic {
-    fn publish<'a>(
-        &'a self,
-        _: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let data = std::str::from_utf8(&message.data).unwrap();
-            let body = json!({ "data": data, "attributes": message.attributes }).to_string();
-            let request = Request::post(PUBLISHED).body(body.into()).unwrap();
-            match client::send(self.0, request).await {
-                Ok(_) => Ok("published".into()),
-                Err(error) => {
-                    Err(PublishError::Unanswered { what: "the topic".to_owned(), source: Some(error) })
-                }
-            }
-        })
-    }
+pub(crate) fn topic(supplier: SocketAddr) -> Arc<dyn Publisher> {
+    FakeTopic::calling(async move |_, message| {
+        let data = std::str::from_utf8(&message.data).unwrap();
+        let body = json!({ "data": data, "attributes": message.attributes }).to_string();
+        let sent = client::send(supplier, Request::post(PUBLISHED).body(body.into()).unwrap()).await;
+        sent.map(|_| "published".into())
+            .map_err(|error| PublishError::Unanswered { what: "the topic".to_owned(), source: Some(error) })
+    })
 }
 
 /// A push for each message published so far.

@@ -11,12 +11,12 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use pushonce::layer::{End, Follow as _};
 use pushonce::lock;
-use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Filter, Page};
+use pushonce::store::{Filter, Page};
 use pushonce_bucket::Bucket;
 use pushonce_submit::{Scope, Submission, SubmitError, Submitter, TaskId};
 use pushonce_testing::ManualClock;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 
 use crate::bucket::report;
@@ -28,17 +28,8 @@ const ID: &str = "019b76da-a800-710a-adec-89025cc1beeb";
 const GOLDEN_KEY: &str = include_str!("../../../../tests/records/bucket/idempotency.json");
 const GOLDEN_TASK: &str = include_str!("../../../../tests/records/bucket/task.json");
 
-#[derive(Debug)]
-struct Accepts;
-
-impl Publisher for Accepts {
-    fn publish<'a>(&'a self, _: &'a str, _: &'a Message) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async { Ok("1".into()) })
-    }
-}
-
 fn submitter(store: Store) -> Submitter {
-    Submitter::new(store, Arc::new(Accepts), "projects/p/topics/tasks")
+    Submitter::new(store, FakeTopic::new(), "projects/p/topics/tasks")
 }
 
 fn charge(submitter: &Submitter) -> Submission {

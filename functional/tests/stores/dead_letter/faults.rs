@@ -9,7 +9,7 @@ use pushonce_submit::dead_letter::{
 use pushonce_testing::chaos::{Chaos, Fault, On};
 
 use crate::dead_letter::fixture::{
-    TOPIC, Topics, delivery, keep, plain, published, rejected, rejected_key, shown,
+    TOPIC, delivery, fake_topic, keep, plain, published, rejected, rejected_key, shown,
 };
 
 fn world() -> (Store, Arc<Chaos>) {
@@ -23,15 +23,15 @@ async fn an_unmarked_redrive_is_reported_and_repaired() {
     let (memory, chaos) = world();
     rejected_key(&memory, "po-1").await;
     let id = keep(&memory, &rejected("m-1", "po-1", "d-1")).await;
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let letters = plain(chaos.clone().into());
     chaos.always(On::Complete, Fault::Fail);
     let failed = letters.redrive(&id).to(&publisher, TOPIC).await;
     let Err(RedriveError::NotMarked { message_id, .. }) = &failed else { panic!("{failed:?}") };
-    assert_eq!((&**message_id, topics.count()), ("again-1", 1));
+    assert_eq!((&**message_id, topics.count()), ("1", 1));
     assert_eq!(shown(&letters, &id).await.state, DeadLetterState::Kept);
     chaos.heal();
-    assert_eq!(published(letters.redrive(&id).to(&publisher, TOPIC).await.unwrap()).message_id, "again-2");
+    assert_eq!(published(letters.redrive(&id).to(&publisher, TOPIC).await.unwrap()).message_id, "2");
     assert!(matches!(letters.redrive(&id).to(&publisher, TOPIC).await, Ok(Redriven::Before(_))));
     assert_eq!(topics.count(), 2);
 }
@@ -42,7 +42,7 @@ async fn a_successful_redrive_is_not_repeated() {
     let (memory, chaos) = world();
     let key = rejected_key(&memory, "po-1").await;
     let id = keep(&memory, &rejected("m-1", "po-1", "d-1")).await;
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let letters = plain(chaos.clone().into());
     chaos.always(On::Complete, Fault::Fail);
     letters.redrive(&id).to(&publisher, TOPIC).await.unwrap_err();
@@ -59,7 +59,7 @@ async fn a_lost_answer_at_any_write_changes_nothing() {
     for lost in 0.. {
         let (memory, chaos) = world();
         rejected_key(&memory, "po-1").await;
-        let (topics, publisher) = Topics::new();
+        let (topics, publisher) = fake_topic();
         let receiver = receiver(chaos.clone());
         for write in 0..20 {
             chaos.next(
@@ -86,7 +86,7 @@ async fn a_lost_answer_at_any_write_changes_nothing() {
 async fn an_outage_neither_acks_nor_publishes() {
     let (memory, chaos) = world();
     let id = keep(&memory, &rejected("m-1", "po-1", "d-1")).await;
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let letters = plain(chaos.clone().into());
     chaos.always(On::Any, Fault::Fail);
     let kept = receiver(chaos.clone()).keep(&delivery(&rejected("m-2", "po-1", "d-1"))).await;
@@ -106,7 +106,7 @@ async fn a_dry_run_writes_nothing() {
     let (memory, chaos) = world();
     let key = rejected_key(&memory, "po-1").await;
     let id = keep(&memory, &rejected("m-1", "po-1", "d-1")).await;
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let would = plain(chaos.clone().into()).redrive(&id).dry_run().to(&publisher, TOPIC).await.unwrap();
     let expected = Redriven::WouldPublish { topic: TOPIC.to_owned(), key: Some(key), task: None, bytes: 13 };
     assert_eq!((would, topics.count()), (expected, 0));

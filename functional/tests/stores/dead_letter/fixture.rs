@@ -1,16 +1,16 @@
 //! Shared helpers: pushes of dead letters, a publisher that can fail, and rejected keys.
 
 use pushonce::Store;
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::Backend;
+use pushonce::publish::Publisher;
 use pushonce::store::record::{Id, Progress, Record};
-use pushonce::store::{BoxFuture, Page, Swap};
+use pushonce::store::{Page, Swap};
 use pushonce::{Delivery, IntoKey, Key, lock};
 use pushonce_submit::dead_letter::{DeadLetterEntry, DeadLetters, Redriven, Republished, receiver};
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::own::faulty_store::FaultyStore;
 
 use crate::dead_letter::site::Site;
 
@@ -58,7 +58,7 @@ pub(crate) fn letters(site: &Site) -> DeadLetters {
 
 /// The dead letters of a store that can't list.
 pub(crate) fn plain(store: Store) -> DeadLetters {
-    DeadLetters::new(Arc::new(Plain(store)))
+    DeadLetters::new(FaultyStore::over(store).listing_nothing().build())
 }
 
 /// Lists all dead letters, in pages.
@@ -87,67 +87,10 @@ pub(crate) fn published(redriven: Redriven) -> Republished {
     republished
 }
 
-/// A publisher that records its messages, and can fail.
-#[derive(Debug, Default)]
-pub(crate) struct Topics {
-    published: Mutex<Vec<(String, Message)>>,
-    failures: Mutex<VecDeque<Fails>>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Fails {
-    Unavailable,
-    Refused,
-    /// The message is published, but the answer is lost.
-    Unanswered,
-}
-
-impl Topics {
-    pub(crate) fn new() -> (Arc<Self>, Arc<dyn Publisher>) {
-        let topics = Arc::new(Self::default());
-        (topics.clone(), topics)
-    }
-
-    pub(crate) fn fail(&self, how: Fails) {
-        self.failures.lock().unwrap().push_back(how);
-    }
-
-    pub(crate) fn messages(&self) -> Vec<Message> {
-        self.published.lock().unwrap().iter().map(|(_, message)| message.clone()).collect()
-    }
-
-    pub(crate) fn count(&self) -> usize {
-        self.published.lock().unwrap().len()
-    }
-
-    fn take(&self, topic: &str, message: &Message) -> Arc<str> {
-        let mut published = self.published.lock().unwrap();
-        published.push((topic.to_owned(), message.clone()));
-        format!("again-{}", published.len()).into()
-    }
-}
-
-impl Publisher for Topics {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            // Lets another redrive run, so that a race would show.
-            tokio::task::yield_now().await;
-            let what = || "a planned failure".to_owned();
-            match self.failures.lock().unwrap().pop_front() {
-                None => Ok(self.take(topic, message)),
-                Some(Fails::Unavailable) => Err(PublishError::Unavailable { what: what(), source: None }),
-                Some(Fails::Refused) => Err(PublishError::Refused { what: what(), source: None }),
-                Some(Fails::Unanswered) => {
-                    self.take(topic, message);
-                    Err(PublishError::Unanswered { what: what(), source: None })
-                }
-            }
-        })
-    }
+/// The same topic twice: for the test, and for a redrive.
+pub(crate) fn fake_topic() -> (Arc<FakeTopic>, Arc<dyn Publisher>) {
+    let topic = FakeTopic::new();
+    (topic.clone(), topic)
 }
 
 pub(crate) fn order(text: &str) -> Key {
@@ -170,41 +113,4 @@ pub(crate) async fn rejected_key(store: &Store, text: &str) -> Key {
     (receipt.progress, receipt.message) = (Progress::Rejected, Some("m-1".into()));
     assert!(matches!(store.swap(&key, Some(&stored.version), &record).await, Ok(Swap::Written(_))));
     key
-}
-
-#[derive(Debug)]
-struct Plain(Store);
-
-impl Backend for Plain {
-    fn read<'a>(
-        &'a self,
-        key: &'a Key,
-    ) -> BoxFuture<'a, Result<Option<pushonce::store::Stored>, pushonce::store::StoreError>> {
-        self.0.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a pushonce::store::Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, pushonce::store::StoreError>> {
-        self.0.swap(key, seen, next)
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<(), pushonce::store::StoreError>> {
-        Box::pin(async { Ok(()) })
-    }
-
-    fn purge_expired(&self, _: usize) -> BoxFuture<'_, Result<usize, pushonce::store::StoreError>> {
-        Box::pin(async { Ok(0) })
-    }
-
-    fn list<'a>(
-        &'a self,
-        _: &'a pushonce::store::Filter,
-        _: &'a Page,
-    ) -> BoxFuture<'a, Result<pushonce::store::Listing, pushonce::store::StoreError>> {
-        Box::pin(async { Ok(pushonce::store::Listing::default()) })
-    }
 }

@@ -7,17 +7,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::{Router, routing::post};
 use base64::Engine as _;
 use http::HeaderMap;
-use pushonce::publish::{Message, PublishError, Publisher};
+use pushonce::publish::Message;
 use pushonce::store::record::State;
-use pushonce::store::{BoxFuture, Memory, Page};
+use pushonce::store::{Memory, Page};
 use pushonce::{
     Ack, DeadLetter, Delivery, Failure, IdempotentLayer, KeyRule, Outcome, attribute, message_id,
 };
 use pushonce_core::verbs::DEFAULT_LEASE;
 use pushonce_submit::dead_letter::{DeadLetters, RedriveError, Redriven, receiver};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::{ManualClock, Push};
 
-use crate::dead_letter::fixture::{TOPIC, Topics, forwarded, keep, plain, published, rejected_key};
+use crate::dead_letter::fixture::{TOPIC, fake_topic, forwarded, keep, plain, published, rejected_key};
 
 /// A dead letter that Pub/Sub has forwarded, with this id.
 fn payload(id: &str) -> Delivery {
@@ -51,7 +52,7 @@ async fn redriven(rule: KeyRule) -> ([Option<Outcome>; 2], usize) {
     }
 
     let letters = DeadLetters::new(store.clone());
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     for id in ["10950000123412341", "10950000123412342"] {
         let received = receiver(store.clone()).keep(&payload(id)).await.unwrap();
         published(letters.redrive(&received.entry().id).to(&publisher, TOPIC).await.unwrap());
@@ -80,43 +81,20 @@ async fn each_redrive_has_a_new_message_id() {
     assert_eq!(outcomes, ([Some(Outcome::Ran), Some(Outcome::Ran)], 2));
 }
 
-/// A slow dead-letter topic: before `publish` returns, an operator tries a redrive and the lease of the rejecting run
-/// expires.
-#[derive(Debug)]
-struct Late {
-    store: Arc<Memory>,
-    clock: ManualClock,
-    again: Arc<dyn Publisher>,
-}
-
-impl Late {
-    async fn redrive(&self, id: &str) -> Result<Redriven, RedriveError> {
-        plain(self.store.clone().into()).redrive(id).to(&self.again, TOPIC).await
-    }
-}
-
-impl Publisher for Late {
-    fn publish<'a>(
-        &'a self,
-        _: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let id = keep(&Store::from(&self.store), &pushed(message, "d-1")).await;
-            self.clock.advance(DEFAULT_LEASE);
-            let early = self.redrive(&id).await;
-            assert!(matches!(early, Err(RedriveError::Unproven { .. })), "{early:?}");
-            Ok(id.into())
-        })
-    }
-}
-
 #[tokio::test]
 async fn a_redrive_waits_until_the_rejection_is_recorded() {
     let clock = ManualClock::new();
     let store = Arc::new(Memory::with_clock(Arc::new(clock.clone())));
-    let (topics, again) = Topics::new();
-    let dead = Arc::new(Late { store: store.clone(), clock, again });
+    let (topics, again) = fake_topic();
+    // Before the publish returns, the lease of the rejecting run expires, and an operator tries a redrive.
+    let (records, publisher) = (Store::from(&store), again.clone());
+    let dead = FakeTopic::calling(async move |_, message| {
+        let id = keep(&records, &pushed(&message, "d-1")).await;
+        clock.advance(DEFAULT_LEASE);
+        let early = plain(records).redrive(&id).to(&publisher, TOPIC).await;
+        assert!(matches!(early, Err(RedriveError::Unproven { .. })), "{early:?}");
+        Ok(id.into())
+    });
     let layer = || {
         let layer = IdempotentLayer::new("orders", store.clone()).key(attribute("po_id"));
         layer.dead_letters(dead.clone(), "projects/p/topics/orders-dead")
@@ -130,7 +108,7 @@ async fn a_redrive_waits_until_the_rejection_is_recorded() {
     let letters = plain(store.clone().into());
     let listed = DeadLetters::new(store.clone()).list(&Page::default()).await.unwrap().found;
     let id = &listed[0].as_ref().unwrap().id;
-    published(letters.redrive(id).to(&dead.again, TOPIC).await.unwrap());
+    published(letters.redrive(id).to(&again, TOPIC).await.unwrap());
     let second: Router = Router::new().route("/", post(async || Ack).layer(layer()));
     let outcome = pushed(&topics.messages()[0], "m-2").send(&second).await.outcome;
     assert_eq!((outcome, topics.count()), (Some(Outcome::Ran), 1));
@@ -140,7 +118,7 @@ async fn a_redrive_waits_until_the_rejection_is_recorded() {
 async fn a_message_cannot_forge_a_rejected_key() {
     let store: Store = Store::memory();
     let key = rejected_key(&store, "po-1").await;
-    let (_, publisher) = Topics::new();
+    let (_, publisher) = fake_topic();
     // Forwarded messages keep the attributes that their publisher chose.
     let claims = |push: Push| {
         push.attribute("pushonce-dead-letter-consumer", "orders")

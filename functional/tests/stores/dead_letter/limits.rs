@@ -10,7 +10,7 @@ use pushonce_submit::dead_letter::{
 };
 use pushonce_testing::{ManualClock, Push};
 
-use crate::dead_letter::fixture::{TOPIC, Topics, all, delivery, forwarded, keep, published};
+use crate::dead_letter::fixture::{TOPIC, all, delivery, fake_topic, forwarded, keep, published};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -29,7 +29,7 @@ async fn a_dead_letter_of_any_size_is_kept_and_redriven() {
         sizes.map(|bytes| (large(bytes), bytes, 1)).chain([(with_attributes(large(1)), 1, 100)])
     {
         let store = Store::memory();
-        let (letters, (topics, publisher)) = (DeadLetters::new(&store), Topics::new());
+        let (letters, (topics, publisher)) = (DeadLetters::new(&store), fake_topic());
         let id = keep(&store, &push).await;
         assert!(matches!(receiver(store).keep(&delivery(&push)).await, Ok(Received::Copy(_))));
         published(letters.redrive(&id).to(&publisher, &topic).await.unwrap());
@@ -42,7 +42,7 @@ async fn a_dead_letter_of_any_size_is_kept_and_redriven() {
 #[tokio::test]
 async fn an_older_entry_without_its_data_is_completed_by_the_redelivery() {
     let store = Store::memory();
-    let (letters, (_, publisher)) = (DeadLetters::new(&store), Topics::new());
+    let (letters, (_, publisher)) = (DeadLetters::new(&store), fake_topic());
     let id = keep(&store, &large(100_000)).await;
     // As release 0.1.0 has written it.
     let key = Key::new(Consumer::reserved("dead-letters"), &id).unwrap();
@@ -63,7 +63,7 @@ async fn a_dead_letter_is_kept_for_thirty_days() {
     let memory = Arc::new(Memory::with_clock(Arc::new(clock.clone())));
     let store = Store::from(memory).with_clock(Arc::new(clock.clone()));
     let letters = DeadLetters::new(&store);
-    let (_, publisher) = Topics::new();
+    let (_, publisher) = fake_topic();
     let [redriven, discarded] =
         [keep(&store, &forwarded("d-1")).await, keep(&store, &forwarded("d-2")).await];
     clock.advance(20 * DAY);
@@ -87,7 +87,7 @@ async fn a_redrive_never_exceeds_a_hundred_attributes() {
     let memory = Arc::new(Memory::new());
     let letters = DeadLetters::new(memory.clone());
     let store: Store = memory.into();
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let with = |count: usize, id: &str| {
         (0..count).fold(Push::bytes("x").id(id), |push, n| push.attribute(format!("a{n}"), "v"))
     };

@@ -6,7 +6,8 @@ use futures_util::future::join_all;
 use pushonce_submit::dead_letter::{DeadLetterState, Discarded, Received, RedriveError, Redriven, receiver};
 
 use crate::dead_letter::fixture::{
-    TOPIC, Topics, all, delivery, done, forwarded, keep, letters, published, rejected, rejected_key, shown,
+    TOPIC, all, delivery, done, fake_topic, forwarded, keep, letters, published, rejected, rejected_key,
+    shown,
 };
 use crate::dead_letter::site::Site;
 use functional::on_servers;
@@ -23,10 +24,10 @@ on_servers! {
 
 async fn a_dead_letter_is_redriven_once(site: &Site) {
     let (store, letters) = (site.store(), letters(site));
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let id = keep(&store, &forwarded("d-1").ordering_key("po-1")).await;
     let republished = published(letters.redrive(&id).to(&publisher, TOPIC).await.unwrap());
-    assert_eq!((&*republished.message_id, &*republished.topic), ("again-1", TOPIC));
+    assert_eq!((&*republished.message_id, &*republished.topic), ("1", TOPIC));
 
     // The original message, with the id of its dead letter.
     let [message] = &topics.messages()[..] else { panic!("{topics:?}") };
@@ -50,7 +51,7 @@ async fn a_dead_letter_is_redriven_once(site: &Site) {
 }
 
 async fn two_redrives_at_once_publish_once(site: &Site) {
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let id = keep(&site.store(), &forwarded("d-1")).await;
     let operators = [letters(site), letters(site), letters(site)];
     let redriven = join_all(operators.iter().map(|letters| letters.redrive(&id).to(&publisher, TOPIC))).await;
@@ -71,7 +72,7 @@ async fn two_redrives_at_once_publish_once(site: &Site) {
 
 async fn a_discarded_dead_letter_is_not_redriven(site: &Site) {
     let (store, letters) = (site.store(), letters(site));
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let id = keep(&store, &forwarded("d-1")).await;
     let Discarded::Discarded(entry) = letters.discard(&id).await.unwrap() else { panic!("not discarded") };
     assert_eq!((entry.state, entry.data.as_ref()), (DeadLetterState::Discarded, None));
@@ -92,7 +93,7 @@ async fn a_discarded_dead_letter_is_not_redriven(site: &Site) {
 
 async fn a_rejected_key_is_reset_before_its_message_is_published(site: &Site) {
     let (store, letters) = (site.store(), letters(site));
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let key = rejected_key(&store, "po-1").await;
     let id = keep(&store, &rejected("m-1", "po-1", "d-1")).await;
     let run = || pushonce::lock(&key, &store).run(async { Ok(()) });
@@ -125,7 +126,7 @@ async fn a_rejected_key_is_reset_before_its_message_is_published(site: &Site) {
 
 async fn a_redriven_message_can_be_rejected_again(site: &Site) {
     let (store, letters) = (site.store(), letters(site));
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     // The same message and key, with another id of the dead letter.
     let letter = |id: &str| rejected("m-1", "po-1", id);
     let receive =
@@ -149,6 +150,6 @@ async fn a_redriven_message_can_be_rejected_again(site: &Site) {
     assert_eq!(entry.message_id.as_deref(), Some("d-3"));
     assert_eq!(all(&letters).await, [entry]);
     let second = published(letters.redrive(&id).to(&publisher, TOPIC).await.unwrap());
-    assert_eq!((&*second.message_id, topics.count()), ("again-2", 2));
+    assert_eq!((&*second.message_id, topics.count()), ("2", 2));
     pushonce::lock(&key, &store).run(async { Ok(()) }).await.unwrap();
 }

@@ -8,9 +8,10 @@ use pushonce_submit::{Submitter, Task, TaskState, Tasks, Why};
 use pushonce_testing::Push;
 use pushonce_testing::chaos::{Chaos, Fault, On};
 
-use crate::dead_letter::fixture::{Fails, TOPIC, Topics, delivery, forwarded, letters, plain, published};
+use crate::dead_letter::fixture::{TOPIC, delivery, fake_topic, forwarded, letters, plain, published};
 use crate::dead_letter::site::Site;
 use functional::on_servers;
+use pushonce_testing::own::fake_topic::PublishFault;
 
 on_servers! {
     all {
@@ -21,7 +22,7 @@ on_servers! {
 
 /// A submitted task, and the push of its dead letter.
 async fn submitted(store: &Store) -> (Task, Push) {
-    let (_, publisher) = Topics::new();
+    let (_, publisher) = fake_topic();
     let submitter = Submitter::new(store.clone(), publisher, TOPIC);
     let submission = submitter.submit("charge", &serde_json::json!({ "po": "po-1" })).idempotency_key("po-1");
     let task = submission.send().await.unwrap().task;
@@ -46,7 +47,7 @@ async fn a_redriven_task_can_complete(site: &Site) {
     let received = receiver(store.clone()).follow(tasks.clone()).keep(&delivery(&push)).await.unwrap();
     assert_eq!(state(&store, &task).await, FAILED);
 
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let redrive = || letters.redrive(&received.entry().id).follow(tasks.clone());
     let would = redrive().dry_run().to(&publisher, TOPIC).await.unwrap();
     let Redriven::WouldPublish { topic, key: None, task: Some(named), bytes: 13, .. } = would else {
@@ -69,7 +70,7 @@ async fn a_copy_does_not_fail_a_redriven_task(site: &Site) {
     let (task, push) = submitted(&store).await;
     let receiver = receiver(store.clone()).follow(tasks.clone());
     let received = receiver.keep(&delivery(&push)).await.unwrap();
-    let (_, publisher) = Topics::new();
+    let (_, publisher) = fake_topic();
     let redrive = letters.redrive(&received.entry().id).follow(tasks);
     published(redrive.to(&publisher, TOPIC).await.unwrap());
     let copy = receiver.keep(&delivery(&push)).await.unwrap();
@@ -101,16 +102,16 @@ async fn an_unpublished_redrive_leaves_the_task_failed() {
     let tasks = Tasks::new(store.clone());
     let received = receiver(store.clone()).follow(tasks.clone()).keep(&delivery(&push)).await.unwrap();
     let letters = plain(store.clone());
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
     let redrive = || letters.redrive(&received.entry().id).follow(tasks.clone());
-    for fails in [Fails::Unavailable, Fails::Refused] {
-        topics.fail(fails);
+    for fails in [PublishFault::Unavailable, PublishFault::Refuse] {
+        topics.next(fails);
         let failed = redrive().to(&publisher, TOPIC).await;
         assert!(matches!(failed, Err(RedriveError::NotPublished(_))), "{failed:?}");
         assert_eq!((state(&store, &task).await, topics.count()), (FAILED, 0));
     }
     // The message may have been published, so the task may run.
-    topics.fail(Fails::Unanswered);
+    topics.next(PublishFault::Unanswered);
     let unknown = redrive().to(&publisher, TOPIC).await;
     assert!(matches!(unknown, Err(RedriveError::Unanswered(_))), "{unknown:?}");
     assert_eq!(state(&store, &task).await, PROCESSING);
@@ -126,7 +127,7 @@ async fn the_next_redrive_repairs_a_tasks_state() {
     let tasks = Tasks::new(records.clone());
     let received = receiver(store.clone()).follow(tasks.clone()).keep(&delivery(&push)).await.unwrap();
     let letters = plain(store.clone());
-    let (topics, publisher) = Topics::new();
+    let (topics, publisher) = fake_topic();
 
     // The first step fails, so nothing is published.
     let out = Chaos::new(records.clone());
@@ -136,11 +137,11 @@ async fn the_next_redrive_repairs_a_tasks_state() {
     assert!(matches!(failed, Err(RedriveError::Follow(_))), "{failed:?}");
     assert_eq!((state(&records, &task).await, topics.count()), (FAILED, 0));
 
-    topics.fail(Fails::Refused);
+    topics.next(PublishFault::Refuse);
     let failed = redrive().follow(OnceOnly(tasks.clone())).to(&publisher, TOPIC).await;
     assert!(matches!(failed, Err(RedriveError::NotSetBack { .. })), "{failed:?}");
     assert_eq!(state(&records, &task).await, PROCESSING);
-    topics.fail(Fails::Refused);
+    topics.next(PublishFault::Refuse);
     redrive().follow(tasks.clone()).to(&publisher, TOPIC).await.unwrap_err();
     assert_eq!((state(&records, &task).await, topics.count()), (FAILED, 0));
 }
@@ -150,7 +151,7 @@ async fn a_dead_letter_with_another_input_changes_no_task() {
     let store: Store = Store::memory();
     let (task, _) = submitted(&store).await;
     let tasks = Tasks::new(store.clone());
-    let (_, publisher) = Topics::new();
+    let (_, publisher) = fake_topic();
     let other = Push::bytes("other").id("d-1").attribute("task-id", task.task_id.to_string());
     let received = receiver(store.clone()).follow(tasks.clone()).keep(&delivery(&other)).await.unwrap();
     assert_eq!(state(&store, &task).await, PROCESSING);

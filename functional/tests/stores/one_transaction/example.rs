@@ -1,13 +1,11 @@
 //! Kills the example `one_transaction` at random moments.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use bytes::Bytes;
+use functional::process::Instance;
+use pushonce_testing::Push;
+use serde_json::json;
 use sqlx::Connection as _;
 use sqlx::sqlite::SqliteConnectOptions;
 
@@ -16,36 +14,13 @@ use super::{client, report};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-struct Service {
-    child: tokio::process::Child,
-    address: SocketAddr,
-}
-
-impl Service {
-    async fn start(program: &Path, database: &Path) -> Self {
-        let address = functional::client::local(functional::process::free_port());
-        let mut command = tokio::process::Command::new(program);
-        command.env("DATABASE", database).env("PORT", address.port().to_string()).env("LEASE_SECONDS", "3");
-        command.env_remove("PUSHONCE_DISABLED").env_remove("K_SERVICE");
-        command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
-        let child = command.spawn().unwrap();
-        let healthy = async {
-            let ask = || http::Request::get("/healthz").body(Bytes::new()).unwrap();
-            while client::send(address, ask()).await.is_err() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, healthy).await.expect("the example becomes healthy");
-        Self { child, address }
-    }
-
-    /// Returns the status, or `None` if the process was killed.
-    async fn pay(&self, order: &str) -> Option<u16> {
-        let data = BASE64_STANDARD.encode(format!(r#"{{"order":"{order}","cents":1999}}"#));
-        let body = format!(r#"{{"message":{{"messageId":"1","data":"{data}"}},"subscription":"s"}}"#);
-        let request = http::Request::post("/").body(Bytes::from(body)).unwrap();
-        client::send(self.address, request).await.ok().map(|answer| answer.status().as_u16())
-    }
+/// Returns the status, or `None` if the process was killed.
+async fn pay(service: &Instance, order: &str) -> Option<u16> {
+    let push = Push::json(&json!({ "order": order, "cents": 1999 })).id("1");
+    client::send(client::local(service.port), push.request())
+        .await
+        .ok()
+        .map(|response| response.status().as_u16())
 }
 
 async fn payments(database: &Path) -> i64 {
@@ -68,29 +43,28 @@ impl Drop for File {
 #[tokio::test]
 async fn the_example_pays_each_order_once_despite_sigkill() {
     let database = File(std::env::temp_dir().join(fresh("payments")).with_extension("db"));
-    let program =
-        tokio::task::spawn_blocking(|| functional::programs::program("one_transaction")).await.unwrap();
-    let orders = 20_u32;
+    let variables = [("DATABASE", database.0.to_str().unwrap()), ("LEASE_SECONDS", "3")];
+    let start = async || Instance::start("one_transaction", "the example", &variables).await;
+    let orders = functional::by_suite(5, 20_u32);
     for killed in 0..orders {
         let order = format!("po-{killed}");
         // Kill the first delivery, a little later for each order.
-        let mut service = Service::start(&program, &database.0).await;
-        let delivery = service.pay(&order);
-        let delay = tokio::time::sleep(Duration::from_micros(400) * killed);
+        let mut service = start().await;
+        let delay = tokio::time::sleep(Duration::from_millis(8) * killed / orders);
         tokio::select! {
             biased;
-            answer = delivery => assert!(matches!(answer, Some(200 | 503)), "{answer:?}"),
+            answer = pay(&service, &order) => assert!(matches!(answer, Some(200 | 503)), "{answer:?}"),
             () = delay => {}
         }
-        service.child.kill().await.unwrap();
-        let service = Service::start(&program, &database.0).await;
+        service.process.kill_9().await;
+        let service = start().await;
         let acked = async {
-            while !matches!(service.pay(&order).await, Some(200 | 204)) {
+            while !matches!(pay(&service, &order).await, Some(200 | 204)) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
         tokio::time::timeout(PATIENCE, acked).await.expect("the push is acked");
-        assert_eq!(service.pay(&order).await, Some(204));
+        assert_eq!(pay(&service, &order).await, Some(204));
     }
     assert_eq!(payments(&database.0).await, i64::from(orders));
     report::test("sqlite", "the_example_pays_each_order_once_despite_sigkill");

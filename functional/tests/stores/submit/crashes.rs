@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use pushonce::layer::{End, Follow as _};
 use pushonce_submit::{SubmitError, TaskId};
+use pushonce_testing::own::fake_topic::PublishFault;
 use tokio::runtime::Builder;
 
-use crate::submit::fixture::{Fault, World, eventually, in_progress, is_conflict, replayed};
+use crate::submit::fixture::{World, eventually, in_progress, is_conflict, replayed};
 use crate::submit::site::Site;
 use functional::on_servers;
 
@@ -44,8 +45,8 @@ async fn died(site: &Site, point: Point) -> Vec<TaskId> {
                     world.store.held.clone()
                 }
                 Point::Published => {
-                    world.publisher.next(Fault::Hang);
-                    world.publisher.hangs.clone()
+                    world.publisher.next(PublishFault::Hang);
+                    world.publisher.stalled.clone()
                 }
             };
             runtime.block_on(async {
@@ -60,7 +61,7 @@ async fn died(site: &Site, point: Point) -> Vec<TaskId> {
         .join()
         .unwrap()
     });
-    world.await.unwrap().publisher.tasks()
+    world.await.unwrap().tasks()
 }
 
 /// Checks that retries keep the task, and that one takes over after the creating lease.
@@ -81,7 +82,7 @@ async fn heals(site: &Site, sent: Vec<TaskId>) {
     let taken = taken.await;
     let id = taken.task.task_id;
     assert!(!taken.duplicate && known.iter().all(|known| *known == id), "{known:?} {id}");
-    assert_eq!(world.publisher.tasks(), [id]);
+    assert_eq!(world.tasks(), [id]);
     assert_eq!(in_progress(&world.charge("k").send().await), Some(id));
     world.submitter.tasks().ended(&id.to_string(), End::Completed(None)).await.unwrap();
     assert_eq!(replayed(&world.charge("k").send().await), Some(id));
@@ -112,5 +113,5 @@ async fn a_task_completed_before_the_retry_is_replayed(site: &Site) {
     let world = World::on(site.store());
     world.submitter.tasks().ended(&id.to_string(), End::Completed(None)).await.unwrap();
     assert_eq!(replayed(&world.charge("k").send().await), Some(id));
-    assert_eq!(world.publisher.tasks(), []);
+    assert_eq!(world.tasks(), []);
 }

@@ -1,16 +1,14 @@
 //! Shared helpers: a producer whose publisher can fail and whose store can hang.
 
 use pushonce::Store;
-use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pushonce::Key;
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Record, StoreError, Stored, Swap, Version};
 use pushonce_submit::{Submission, SubmitError, Submitted, Submitter, TaskId};
+use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::own::faulty_store::FaultyStore;
 use serde_json::json;
 use tokio::sync::Notify;
 
@@ -20,77 +18,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// The input of [`World::charge`].
 pub(crate) const CHARGE: &[u8] = br#"{"order":1,"amount":12}"#;
 
-/// What happens to the next publish.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Fault {
-    Refuse,
-    Unavailable,
-    /// Published, but the answer is lost.
-    Unanswered,
-    Panic,
-    /// Published, but `publish` never returns.
-    Hang,
-}
-
-/// A publisher that keeps its messages.
-#[derive(Debug, Default)]
-pub(crate) struct Counted {
-    pub(crate) messages: Mutex<Vec<(String, Message)>>,
-    faults: Mutex<VecDeque<Fault>>,
-    /// Notified when a publish hangs.
-    pub(crate) hangs: Arc<Notify>,
-}
-
-impl Counted {
-    pub(crate) fn next(&self, fault: Fault) {
-        self.faults.lock().unwrap().push_back(fault);
-    }
-
-    /// The tasks whose messages were published, in order.
-    pub(crate) fn tasks(&self) -> Vec<TaskId> {
-        let messages = self.messages.lock().unwrap();
-        messages.iter().map(|(_, message)| message.attributes["task-id"].parse().unwrap()).collect()
-    }
-}
-
-impl Publisher for Counted {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let what = || "planned".to_owned();
-            let fault = self.faults.lock().unwrap().pop_front();
-            match fault {
-                Some(Fault::Refuse) => return Err(PublishError::Refused { what: what(), source: None }),
-                Some(Fault::Unavailable) => {
-                    return Err(PublishError::Unavailable { what: what(), source: None });
-                }
-                Some(Fault::Panic) => panic!("planned"),
-                _ => {}
-            }
-            let number = {
-                let mut messages = self.messages.lock().unwrap();
-                messages.push((topic.to_owned(), message.clone()));
-                messages.len()
-            };
-            match fault {
-                Some(Fault::Unanswered) => Err(PublishError::Unanswered { what: what(), source: None }),
-                Some(Fault::Hang) => {
-                    self.hangs.notify_one();
-                    pending().await
-                }
-                _ => Ok(number.to_string().into()),
-            }
-        })
-    }
+/// The tasks whose messages were published, in order.
+pub(crate) fn tasks_of(topic: &FakeTopic) -> Vec<TaskId> {
+    topic.messages().iter().map(|message| message.attributes["task-id"].parse().unwrap()).collect()
 }
 
 /// A store that records the keys of its calls, and can hang.
 #[derive(Debug)]
 pub(crate) struct Watched {
-    inner: Store,
+    pub(crate) inner: Store,
     keys: Mutex<Vec<Key>>,
     /// After this number of writes, all further writes hang, as if the process were gone.
     pub(crate) left: Mutex<Option<usize>>,
@@ -115,56 +51,50 @@ impl Watched {
         self.keys.lock().unwrap().iter().map(|key| key.consumer().to_string()).collect()
     }
 
-    fn saw(&self, key: &Key) {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
-    }
-}
-
-impl Backend for Watched {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.saw(key);
-        self.inner.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        self.saw(key);
-        Box::pin(async move {
-            let held = match &mut *self.left.lock().unwrap() {
-                Some(0) => true,
-                Some(left) => {
-                    *left -= 1;
-                    false
-                }
-                None => false,
-            };
-            if held {
-                self.held.notify_one();
+    fn to_store(self: &Arc<Self>) -> Store {
+        let (reader, writer) = (self.clone(), self.clone());
+        let store = FaultyStore::over(&self.inner).on_read(async move |read| {
+            reader.saw(&read.key);
+            read.send().await
+        });
+        let store = store.on_swap(async move |write| {
+            writer.saw(&write.key);
+            let left = writer
+                .left
+                .lock()
+                .unwrap()
+                .as_mut()
+                .map(|left| std::mem::replace(left, left.saturating_sub(1)));
+            if left == Some(0) {
+                writer.held.notify_one();
                 return pending().await;
             }
-            self.inner.swap(key, seen, next).await
-        })
+            write.send().await
+        });
+        store.build()
+    }
+
+    fn saw(&self, key: &Key) {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
     }
 }
 
 /// A producer with its own connections.
 pub(crate) struct World {
     pub(crate) store: Arc<Watched>,
-    pub(crate) publisher: Arc<Counted>,
+    pub(crate) publisher: Arc<FakeTopic>,
     pub(crate) submitter: Submitter,
 }
 
 impl World {
     pub(crate) fn on(store: Store) -> Self {
-        let clock = store.clock().clone();
-        let (store, publisher) = (Watched::new(store), Arc::new(Counted::default()));
-        let watched = Store::from(&store).with_clock(clock);
-        let submitter = Submitter::new(watched, publisher.clone(), "tasks").checked().unwrap();
+        let (store, publisher) = (Watched::new(store), FakeTopic::new());
+        let submitter = Submitter::new(store.to_store(), publisher.clone(), "tasks").checked().unwrap();
         Self { store, publisher, submitter }
+    }
+
+    pub(crate) fn tasks(&self) -> Vec<TaskId> {
+        tasks_of(&self.publisher)
     }
 
     /// Changes the submitter's settings.

@@ -11,8 +11,9 @@ use pushonce::store::Memory;
 use pushonce_submit::SubmitError;
 use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Chaos, Fault, On};
+use pushonce_testing::own::fake_topic::PublishFault;
 
-use crate::submit::fixture::{Answer, Fault as Publishing, World, in_progress, replayed};
+use crate::submit::fixture::{Answer, World, in_progress, replayed};
 
 /// A world with a store that can inject faults.
 fn world() -> (World, Arc<Chaos>) {
@@ -76,7 +77,7 @@ async fn a_fault_at_any_step_makes_no_second_task() {
                 assert_eq!(in_progress(&world.charge("k").send().await), Some(id), "{step:?} {fault:?}");
                 world.submitter.tasks().ended(&id.to_string(), End::Completed(None)).await.unwrap();
                 assert_eq!(replayed(&world.charge("k").send().await), Some(id), "{step:?} {fault:?}");
-                assert_eq!(world.publisher.tasks(), [id], "{step:?} {fault:?}");
+                assert_eq!(world.tasks(), [id], "{step:?} {fault:?}");
             }
         }
     }
@@ -90,10 +91,10 @@ async fn a_retry_after_an_outage_submits_at_once() {
             chaos.always(if matches!(step, Step::Key) { On::Claim } else { On::Complete }, fault);
             let failed = world.charge("k").send().await;
             assert!(matches!(failed, Err(SubmitError::Store(_))), "{step:?} {fault:?}: {failed:?}");
-            assert_eq!(world.publisher.tasks(), []);
+            assert_eq!(world.tasks(), []);
             chaos.heal();
             let id = world.submitted("k").await;
-            assert_eq!(world.publisher.tasks(), [id], "{step:?} {fault:?}");
+            assert_eq!(world.tasks(), [id], "{step:?} {fault:?}");
         }
     }
 }
@@ -127,7 +128,7 @@ async fn an_outage_after_the_publish_is_a_success() {
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(world.submitted("k").await, id, "{fault:?}");
         // The worker recognizes the second message by the task id.
-        assert_eq!(world.publisher.tasks(), [id, id], "{fault:?}");
+        assert_eq!(world.tasks(), [id, id], "{fault:?}");
     }
 }
 
@@ -135,7 +136,7 @@ async fn an_outage_after_the_publish_is_a_success() {
 async fn an_unreleased_key_is_free_after_its_creating_lease() {
     let (world, chaos) = world();
     chaos.always(On::Release, Fault::Fail);
-    world.publisher.next(Publishing::Unavailable);
+    world.publisher.next(PublishFault::Unavailable);
     let Err(SubmitError::Publish { task_id, .. }) = world.charge("k").send().await else { panic!() };
     chaos.heal();
     assert_eq!(in_progress(&world.charge("k").send().await), Some(task_id));
@@ -162,23 +163,23 @@ async fn a_key_has_one_task_under_random_faults() {
         let mut ids = BTreeSet::new();
         for round in 0..4 {
             if round == 0 && seed % 2 == 0 {
-                world.publisher.next(Publishing::Unanswered);
+                world.publisher.next(PublishFault::Unanswered);
             }
             let answers = join_all((0..3).map(|_| world.charge("k").send())).await;
             failed += answers.iter().filter(|answer| matches!(answer, Err(SubmitError::Store(_)))).count();
             ids.extend(answers.iter().filter_map(named));
             tokio::time::sleep(Duration::from_secs(11)).await;
         }
-        ids.extend(world.publisher.tasks().iter().map(ToString::to_string));
+        ids.extend(world.tasks().iter().map(ToString::to_string));
         assert!(ids.len() <= 1, "seed {seed}: {ids:?}");
-        taken_over += usize::from(world.publisher.tasks().len() > 1);
+        taken_over += usize::from(world.tasks().len() > 1);
         chaos.heal();
         tokio::time::sleep(Duration::from_secs(60)).await;
         let last = world.charge("k").send().await;
         ids.extend(named(&last));
         assert_eq!(ids.len(), 1, "seed {seed}: {ids:?} {last:?}");
         let id = ids.pop_first().unwrap();
-        assert!(!world.publisher.tasks().is_empty(), "seed {seed}");
+        assert!(!world.tasks().is_empty(), "seed {seed}");
         world.submitter.tasks().ended(&id, End::Completed(None)).await.unwrap();
         assert_eq!(
             replayed(&world.charge("k").send().await).map(|id| id.to_string()),

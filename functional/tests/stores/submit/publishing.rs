@@ -7,9 +7,10 @@ use pushonce::publish::PublishError;
 use pushonce::store::Memory;
 use pushonce_submit::{SubmitError, TaskState};
 
-use crate::submit::fixture::{Fault, World, in_progress, is_conflict};
+use crate::submit::fixture::{World, in_progress, is_conflict};
 use crate::submit::site::Site;
 use functional::on_servers;
+use pushonce_testing::own::fake_topic::PublishFault;
 
 on_servers! {
     all {
@@ -20,7 +21,13 @@ on_servers! {
 async fn a_retry_after_a_failed_publish_submits_the_same_task(site: &Site) {
     let world =
         World::on(site.store()).with(|submitter| submitter.publish_timeout(Duration::from_millis(500)));
-    let faults = [Fault::Refuse, Fault::Unavailable, Fault::Unanswered, Fault::Panic, Fault::Hang];
+    let faults = [
+        PublishFault::Refuse,
+        PublishFault::Unavailable,
+        PublishFault::Unanswered,
+        PublishFault::Panic,
+        PublishFault::Hang,
+    ];
     for fault in faults {
         let key = format!("{fault:?}");
         let mut ids = Vec::new();
@@ -31,9 +38,9 @@ async fn a_retry_after_a_failed_publish_submits_the_same_task(site: &Site) {
             let Err(SubmitError::Publish { task_id, keyed: true, source }) = failed else {
                 panic!("{failed:?}")
             };
-            let maybe = matches!(fault, Fault::Unanswered | Fault::Panic | Fault::Hang);
+            let maybe = matches!(fault, PublishFault::Unanswered | PublishFault::Panic | PublishFault::Hang);
             assert_eq!(source.may_have_published(), maybe, "{fault:?}");
-            assert_eq!(source.is_transient(), !matches!(fault, Fault::Refuse), "{fault:?}");
+            assert_eq!(source.is_transient(), !matches!(fault, PublishFault::Refuse), "{fault:?}");
             ids.push(task_id);
             assert!(is_conflict(&world.other(&key).send().await), "{fault:?}");
         }
@@ -43,16 +50,20 @@ async fn a_retry_after_a_failed_publish_submits_the_same_task(site: &Site) {
         assert!(ids.iter().all(|id| *id == ids[0]), "{fault:?}: {ids:?}");
         assert_eq!(in_progress(&world.charge(&key).send().await), Some(ids[0]));
         // All messages belong to this task.
-        let sent = world.publisher.tasks();
+        let sent = world.tasks();
         let sent = sent.iter().filter(|id| **id == ids[0]).count();
-        assert_eq!(sent, if matches!(fault, Fault::Unanswered | Fault::Hang) { 3 } else { 1 }, "{fault:?}");
+        assert_eq!(
+            sent,
+            if matches!(fault, PublishFault::Unanswered | PublishFault::Hang) { 3 } else { 1 },
+            "{fault:?}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_failed_submission_without_a_key_says_so() {
     let world = World::on(Arc::new(Memory::new()).into());
-    world.publisher.next(Fault::Unanswered);
+    world.publisher.next(PublishFault::Unanswered);
     let failed = world.submitter.submit_bytes("charge", "any").send().await;
     let unanswered = |source: &PublishError| matches!(source, PublishError::Unanswered { .. });
     assert!(
@@ -67,7 +78,7 @@ async fn a_queue_without_a_topic_uses_the_submitters() {
     for queue in ["mail", "other"] {
         world.charge(queue).queue(queue).send().await.unwrap();
     }
-    let messages = world.publisher.messages.lock().unwrap();
+    let messages = world.publisher.published();
     let topics: Vec<_> = messages.iter().map(|(topic, _)| topic.as_str()).collect();
     assert_eq!(topics, ["mails", "tasks"]);
 }
@@ -79,7 +90,7 @@ async fn an_invalid_traceparent_is_left_out() {
     for (key, text) in [("a", trace.to_owned()), ("b", "none".to_owned()), ("c", "x".repeat(5000))] {
         world.charge(key).traceparent(text).send().await.unwrap();
     }
-    let messages = world.publisher.messages.lock().unwrap();
+    let messages = world.publisher.published();
     let traces =
         messages.iter().map(|(_, message)| message.attributes.get("googclient_traceparent").cloned());
     assert_eq!(traces.collect::<Vec<_>>(), [Some(trace.to_owned()), None, None]);

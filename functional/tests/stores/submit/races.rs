@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use pushonce_submit::Submitter;
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::json;
 
-use crate::submit::fixture::{Counted, World, eventually, in_progress, is_conflict};
+use crate::submit::fixture::{World, eventually, in_progress, is_conflict, tasks_of};
 use crate::submit::site::Site;
 use functional::on_servers;
 
@@ -25,12 +26,12 @@ on_servers! {
 }
 
 /// Submitters with separate stores and one publisher.
-fn submitters(site: &Site, publisher: &Arc<Counted>) -> Vec<Submitter> {
+fn submitters(site: &Site, publisher: &Arc<FakeTopic>) -> Vec<Submitter> {
     (0..STORES).map(|_| Submitter::new(site.store(), publisher.clone(), "tasks")).collect()
 }
 
 async fn one_of_64_submissions_creates_the_task(site: &Site) {
-    let publisher = Arc::new(Counted::default());
+    let publisher = FakeTopic::new();
     let submitters = submitters(site, &publisher);
     let submit = |at: usize| submitters[at % STORES].submit("charge", &json!(1)).idempotency_key("k").send();
     let answers = join_all((0..AT_ONCE).map(submit)).await;
@@ -40,11 +41,11 @@ async fn one_of_64_submissions_creates_the_task(site: &Site) {
     assert!(!made.duplicate);
     let id = made.task.task_id;
     assert_eq!(answers.iter().filter(|answer| in_progress(answer) == Some(id)).count(), 63, "{answers:?}");
-    assert_eq!(publisher.tasks(), [id]);
+    assert_eq!(tasks_of(&publisher), [id]);
 }
 
 async fn submissions_with_other_inputs_are_conflicts(site: &Site) {
-    let publisher = Arc::new(Counted::default());
+    let publisher = FakeTopic::new();
     let submitters = submitters(site, &publisher);
     let submit = |at: usize| submitters[at % STORES].submit("charge", &json!(at)).idempotency_key("k").send();
     let answers = join_all((0..AT_ONCE).map(submit)).await;
@@ -52,7 +53,7 @@ async fn submissions_with_other_inputs_are_conflicts(site: &Site) {
         panic!("expected one new task: {answers:?}")
     };
     assert_eq!(answers.iter().filter(|answer| is_conflict(answer)).count(), 63, "{answers:?}");
-    assert_eq!(publisher.tasks(), [made.task.task_id]);
+    assert_eq!(tasks_of(&publisher), [made.task.task_id]);
 }
 
 async fn racing_retries_get_the_same_task(site: &Site) {
@@ -60,7 +61,7 @@ async fn racing_retries_get_the_same_task(site: &Site) {
     *crashed.store.left.lock().unwrap() = Some(1);
     let creating = tokio::spawn(crashed.charge("k").send());
     crashed.store.held.notified().await;
-    let publisher = Arc::new(Counted::default());
+    let publisher = FakeTopic::new();
     let submitters = submitters(site, &publisher);
     let race = async || {
         let submit = |at: &Submitter| {
@@ -78,5 +79,5 @@ async fn racing_retries_get_the_same_task(site: &Site) {
     };
     let id = eventually("one takes over", race).await;
     creating.abort();
-    assert_eq!(publisher.tasks(), [id]);
+    assert_eq!(tasks_of(&publisher), [id]);
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use pushonce::layer::{End, Follow as _, Wanted};
-use pushonce::store::Backend as _;
 use pushonce::store::Record;
 use pushonce_submit::{Cancelled, Overload, Scope, SubmitError, TaskState, Why};
 
@@ -34,7 +33,7 @@ async fn a_first_submission_publishes_its_task_once(site: &Site) {
     let submitted = submission.send().await.unwrap();
     let task = submitted.task.clone();
     assert_eq!((submitted.duplicate, task.state), (false, TaskState::Processing));
-    let messages = world.publisher.messages.lock().unwrap().clone();
+    let messages = world.publisher.published();
     let [(topic, message)] = &messages[..] else { panic!("one message") };
     let attributes: Vec<_> = message.attributes.iter().map(|(name, value)| (&**name, &**value)).collect();
     let id = task.task_id.to_string();
@@ -60,7 +59,7 @@ async fn a_repeat_during_processing_names_the_task(site: &Site) {
         let again = World::on(site.store()).charge("k").send().await;
         assert_eq!(in_progress(&again), Some(task), "{again:?}");
     }
-    assert_eq!(world.publisher.tasks(), [task]);
+    assert_eq!(world.tasks(), [task]);
 }
 
 async fn a_finished_key_replays_its_task(site: &Site) {
@@ -82,7 +81,7 @@ async fn a_finished_key_replays_its_task(site: &Site) {
             assert_eq!(found, (true, id, state, why), "{key}");
         }
     }
-    assert_eq!(world.publisher.tasks().len(), 3);
+    assert_eq!(world.tasks().len(), 3);
 }
 
 async fn another_input_is_always_a_conflict(site: &Site) {
@@ -108,7 +107,7 @@ async fn another_input_is_always_a_conflict(site: &Site) {
     // Equal JSON is the same input, however it is written.
     let spelled = other.submitter.submit_json("charge", r#"{ "order": 1.0, "amount": 12 }"#);
     assert!(in_progress(&spelled.idempotency_key("m").scope(Scope::Global).send().await).is_some());
-    assert_eq!(other.publisher.tasks().len(), 2);
+    assert_eq!(other.tasks().len(), 2);
 }
 
 async fn a_submission_without_a_key_is_always_a_new_task(site: &Site) {
@@ -120,7 +119,7 @@ async fn a_submission_without_a_key_is_always_a_new_task(site: &Site) {
         (one.duplicate, one.task.idempotency_key.is_none(), one.task.scope.is_none()),
         (false, true, true)
     );
-    assert_eq!(world.publisher.tasks(), [one.task.task_id, other.task.task_id]);
+    assert_eq!(world.tasks(), [one.task.task_id, other.task.task_id]);
     world.submitter.tasks().ended(&one.task.task_id.to_string(), End::Completed(None)).await.unwrap();
     assert!(world.store.spaces().iter().all(|space| space == "pushonce-tasks"), "{:?}", world.store.spaces());
     let ended = world.submitter.tasks().get(one.task.task_id).await.unwrap().unwrap();
@@ -131,14 +130,14 @@ async fn a_key_without_its_task_record_makes_a_new_task(site: &Site) {
     let world = World::on(site.store());
     let lost = world.submitted("k").await;
     let key = world.store.key("pushonce-tasks");
-    let stored = world.store.read(&key).await.unwrap().unwrap();
+    let stored = world.store.inner.read(&key).await.unwrap().unwrap();
     let gone = Record { ttl: Duration::ZERO, ..stored.record };
-    let _ = world.store.swap(&key, Some(&stored.version), &gone).await.unwrap();
+    let _ = world.store.inner.swap(&key, Some(&stored.version), &gone).await.unwrap();
     assert_eq!(world.submitter.tasks().get(lost).await.unwrap(), None);
     let fresh = world.submitted("k").await;
     assert_ne!(fresh, lost);
     assert_eq!(in_progress(&world.charge("k").send().await), Some(fresh));
-    assert_eq!(world.publisher.tasks(), [lost, fresh]);
+    assert_eq!(world.tasks(), [lost, fresh]);
     // A late report on the lost task does not affect the new one.
     world.submitter.tasks().ended(&lost.to_string(), End::Completed(None)).await.unwrap();
     assert_eq!(in_progress(&world.charge("k").send().await), Some(fresh));
@@ -157,7 +156,7 @@ async fn back_pressure_does_not_affect_replays(site: &Site) {
     let is_refused = |answer| matches!(answer, Err(SubmitError::Overloaded(Overload::Unavailable { retry_after: found })) if found == retry_after);
     assert!(is_refused(full.charge("new").send().await));
     assert!(is_refused(full.submitter.submit_bytes("charge", "any").send().await));
-    assert_eq!(full.publisher.tasks(), []);
+    assert_eq!(full.tasks(), []);
     // The refused submission has left no record.
     assert!(!World::on(site.store()).charge("new").send().await.unwrap().duplicate);
 }
@@ -167,7 +166,7 @@ async fn an_expired_key_makes_a_new_task(site: &Site) {
     let first = world.submitted("k").await;
     let fresh = eventually("the key is free", async || world.charge("k").send().await.ok()).await;
     assert_eq!((fresh.duplicate, fresh.task.task_id == first), (false, false));
-    assert_eq!(world.publisher.tasks(), [first, fresh.task.task_id]);
+    assert_eq!(world.tasks(), [first, fresh.task.task_id]);
     // The first task is unchanged; only the key expired.
     let stored = world.submitter.tasks().get(first).await.unwrap().unwrap();
     assert_eq!(stored.state, TaskState::Processing);
@@ -186,7 +185,7 @@ async fn a_redrive_restarts_a_dead_lettered_task(site: &Site) {
     // A completed task does not run again.
     tasks.redriven(&id.to_string()).await.unwrap();
     assert_eq!(replayed(&world.charge("k").send().await), Some(id));
-    assert_eq!(world.publisher.tasks(), [id]);
+    assert_eq!(world.tasks(), [id]);
 }
 
 async fn a_cancelled_task_is_skipped_and_replayed(site: &Site) {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use pushonce::store::Backend as _;
 use pushonce::store::{Record, StoreError};
 use pushonce_submit::{Scope, SubmitError};
 use serde_json::{Value, json};
@@ -81,16 +80,16 @@ async fn a_record_of_another_scope_is_corrupt(site: &Site) {
         let world = World::on(site.store());
         let id = world.submitted(member).await;
         let key = world.store.key("pushonce-idempotency");
-        let stored = world.store.read(&key).await.unwrap().unwrap();
+        let stored = world.store.inner.read(&key).await.unwrap().unwrap();
         let mut data: Value = serde_json::from_slice(&stored.record.data).unwrap();
         data[member] = "another".into();
         let foreign = Record { data: Bytes::from(data.to_string()), ..stored.record };
-        let _ = world.store.swap(&key, Some(&stored.version), &foreign).await.unwrap();
+        let _ = world.store.inner.swap(&key, Some(&stored.version), &foreign).await.unwrap();
         for submission in [world.charge(member), world.other(member)] {
             let met = submission.send().await;
             assert!(matches!(met, Err(SubmitError::Store(StoreError::Corrupt { .. }))), "{met:?}");
         }
-        let left = world.store.read(&key).await.unwrap().unwrap();
-        assert_eq!((left.record.data, world.publisher.tasks()), (foreign.data, vec![id]));
+        let left = world.store.inner.read(&key).await.unwrap().unwrap();
+        assert_eq!((left.record.data, world.tasks()), (foreign.data, vec![id]));
     }
 }

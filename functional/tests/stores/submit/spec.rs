@@ -6,20 +6,21 @@ use axum::{Router, routing::post};
 use pushonce::{IdempotentLayer, Outcome, attribute};
 use pushonce_submit::{SubmitError, Tasks};
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::PublishFault;
 
-use crate::submit::fixture::{Fault, World};
+use crate::submit::fixture::World;
 
 /// Submits one task twice, because the first publish got no answer, and pushes both messages to the layer.
 async fn two_copies(layer: impl FnOnce(IdempotentLayer, Store) -> IdempotentLayer) -> [Outcome; 2] {
     let store: Store = Store::memory();
     let world = World::on(store.clone());
-    world.publisher.next(Fault::Unanswered);
+    world.publisher.next(PublishFault::Unanswered);
     let unknown = world.charge("k").send().await;
     assert!(matches!(unknown, Err(SubmitError::Publish { keyed: true, .. })), "{unknown:?}");
     world.submitted("k").await;
     let layer = layer(IdempotentLayer::new("charge", store.clone()), store);
     let app: Router = Router::new().route("/", post(async || ()).layer(layer));
-    let messages = world.publisher.messages.lock().unwrap().clone();
+    let messages = world.publisher.published();
     assert_eq!(messages.len(), 2);
     let mut outcomes = Vec::new();
     for (number, (_, message)) in messages.into_iter().enumerate() {

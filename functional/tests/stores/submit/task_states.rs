@@ -2,16 +2,16 @@
 //! repeated report changes the other.
 
 use pushonce::Store;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pushonce::Key;
 use pushonce::layer::{End, Follow as _, Wanted};
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Memory, Record, StoreError, Stored, Swap, Version};
+use pushonce::store::Memory;
 use pushonce_submit::{Cancelled, Submitter, TaskState, Tasks, Why};
 use pushonce_testing::chaos::{Chaos, Fault, On};
+use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::own::faulty_store::FaultyStore;
 use serde_json::{Value, json};
 
 use crate::submit::fixture::{CHARGE, Watched, World, in_progress, replayed};
@@ -24,37 +24,19 @@ on_servers! {
     }
 }
 
-/// A publisher whose message is completed or cancelled before `publish` returns.
-#[derive(Debug, Default)]
-struct Fast {
-    tasks: OnceLock<Tasks>,
-    cancels: bool,
-}
-
-impl Publisher for Fast {
-    fn publish<'a>(
-        &'a self,
-        _: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async move {
-            let (tasks, id) = (self.tasks.get().unwrap(), &message.attributes["task-id"]);
-            if self.cancels {
-                let _ = tasks.cancel(id.parse().unwrap()).await.unwrap();
-            } else {
-                tasks.ended(id, End::Completed(None)).await.unwrap();
-            }
-            Ok("1".into())
-        })
-    }
-}
-
 async fn a_fast_workers_result_is_not_overwritten(site: &Site) {
     for (cancels, state, why) in
         [(false, TaskState::Completed, None), (true, TaskState::Failed, Some(Why::Cancelled))]
     {
-        let publisher = Arc::new(Fast { cancels, ..Fast::default() });
-        publisher.tasks.set(Tasks::new(site.store())).unwrap();
+        let tasks = Tasks::new(site.store());
+        let publisher = FakeTopic::calling(async move |_, message| {
+            let id = &message.attributes["task-id"];
+            match cancels {
+                true => drop(tasks.cancel(id.parse().unwrap()).await.unwrap()),
+                false => tasks.ended(id, End::Completed(None)).await.unwrap(),
+            }
+            Ok("1".into())
+        });
         let submitter = Submitter::new(site.store(), publisher, "tasks");
         let submit = || submitter.submit("charge", &json!(1)).idempotency_key(state.to_string()).send();
         let made = submit().await.unwrap();
@@ -66,7 +48,7 @@ async fn a_fast_workers_result_is_not_overwritten(site: &Site) {
 
 /// The state and the reason in the key's record.
 async fn key_state(store: &Watched) -> (String, Option<String>) {
-    let stored = store.read(&store.key("pushonce-idempotency")).await.unwrap().unwrap();
+    let stored = store.inner.read(&store.key("pushonce-idempotency")).await.unwrap().unwrap();
     let data: Value = serde_json::from_slice(&stored.record.data).unwrap();
     (data["state"].as_str().unwrap().to_owned(), data["why"].as_str().map(ToOwned::to_owned))
 }
@@ -129,7 +111,7 @@ async fn a_retry_restarts_the_run_within_limit() {
     let clock = Arc::new(pushonce_testing::TokioClock::new());
     let world = World::on(Store::new(Memory::with_clock(clock.clone())).with_clock(clock.clone()));
     let submit = || world.charge("k").run_within(Duration::from_secs(60)).send();
-    world.publisher.next(crate::submit::fixture::Fault::Unavailable);
+    world.publisher.next(PublishFault::Unavailable);
     assert!(submit().await.is_err());
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let task = submit().await.unwrap().task;
@@ -143,46 +125,26 @@ async fn a_retry_restarts_the_run_within_limit() {
     );
 }
 
-/// A store in which a worker completes the task just before the next write of its key.
-#[derive(Debug)]
-struct Overtaken {
-    inner: Store,
-    task: Mutex<Option<String>>,
-}
-
-impl Backend for Overtaken {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.inner.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        Box::pin(async move {
-            let is_key = key.consumer().as_str() == "pushonce-idempotency";
-            let task = if is_key { self.task.lock().unwrap().take() } else { None };
-            if let Some(task) = task {
-                Tasks::new(self.inner.clone()).ended(&task, End::Completed(None)).await.unwrap();
-            }
-            self.inner.swap(key, seen, next).await
-        })
-    }
-}
-
 #[tokio::test]
 async fn a_worker_that_completes_beats_a_cancellation() {
-    let inner = Arc::new(Memory::new());
-    let store = Arc::new(Overtaken { inner: inner.clone().into(), task: Mutex::new(None) });
-    let world = World::on(store.clone().into());
+    // A worker completes this task just before the next write of its key.
+    let task = Arc::new(Mutex::new(None::<String>));
+    let completed = task.clone();
+    let store = FaultyStore::over(pushonce::Store::memory()).on_swap(async move |write| {
+        let task =
+            completed.lock().unwrap().take_if(|_| write.key.consumer().as_str() == "pushonce-idempotency");
+        if let Some(task) = task {
+            Tasks::new(&write.store).ended(&task, End::Completed(None)).await.unwrap();
+        }
+        write.send().await
+    });
+    let world = World::on(store.build());
     let id = world.submitted("k").await;
-    *store.task.lock().unwrap() = Some(id.to_string());
+    *task.lock().unwrap() = Some(id.to_string());
     // The cancellation has written the task's record, but is late with the key's.
     let cancelled = world.submitter.tasks().cancel(id).await.unwrap();
     assert!(matches!(cancelled, Cancelled::Cancelled(_)), "{cancelled:?}");
-    assert_eq!(*store.task.lock().unwrap(), None, "the worker did not complete the task");
+    assert_eq!(*task.lock().unwrap(), None, "the worker did not complete the task");
     assert_eq!(world.submitter.tasks().get(id).await.unwrap().unwrap().state, TaskState::Completed);
     assert_eq!(key_state(&world.store).await, ("completed".to_owned(), None));
     assert_eq!(replayed(&world.charge("k").send().await), Some(id));
@@ -218,7 +180,7 @@ async fn a_late_retry_keeps_the_task_as_long_as_its_key() {
     let world = World::on(Store::new(Memory::with_clock(clock.clone())).with_clock(clock.clone()))
         .with(|submitter| submitter.idempotency_ttl(KEY).task_ttl(KEY));
     // The task is recorded, but its message is not published.
-    world.publisher.next(crate::submit::fixture::Fault::Unavailable);
+    world.publisher.next(PublishFault::Unavailable);
     assert!(world.charge("k").send().await.is_err());
     tokio::time::sleep(KEY * 3 / 4).await;
     let id = world.submitted("k").await;
@@ -227,7 +189,7 @@ async fn a_late_retry_keeps_the_task_as_long_as_its_key() {
     tokio::time::sleep(KEY - Duration::from_secs(1)).await;
     assert_eq!(in_progress(&world.charge("k").send().await), Some(id));
     assert!(tasks.get(id).await.unwrap().is_some());
-    assert_eq!(world.publisher.tasks(), [id]);
+    assert_eq!(world.tasks(), [id]);
     tasks.ended(&id.to_string(), End::Completed(None)).await.unwrap();
     assert_eq!(replayed(&world.charge("k").send().await), Some(id));
 }

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use axum::{Router, routing::post};
 use pushonce::publish::Message;
-use pushonce::store::Backend as _;
 use pushonce::store::{Memory, Record, Swap};
 use pushonce::{IdempotentLayer, KeyRule, Outcome, attribute, json_pointer, message_id};
 use pushonce_submit::{Cancelled, TaskId, TaskState, Why};
 use pushonce_testing::Push;
+use pushonce_testing::own::fake_topic::PublishFault;
 use serde_json::json;
 
-use crate::submit::fixture::{Fault, World};
+use crate::submit::fixture::World;
 
 /// A producer and a worker on one store.
 struct Shop {
@@ -29,14 +29,14 @@ impl Shop {
         let charge = async move || {
             counted.fetch_add(1, Ordering::SeqCst);
         };
-        let layer = IdempotentLayer::new("charge", world.store.clone()).key(rule);
+        let layer = IdempotentLayer::new("charge", world.store.inner.clone()).key(rule);
         let layer = layer.follow(world.submitter.tasks());
         Self { world, worker: Router::new().route("/", post(charge).layer(layer)), charged }
     }
 
     /// Pushes the submitted messages in order.
     async fn push_submitted(&self) -> Vec<Outcome> {
-        let messages = self.world.publisher.messages.lock().unwrap().clone();
+        let messages = self.world.publisher.published();
         let mut outcomes = Vec::new();
         for (number, (_, Message { data, attributes, .. })) in messages.into_iter().enumerate() {
             let push = Push::bytes(data).id(format!("submitted-{number}"));
@@ -81,7 +81,7 @@ async fn an_order_that_is_submitted_and_published_is_charged_once() {
 async fn a_second_message_of_a_task_is_a_duplicate_under_every_rule() {
     for rule in [message_id(), json_pointer("/order"), attribute("no"), attribute("no").or(message_id())] {
         let shop = Shop::new(rule.clone());
-        shop.world.publisher.next(Fault::Unanswered);
+        shop.world.publisher.next(PublishFault::Unanswered);
         shop.world.charge("k").send().await.unwrap_err();
         shop.world.submitted("k").await;
         assert_eq!(shop.push_submitted().await, [Outcome::Ran, Outcome::Duplicate], "{rule:?}");
@@ -123,9 +123,10 @@ async fn a_message_with_another_input_is_not_the_tasks() {
 #[tokio::test]
 async fn a_retry_may_format_its_json_differently() {
     let shop = Shop::new(message_id());
-    for (input, fault) in
-        [(r#"{"order":1,"amount":12}"#, Some(Fault::Unanswered)), (r#"{ "amount": 12.0, "order": 1 }"#, None)]
-    {
+    for (input, fault) in [
+        (r#"{"order":1,"amount":12}"#, Some(PublishFault::Unanswered)),
+        (r#"{ "amount": 12.0, "order": 1 }"#, None),
+    ] {
         fault.into_iter().for_each(|fault| shop.world.publisher.next(fault));
         let sent = shop.world.submitter.submit_json("charge", input).idempotency_key("k").send().await;
         assert_eq!(sent.is_err(), fault.is_some());
@@ -138,10 +139,10 @@ async fn a_task_without_a_digest_still_runs() {
     let shop = Shop::new(message_id());
     let id = shop.world.submitted("k").await;
     let key = shop.world.store.key("pushonce-tasks");
-    let stored = shop.world.store.read(&key).await.unwrap().unwrap();
+    let stored = shop.world.store.inner.read(&key).await.unwrap().unwrap();
     assert!(stored.record.digest.is_some());
     let older = Record { digest: None, ..stored.record };
-    let swap = shop.world.store.swap(&key, Some(&stored.version), &older).await.unwrap();
+    let swap = shop.world.store.inner.swap(&key, Some(&stored.version), &older).await.unwrap();
     assert!(matches!(swap, Swap::Written(_)));
     assert_eq!(shop.push_submitted().await, [Outcome::Ran]);
     assert_eq!(shop.state(id).await, (TaskState::Completed, None));
@@ -153,7 +154,7 @@ async fn tenants_with_the_same_business_key_get_their_own_results() {
     let charge = async |lease: pushonce::Lease, task: pushonce::Delivery| {
         lease.set_result(json!(task.attribute("task-id"))).unwrap();
     };
-    let layer = IdempotentLayer::new("charge", shop.world.store.clone()).key("/order");
+    let layer = IdempotentLayer::new("charge", shop.world.store.inner.clone()).key("/order");
     shop.worker = Router::new().route("/", post(charge).layer(layer.follow(shop.world.submitter.tasks())));
     let mut ids = Vec::new();
     for (tenant, has_key) in [("a@x", true), ("b", false), ("a@x", false), ("b", true)] {

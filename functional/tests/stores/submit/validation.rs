@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use pushonce::store::Memory;
 use pushonce_submit::{InvalidSubmission, Scope, Submission, SubmitError, Submitter};
+use pushonce_testing::own::fake_topic::FakeTopic;
 
-use crate::submit::fixture::{Counted, World};
+use crate::submit::fixture::{World, tasks_of};
 
 const YEAR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
@@ -53,7 +54,7 @@ async fn an_invalid_submission_leaves_no_record_and_no_message() {
         };
         assert_eq!(found, what, "{shown}");
     }
-    assert_eq!((world.store.spaces().len(), world.publisher.tasks().len()), (0, 0));
+    assert_eq!((world.store.spaces().len(), world.tasks().len()), (0, 0));
     // A corrected submission can use the same key.
     world.submitted("k").await;
     // Values at the limits are valid.
@@ -64,7 +65,7 @@ async fn an_invalid_submission_leaves_no_record_and_no_message() {
 
 #[tokio::test]
 async fn an_invalid_submitter_submits_nothing() {
-    let publisher = Arc::new(Counted::default());
+    let publisher = FakeTopic::new();
     let new = || Submitter::new(Arc::new(Memory::new()), publisher.clone(), "tasks");
     for time in [Duration::ZERO, Duration::from_micros(999), YEAR + Duration::from_secs(1), Duration::MAX] {
         for (name, wrong) in [
@@ -92,7 +93,7 @@ async fn an_invalid_submitter_submits_nothing() {
             matches!(wrong.submit_json("charge", "1").send().await, Err(SubmitError::Submitter(found)) if found == error)
         );
     }
-    assert_eq!(publisher.tasks(), []);
+    assert_eq!(tasks_of(&publisher), []);
     let (least, most) = (Duration::from_millis(1), YEAR);
     for time in [least, most] {
         let submitter = new().creating_lease(time).idempotency_ttl(time).task_ttl(time).publish_timeout(time);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pushonce::Key;
 use pushonce::layer::{End, Follow as _};
-use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Memory, Record, Standing, StoreError, Stored, Swap, Version};
+use pushonce::store::{Memory, Standing, Swap};
 use pushonce_submit::Submitter;
 use pushonce_testing::ManualClock;
+use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::own::faulty_store::FaultyStore;
 use serde_json::{Value, json};
 
 use crate::submit::fixture::{World, in_progress, replayed};
@@ -80,72 +80,44 @@ async fn one_of_many_submissions_replaces_an_expired_record() {
     assert_eq!((made.len(), made[0].duplicate), (1, false), "{answers:?}");
     let id = made[0].task.task_id;
     assert_eq!(answers.iter().filter(|answer| in_progress(answer) == Some(id)).count(), 63);
-    assert_eq!(world.publisher.tasks(), [first, id]);
+    assert_eq!(world.tasks(), [first, id]);
     assert!(fence().await > stored, "the record was not overwritten");
-}
-
-/// A publisher that sets the wall clock forward during the publish.
-#[derive(Debug)]
-struct Jump(ManualClock);
-
-impl Publisher for Jump {
-    fn publish<'a>(&'a self, _: &'a str, _: &'a Message) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        self.0.ahead(48 * HOUR);
-        Box::pin(async { Ok("1".into()) })
-    }
 }
 
 #[tokio::test]
 async fn a_clock_jump_during_a_submission_expires_nothing() {
     let clock = ManualClock::new();
-    let (store, publisher) = (Arc::new(Memory::new()), Arc::new(Jump(clock.clone())));
+    let (store, jumping) = (Arc::new(Memory::new()), clock.clone());
+    let publisher = FakeTopic::calling(async move |_, _| {
+        jumping.ahead(48 * HOUR);
+        Ok("1".into())
+    });
     let submitter = Submitter::new(Store::from(store).with_clock(Arc::new(clock)), publisher, "tasks");
     let submit = || submitter.submit("charge", &json!(1)).idempotency_key("k").send();
     let id = submit().await.unwrap().task.task_id;
     assert_eq!(in_progress(&submit().await), Some(id));
 }
 
-/// A store that deletes a record just after a create has lost to it.
-#[derive(Debug)]
-struct Vanishing {
-    memory: Memory,
-    /// Whether a lost create returns the record.
-    returns_record: bool,
-}
-
-impl Backend for Vanishing {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.memory.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        Box::pin(async move {
-            let answer = self.memory.swap(key, seen, next).await?;
-            if key.consumer().as_str() != "pushonce-idempotency" || matches!(answer, Swap::Written(_)) {
-                return Ok(answer);
-            }
-            self.memory.forget(key);
-            Ok(if self.returns_record { answer } else { Swap::Lost(Standing::Unknown) })
-        })
-    }
-}
-
 #[tokio::test]
 async fn a_record_deleted_during_a_submission_is_created_again() {
     for returns_record in [false, true] {
         let clock = ManualClock::new();
-        let memory = Memory::with_clock(Arc::new(clock.clone()));
-        let world = World::on(Arc::new(Vanishing { memory, returns_record }).into());
+        let memory = Arc::new(Memory::with_clock(Arc::new(clock.clone())));
+        // It deletes a record just after a create has lost to it.
+        let store = FaultyStore::over(&memory).on_swap(async move |write| {
+            let swap = write.send().await?;
+            if write.key.consumer().as_str() != "pushonce-idempotency" || matches!(swap, Swap::Written(_)) {
+                return Ok(swap);
+            }
+            memory.forget(&write.key);
+            Ok(if returns_record { swap } else { Swap::Lost(Standing::Unknown) })
+        });
+        let world = World::on(store.build());
         let first = world.submitted("k").await;
         // The old record has expired, and is gone when the submission replaces it.
         clock.advance(24 * HOUR);
         let fresh = world.submitted("k").await;
         assert_ne!(first, fresh);
-        assert_eq!(world.publisher.tasks(), [first, fresh]);
+        assert_eq!(world.tasks(), [first, fresh]);
     }
 }

@@ -1,13 +1,10 @@
 //! The round trips of a submission on every store.
 
 use std::fmt::Write as _;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use pushonce::layer::{End, Follow as _};
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::BoxFuture;
 use pushonce_submit::{SubmitError, Submitted, Submitter};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::json;
 
 use crate::trips::counted::Counted;
@@ -22,28 +19,19 @@ const CASES: [&str; 6] =
 const WITH_RECORD: [usize; 6] = [3, 1, 2, 1, 2, 1];
 const WITHOUT_RECORD: [usize; 6] = [3, 1, 2, 2, 3, 1];
 
-#[derive(Debug, Default)]
-struct Messages(AtomicUsize);
-
-impl Publisher for Messages {
-    fn publish<'a>(&'a self, _: &'a str, _: &'a Message) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        Box::pin(async { Ok(self.0.fetch_add(1, Ordering::SeqCst).to_string().into()) })
-    }
-}
-
 async fn count(site: &Site) -> [usize; 6] {
     let counted = Counted::on(site).await;
-    let messages = Arc::new(Messages::default());
+    let messages = FakeTopic::new();
     let submitter = Submitter::new(counted.store.clone(), messages.clone(), "tasks");
     let mut row = [0; 6];
     // The first round uses a new connection.
     for key in ["fresh", "warm"] {
         let charge = |amount: u32| submitter.submit("charge", &json!(amount)).idempotency_key(key).send();
         counted.take();
-        let before = messages.0.load(Ordering::SeqCst);
+        let before = messages.count();
         let made = charge(1).await.unwrap();
         row[0] = counted.take();
-        row[5] = messages.0.load(Ordering::SeqCst) - before;
+        row[5] = messages.count() - before;
         let in_progress = charge(1).await;
         row[4] = counted.take();
         assert!(matches!(in_progress, Err(SubmitError::InProgress { .. })), "{in_progress:?}");

@@ -2,15 +2,16 @@
 
 use http::Method;
 use pushonce::Key;
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Record, StoreError, Stored, Swap, Version};
+use pushonce::Store;
+use pushonce::store::StoreError;
 use pushonce_submit::{Submitter, routes};
 use pushonce_testing::chaos::{Fault, On};
-use std::sync::Arc;
+use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::own::faulty_store::FaultyStore;
 use std::time::Duration;
 use tracing::Level;
 
-use super::fixture::{Fate, TOPIC, World, request, send};
+use super::fixture::{TOPIC, World, request, send};
 use super::log::Log;
 
 const SAME_KEY: &str = "Send it again with the same idempotency key";
@@ -18,15 +19,15 @@ const SAME_KEY: &str = "Send it again with the same idempotency key";
 /// The retry gives the same task.
 #[tokio::test]
 async fn after_a_failed_publish_the_same_key_can_be_sent_again() {
-    for (fate, code, copies) in [
-        (Fate::Unavailable, "PUBLISH_FAILED", 1),
-        (Fate::Refused, "PUBLISH_FAILED", 1),
-        (Fate::Unanswered, "PUBLISH_UNKNOWN", 2),
-        (Fate::Panics, "PUBLISH_UNKNOWN", 1),
+    for (fault, code, copies) in [
+        (PublishFault::Unavailable, "PUBLISH_FAILED", 1),
+        (PublishFault::Refuse, "PUBLISH_FAILED", 1),
+        (PublishFault::Unanswered, "PUBLISH_UNKNOWN", 2),
+        (PublishFault::Panic, "PUBLISH_UNKNOWN", 1),
     ] {
         let world = World::new();
         let (log, _guard) = Log::capture();
-        world.plan([fate]);
+        world.plan([fault]);
         let failed = world.keyed("k").await;
         assert_eq!(failed.status_and_code(), (503, code));
         assert!(failed.header("retry-after").parse::<u32>().unwrap() >= 1);
@@ -43,12 +44,12 @@ async fn after_a_failed_publish_the_same_key_can_be_sent_again() {
 
 #[tokio::test]
 async fn without_a_key_the_answer_says_whether_the_task_may_run() {
-    for (fate, code, detail) in [
-        (Fate::Unavailable, "PUBLISH_FAILED", "The task will not run. Send it again."),
-        (Fate::Unanswered, "PUBLISH_UNKNOWN", "The task may run."),
+    for (fault, code, detail) in [
+        (PublishFault::Unavailable, "PUBLISH_FAILED", "The task will not run. Send it again."),
+        (PublishFault::Unanswered, "PUBLISH_UNKNOWN", "The task may run."),
     ] {
         let world = World::new();
-        world.plan([fate]);
+        world.plan([fault]);
         let failed = world.submit("/tasks/charge", &[], r#"{"input":1}"#).await;
         assert_eq!(failed.status_and_code(), (503, code));
         assert!(failed.text("detail").starts_with(detail), "{}", failed.text);
@@ -105,40 +106,26 @@ async fn a_store_failure_on_get_or_cancel_is_503() {
     assert_eq!(world.post(&cancel).await.text("why"), "cancelled");
 }
 
-/// A store whose errors quote its input, like some databases.
-#[derive(Debug)]
-struct Telling;
-
-impl Backend for Telling {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        let what = format!("no table for {}", key.text());
-        Box::pin(async { Err(StoreError::Refused { what, source: None }) })
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        _: Option<&'a Version>,
-        _: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        let what = format!("no table for {}", key.text());
-        Box::pin(async { Err(StoreError::Refused { what, source: None }) })
-    }
-}
-
 #[tokio::test]
 async fn the_log_has_no_payload_key_or_token() {
     let (log, _guard) = Log::capture();
     let world = World::new();
-    let telling = Submitter::new(Arc::new(Telling), world.publisher.clone(), TOPIC);
+    // Like some databases, it quotes its input in its errors.
+    let quote = |key: &Key| StoreError::refused(format!("no table for {}", key.text()));
+    let store = FaultyStore::over(Store::memory())
+        .on_read(async move |read| Err(quote(&read.key)))
+        .on_swap(async move |write| Err(quote(&write.key)));
+    let telling = Submitter::new(store.build(), world.publisher.clone(), TOPIC);
     let telling = routes(telling).router();
     let headers = [("idempotency-key", "a-secret-key"), ("authorization", "Bearer a-secret-token")];
     let body = r#"{"task_type":"charge","input":{"iban":"a-secret-iban"}}"#;
     let other = r#"{"task_type":"charge","input":"another-secret"}"#;
     let submit = |body: &str| request(Method::POST, "/tasks/charge", &headers, body);
     assert_eq!(send(&telling, submit(body)).await.status_and_code(), (503, "STORE_FAILED"));
-    for fate in [Fate::Refused, Fate::Unavailable, Fate::Unanswered, Fate::Panics] {
-        world.plan([fate]);
+    for fault in
+        [PublishFault::Refuse, PublishFault::Unavailable, PublishFault::Unanswered, PublishFault::Panic]
+    {
+        world.plan([fault]);
         assert_eq!(world.send(submit(body)).await.status, 503);
     }
     assert_eq!(world.send(submit(body)).await.status, 202);

@@ -1,84 +1,27 @@
 //! The shared store, publisher and requests of these tests.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
 use http::{HeaderMap, Method, Request};
 use http_body_util::BodyExt as _;
 use pushonce::layer::{End, Follow as _};
-use pushonce::publish::{Message, PublishError, Publisher};
-use pushonce::store::{BoxFuture, Memory};
+use pushonce::publish::Message;
+use pushonce::store::Memory;
 use pushonce_submit::{Submitter, routes};
 use pushonce_testing::chaos::Chaos;
+use pushonce_testing::own::fake_topic::{FakeTopic, PublishFault};
 use serde_json::Value;
-use tokio::sync::Semaphore;
 use tower::ServiceExt as _;
 
 pub(crate) const TOPIC: &str = "projects/p/topics/tasks";
 pub(crate) const PROBLEM: &str = "application/problem+json";
 
-/// What happens to one publish.
-#[derive(Debug)]
-pub(crate) enum Fate {
-    Refused,
-    Unavailable,
-    /// The message is stored, but its answer is lost.
-    Unanswered,
-    Panics,
-    /// The publish waits until the test releases it.
-    Waits,
-}
-
-/// Records the messages, and fails as planned.
-#[derive(Debug)]
-pub(crate) struct Recorder {
-    pub(crate) fates: Mutex<VecDeque<Fate>>,
-    messages: Mutex<Vec<Message>>,
-    /// A permit releases one waiting publish.
-    pub(crate) gate: Semaphore,
-    /// Has a permit for each publish that has started to wait.
-    pub(crate) waiting: Semaphore,
-}
-
-impl Publisher for Recorder {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        assert_eq!(topic, TOPIC);
-        Box::pin(async move {
-            // A publisher's error may quote its input.
-            let what = format!("{:?}", message.attributes);
-            let fate = self.fates.lock().unwrap().pop_front();
-            match fate {
-                Some(Fate::Refused) => return Err(PublishError::Refused { what: "no".into(), source: None }),
-                Some(Fate::Unavailable) => {
-                    return Err(PublishError::Unavailable { what: "not now".into(), source: None });
-                }
-                Some(Fate::Panics) => panic!("a planned panic"),
-                Some(Fate::Waits) => {
-                    self.waiting.add_permits(1);
-                    self.gate.acquire().await.unwrap().forget();
-                }
-                Some(Fate::Unanswered) | None => {}
-            }
-            let mut messages = self.messages.lock().unwrap();
-            messages.push(message.clone());
-            if matches!(fate, Some(Fate::Unanswered)) {
-                return Err(PublishError::Unanswered { what, source: None });
-            }
-            Ok(messages.len().to_string().into())
-        })
-    }
-}
-
 /// The routes, with a memory store and a publisher that fail on request.
 pub(crate) struct World {
     pub(crate) chaos: Arc<Chaos>,
-    pub(crate) publisher: Arc<Recorder>,
+    pub(crate) publisher: Arc<FakeTopic>,
     pub(crate) submitter: Submitter,
     pub(crate) app: Router,
 }
@@ -86,23 +29,18 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new() -> Self {
         let chaos = Chaos::new(Arc::new(Memory::new()));
-        let publisher = Arc::new(Recorder {
-            fates: Mutex::default(),
-            messages: Mutex::default(),
-            gate: Semaphore::new(0),
-            waiting: Semaphore::new(0),
-        });
+        let publisher = FakeTopic::new();
         let submitter = Submitter::new(chaos.clone(), publisher.clone(), TOPIC);
         Self { chaos, publisher, app: routes(submitter.clone()).router(), submitter }
     }
 
     /// The results of the next publishes. Later ones succeed.
-    pub(crate) fn plan(&self, fates: impl IntoIterator<Item = Fate>) {
-        self.publisher.fates.lock().unwrap().extend(fates);
+    pub(crate) fn plan(&self, faults: impl IntoIterator<Item = PublishFault>) {
+        faults.into_iter().for_each(|fault| self.publisher.next(fault));
     }
 
     pub(crate) fn messages(&self) -> Vec<Message> {
-        self.publisher.messages.lock().unwrap().clone()
+        self.publisher.messages()
     }
 
     /// This attribute of each message.

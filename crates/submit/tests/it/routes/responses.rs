@@ -4,8 +4,9 @@ use axum::Router;
 use axum::routing::post;
 use http::Method;
 use pushonce::layer::End;
+use pushonce_testing::own::fake_topic::PublishFault;
 
-use super::fixture::{Fate, World, request, send};
+use super::fixture::{World, request, send};
 
 const QUEUE: &str = "/queues/mail/tasks";
 
@@ -74,12 +75,12 @@ async fn a_running_task_is_409_with_id_url_and_retry_after() {
 #[tokio::test]
 async fn a_task_in_creation_is_409() {
     let world = World::new();
-    world.plan([Fate::Waits]);
+    world.plan([PublishFault::Pause]);
     let both = async {
-        world.publisher.waiting.acquire().await.unwrap().forget();
+        world.publisher.stalled.notified().await;
         let second = world.keyed("k").await;
         let shown = world.get(second.text("task_url")).await;
-        world.publisher.gate.add_permits(1);
+        world.publisher.resume();
         (second, shown)
     };
     let (first, (second, shown)) = tokio::join!(world.keyed("k"), both);
@@ -187,11 +188,11 @@ async fn another_input_under_a_used_key_is_422() {
         let path = if queued { QUEUE } else { "/tasks/charge" };
         let body = |input: &str| format!(r#"{{"task_type":"charge","input":{input}}}"#);
         let key = [("idempotency-key", "k")];
-        world.plan([Fate::Waits]);
+        world.plan([PublishFault::Pause]);
         let conflicting = async {
-            world.publisher.waiting.acquire().await.unwrap().forget();
+            world.publisher.stalled.notified().await;
             let other = world.submit(path, &key, &body("{\"b\":2}")).await;
-            world.publisher.gate.add_permits(1);
+            world.publisher.resume();
             other
         };
         let one = body("{\"secret\":1}");
@@ -246,7 +247,7 @@ async fn an_endpoint_of_your_own_answers_the_same() {
     let pay = async move || submitter.submit_json("charge", "1").idempotency_key("k").send().await;
     let app = Router::new().route("/pay", post(pay));
     let pay = async || send(&app, request(Method::POST, "/pay", &[], "")).await;
-    world.plan([Fate::Unavailable]);
+    world.plan([PublishFault::Unavailable]);
     let failed = pay().await;
     assert_eq!(failed.status_and_code(), (503, "PUBLISH_FAILED"));
     let submitted = pay().await;

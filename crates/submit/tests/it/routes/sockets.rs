@@ -10,11 +10,12 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use pushonce::layer::End;
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::fake_topic::PublishFault;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-use super::fixture::{Fate, World};
+use super::fixture::World;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -100,16 +101,16 @@ async fn a_submission_completes_after_its_caller_hangs_up() {
     let world = World::new();
     let (app, ended) = watched(world.app.clone());
     let address = serve(app).await;
-    world.plan([Fate::Waits]);
+    world.plan([PublishFault::Pause]);
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(&post(&[b"idempotency-key: k"])).await.unwrap();
-    within(world.publisher.waiting.acquire()).await.unwrap().forget();
+    within(world.publisher.stalled.notified()).await;
     drop(stream);
     // The request is dropped during the publish.
     within(ended.acquire()).await.unwrap().forget();
     let creating = exchange(address, &post(&[b"idempotency-key: k"])).await;
     assert!(creating.starts_with("HTTP/1.1 409 "), "{creating}");
-    world.publisher.gate.add_permits(1);
+    world.publisher.resume();
     within(async {
         while world.messages().is_empty() {
             tokio::task::yield_now().await;

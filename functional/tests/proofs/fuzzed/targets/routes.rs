@@ -1,16 +1,16 @@
 //! Fuzzes the submit routes: no request breaks them, and the same key with the same input is always one task.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
 use http::{HeaderMap, Method, Request, StatusCode, Uri};
 use http_body_util::BodyExt as _;
 use pushonce::layer::{End, Follow as _};
-use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Filter, Memory, Page};
+use pushonce::store::{Filter, Memory, Page};
 use pushonce_submit::{Denied, Submitter, routes};
+use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
@@ -37,23 +37,9 @@ const CODES: [(u16, &str); 13] = [
 /// In bytes; small enough that inputs reach it.
 const BODY_LIMIT: usize = 2048;
 
-#[derive(Debug, Default)]
-struct Published(Mutex<Vec<Message>>);
-
-impl Publisher for Published {
-    fn publish<'a>(
-        &'a self,
-        _: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        self.0.lock().unwrap().push(message.clone());
-        Box::pin(async { Ok("1".into()) })
-    }
-}
-
 struct World {
     store: Arc<Memory>,
-    published: Arc<Published>,
+    published: Arc<FakeTopic>,
     submitter: Submitter,
     app: Router,
 }
@@ -147,7 +133,7 @@ fn other_input(body: &[u8]) -> Option<Vec<u8>> {
 
 impl World {
     fn new() -> Self {
-        let (store, published) = (Arc::new(Memory::new()), Arc::<Published>::default());
+        let (store, published) = (Arc::new(Memory::new()), FakeTopic::new());
         let submitter = Submitter::new(store.clone(), published.clone(), "projects/p/topics/t");
         let tenant = |parts: &http::request::Parts| match parts.headers.get("x-tenant") {
             None => Ok(None),
@@ -197,7 +183,7 @@ impl World {
 
     /// Checks that exactly one message was published for each of these tasks.
     fn published(&self, tasks: &[&str]) {
-        let messages = self.published.0.lock().unwrap();
+        let messages = self.published.messages();
         let ids: Vec<_> = messages.iter().map(|message| message.attributes["task-id"].as_str()).collect();
         assert_eq!(ids, tasks);
         for message in messages.iter() {

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::column::Member;
 use super::faults::Fault;
-use super::injector::{CallEnd, FaultyStore, Injection};
+use super::injector::{CallEnd, Injection, Injector};
 use super::rows::{Call, Row};
 use crate::faults::fixture::eventually;
 use crate::faults::proxy::Proxy;
@@ -34,7 +34,7 @@ pub(crate) struct Cell {
     pub(crate) key: Key,
     pub(crate) leases: Leases,
     /// The store with the fault.
-    pub(crate) store: Arc<FaultyStore>,
+    pub(crate) store: Arc<Injector>,
     /// The same records without faults, as another process sees them.
     pub(crate) direct: Store,
     pub(crate) proxy: Option<Arc<Proxy>>,

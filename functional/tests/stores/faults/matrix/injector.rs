@@ -46,7 +46,7 @@ pub(crate) enum CallEnd {
 }
 
 #[derive(Debug)]
-pub(crate) struct FaultyStore {
+pub(crate) struct Injector {
     /// For reads and swaps. Differs from `admin` if faults are simulated.
     keys: Store,
     admin: Store,
@@ -54,7 +54,7 @@ pub(crate) struct FaultyStore {
     said: watch::Sender<Option<CallEnd>>,
 }
 
-impl FaultyStore {
+impl Injector {
     pub(crate) fn new(keys: Store, admin: Store) -> Arc<Self> {
         Arc::new(Self { keys, admin, aims: Mutex::default(), said: watch::Sender::new(None) })
     }
@@ -155,7 +155,7 @@ fn name(key: &Key, is_bucket: bool) -> String {
     if is_bucket { hash.expect("a name").to_owned() } else { key.text().to_owned() }
 }
 
-impl Backend for FaultyStore {
+impl Backend for Injector {
     fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
         let is_bucket = format!("{:?}", self.admin).contains("Bucket");
         Box::pin(self.meet(Call::Read, move || name(key, is_bucket), self.keys.read(key)))

@@ -3,54 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::Key;
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Filter, Listing, Memory, Page, Record, StoreError, Stored, Swap, Version};
 use pushonce_testing::chaos::{Chaos, Fault as Fake};
+use pushonce_testing::own::faulty_store::FaultyStore;
 use tokio::task::LocalSet;
 
 use super::cell::Cell;
 use super::faults::Fault;
-use super::injector::{FaultyStore, Injection};
+use super::injector::{Injection, Injector};
 use super::rows::Row;
 use super::runner::{Cells, LEASES, Link, RunningCells, Traffic, cell};
 use super::{page, steps};
 use crate::faults::site::Site;
-
-/// A store that ignores the expected version.
-#[derive(Debug)]
-struct Unconditional(Memory);
-
-impl Backend for Unconditional {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.0.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        Box::pin(async move {
-            // Creates still need an absent record, or no record would last.
-            let current = self.0.read(key).await?.map(|stored| stored.version);
-            self.0.swap(key, seen.and(current.as_ref()), next).await
-        })
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.0.check()
-    }
-
-    fn purge_expired(&self, limit: usize) -> BoxFuture<'_, Result<usize, StoreError>> {
-        self.0.purge_expired(limit)
-    }
-
-    fn list<'a>(&'a self, filter: &'a Filter, page: &'a Page) -> BoxFuture<'a, Result<Listing, StoreError>> {
-        self.0.list(filter, page)
-    }
-}
 
 /// The failure of a cell after `tamper` has broken it.
 async fn failed(site: &Site, link: Link, row: Row, fault: Fault, tamper: impl FnOnce(&mut Cell)) -> String {
@@ -80,10 +43,15 @@ fn assert_has(failed: &str, words: &str) {
 #[tokio::test]
 async fn a_store_without_conditions_fails() {
     let failed = failed_within(Row::ReclaimSwap, Fault::CutAfter, |cell, _| {
-        let store = Arc::new(Unconditional(Memory::new()));
+        // It ignores the expected version. Creates still need an absent record, or no record would last.
+        let store = FaultyStore::over(pushonce::Store::memory()).on_swap(async |mut write| {
+            write.seen = write.seen.and(write.store.read(&write.key).await?.map(|stored| stored.version));
+            write.send().await
+        });
+        let store = Arc::new(store);
         let chaos = Chaos::new(store.clone());
         cell.strike = Injection::Fake(chaos.clone(), Fault::CutAfter.simulated());
-        cell.store = FaultyStore::new(chaos.into(), store.clone().into());
+        cell.store = Injector::new(chaos.into(), store.clone().into());
         cell.direct = store.into();
     });
     assert_has(&failed.await, "a replaced holder");

@@ -12,11 +12,11 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet, spawn_local};
 use tokio::time::timeout;
 
-use super::batched::AmongOthers;
+use super::batched::among_others;
 use super::cell::{Activity, Cell, Leases};
 use super::column::{Column, Member};
 use super::faults::Fault;
-use super::injector::{FaultyStore, Injection};
+use super::injector::{Injection, Injector};
 use super::rows::Row;
 use super::{other_process, page, steps};
 use crate::faults::proxy::Proxy;
@@ -198,7 +198,7 @@ pub(crate) fn cell(
             let admin = site.store_on_one_connection_at(&proxy.address());
             let keys = match traffic {
                 Traffic::Alone => admin.clone(),
-                Traffic::AmongOthers => Store::new(AmongOthers(admin.clone())),
+                Traffic::AmongOthers => among_others(admin.clone()),
             };
             (keys, admin, Some(proxy.clone()))
         }
@@ -209,7 +209,7 @@ pub(crate) fn cell(
     let strike = link.strike(fault, member.as_ref());
     let lost = link.strike(Fault::CutAfter, None);
     let (direct, activity) = (site.store(), Activity::default());
-    let store = FaultyStore::new(keys, admin);
+    let store = Injector::new(keys, admin);
     Arc::new(Cell { row, fault, key, leases, store, direct, proxy, member, lost, strike, activity })
 }
 

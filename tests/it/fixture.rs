@@ -17,11 +17,14 @@ use pushonce::store::Backend;
 use pushonce::store::record::{Ended, State};
 use pushonce::store::{Memory, Record};
 use pushonce::{Ack, Clock, IdempotentLayer, IntoKey, Lease};
+use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::Chaos;
 use pushonce_testing::own::log::Log;
 use pushonce_testing::own::payload::Push;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
+
+pub(crate) const TOPIC: &str = "projects/p/topics/orders-dead";
 
 /// A memory store behind one that makes faults.
 #[derive(Debug, Clone)]
@@ -34,6 +37,11 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new() -> Self {
         Self::of(Memory::new())
+    }
+
+    /// A world on tokio's clock, which its test pauses.
+    pub(crate) fn paused() -> Self {
+        Self::on(Arc::new(TokioClock::new()))
     }
 
     /// A world on this clock.
