@@ -87,11 +87,11 @@ impl World {
         }
     }
 
-    /// Returns the requests that an operator may act on next.
-    pub(super) async fn audit(&self, lists: bool) -> Vec<Row> {
+    /// Also notes the requests that an operator may act on next.
+    pub(super) async fn audit(&self, lists: bool) {
         let has_timers = self.book().route.timers.is_some();
         let listed = match lists {
-            true => Some(operator::list(&Arc::new(self.process(None)).store(), has_timers).await.unwrap()),
+            true => Some(operator::list(&Arc::new(self.process(None, 0)).store(), has_timers).await.unwrap()),
             false => None,
         };
         let (requests, text) = read_raw(&self.memory).await;
@@ -108,12 +108,16 @@ impl World {
             let is_stored = requests.iter().any(|request| request.event == event);
             let Event { payload, region, .. } = book.accounts[event].event;
             let twins = || book.accounts.iter().filter(|other| other.event.payload == payload);
-            let is_redriven = twins().filter(|other| other.event.region == region).count() > 1;
             // Behind a dead letter, its redriven copy or its original stands for it.
-            let has_stored_twin = twins()
-                .filter(|other| other.event.region == region)
-                .any(|other| requests.iter().any(|request| request.event == other.event.number));
+            let copies = || twins().filter(|other| other.event.region == region);
+            let has_stored_twin =
+                copies().any(|other| requests.iter().any(|request| request.event == other.event.number));
+            // It stays acked behind that dead letter after an operator has discarded that.
+            let has_settled_twin = copies().any(|other| other.event.number != event && other.was_discarded);
             let is_shared = twins().count() > 1;
+            let own = &book.accounts[event];
+            let has_lost_race =
+                own.has_raced_original && own.keys.iter().any(|key| book.rejected.contains(key));
             let account = &mut book.accounts[event];
             account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
             let was_stored = std::mem::replace(&mut account.was_stored, is_stored);
@@ -131,7 +135,7 @@ impl World {
             let is_discarded = account.discarded_at.is_some() && !account.may_have_unchecked_copy;
             if is_open && !has_stored_twin && was_stored {
                 book.violate(Invariant::Untouched, event, "has lost its stored request");
-            } else if is_open && !is_stored && !is_redriven {
+            } else if is_open && !has_stored_twin && !has_settled_twin && !has_lost_race {
                 book.violate(Invariant::Accounted, event, "is neither done nor stored");
             }
             if is_discarded && is_stored {
@@ -158,6 +162,6 @@ impl World {
                 is_dead_letter: kind.is_some_and(|kind| kind == "dead-lettered" || kind == "incomplete"),
             });
         }
-        rows
+        book.rows = rows;
     }
 }

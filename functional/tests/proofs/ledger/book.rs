@@ -9,6 +9,8 @@ use pushonce::store::Record;
 use pushonce::store::record::{Progress, State};
 use pushonce::{Clock, Delivery, Key, Lease};
 
+use super::history::{Entry, Target};
+use super::operator::Row;
 use super::process::Process;
 use super::route::{Event, Route, Rule, TOKEN};
 use super::signals::Signals;
@@ -55,7 +57,6 @@ pub(super) struct Account {
     pub(super) owed: Vec<Duration>,
     /// Whether a success covers the arrival before all of those.
     is_first_covered: bool,
-    pub(super) copies: usize,
     /// Its sender's last copy.
     pub(super) arrived_at: Option<Duration>,
     /// Until then, an operator or a success without a key has dealt with every arrival.
@@ -66,7 +67,10 @@ pub(super) struct Account {
     /// a replay can derive, or after the ttl.
     pub(super) may_stay_open: bool,
     rule: Option<Rule>,
-    /// Whether a copy may not find its request: under a new rule, if the route keeps no requests or another tenant has its id.
+    /// What the rules have derived for its deliveries, replays and wakes, since it last had no record at all.
+    derived_keys: BTreeSet<Option<String>>,
+    /// Whether a copy has arrived under another key, on a route without kept requests or with an id that another tenant
+    /// has too. Only then does the search for its request depend on the key.
     pub(super) may_miss_request: bool,
     /// The key under which its sender's last copy ran, or a later replay has succeeded.
     last_key: Option<String>,
@@ -93,6 +97,9 @@ pub(super) struct Account {
     pub(super) may_have_orphans: bool,
     /// A copy was cut short, and may not have looked under the second id, which an event has if another had its first.
     pub(super) may_have_unchecked_copy: bool,
+    /// It is a redriven copy, and its original was delivered, replayed or woken during the redrive. If that run rejects the
+    /// key again, the copy is acked and nothing lists it. `docs/limits.md` names this.
+    pub(super) has_raced_original: bool,
     /// When a wake last gave it another timer.
     pub(super) renewed_at: Option<Duration>,
     pub(super) waits: Waits,
@@ -137,7 +144,10 @@ pub(super) struct Book {
     pub(super) lost_tasks: Vec<Task>,
     pub(super) last_wake_at: Option<Duration>,
     pub(super) signals: Signals,
-    pub(super) history: Vec<String>,
+    /// The stored requests that the last audit has found.
+    pub(super) rows: Vec<Row>,
+    pub(super) entries: Vec<Entry>,
+    pub(super) lines: Vec<String>,
     pub(super) violations: Vec<(Invariant, String)>,
     pub(super) seen: BTreeSet<String>,
 }
@@ -145,7 +155,7 @@ pub(super) struct Book {
 impl Book {
     pub(super) fn new(clock: Arc<dyn Clock>, route: Route) -> Self {
         let (accounts, successes, running, finished, replayed, violations, seen) = Default::default();
-        let history = vec![format!("{route:?}")];
+        let lines = vec![format!("{route:?}")];
         Self {
             clock,
             route,
@@ -166,7 +176,9 @@ impl Book {
             lost_tasks: Vec::new(),
             last_wake_at: None,
             signals: Signals::default(),
-            history,
+            rows: Vec::new(),
+            entries: Vec::new(),
+            lines,
             violations,
             seen,
         }
@@ -177,7 +189,7 @@ impl Book {
     }
 
     pub(super) fn log(&mut self, line: impl AsRef<str>) {
-        self.history.push(format!("{:>9.2} s  {}", self.now().as_secs_f64(), line.as_ref()));
+        self.lines.push(format!("{:>9.2} s  {}", self.now().as_secs_f64(), line.as_ref()));
     }
 
     pub(super) fn violate(&mut self, invariant: Invariant, event: usize, what: &str) {
@@ -190,12 +202,12 @@ impl Book {
             event,
             owed: Vec::new(),
             is_first_covered: false,
-            copies: 0,
             arrived_at: None,
             settled_at: None,
             keys: BTreeSet::new(),
             may_stay_open: false,
             rule: None,
+            derived_keys: BTreeSet::new(),
             may_miss_request: false,
             last_key: None,
             was_stored: false,
@@ -211,16 +223,44 @@ impl Book {
             was_discarded: false,
             may_have_orphans: false,
             may_have_unchecked_copy: false,
+            has_raced_original: false,
             renewed_at: None,
             waits: Waits::default(),
         });
     }
 
+    pub(super) fn row(&self, (event, index): Target) -> Option<&Row> {
+        self.rows.iter().filter(|row| row.event == event).nth(index)
+    }
+
+    pub(super) fn task(&self, (event, index): Target) -> Option<Task> {
+        self.tasks.iter().filter(|task| task.event == event).nth(index).cloned()
+    }
+
+    /// Whether the current round delivers, replays or wakes an event with this payload.
+    pub(super) fn is_running_payload(&self, payload: usize) -> bool {
+        let Some(Entry::Round { acts, .. }) = self.entries.last() else { return false };
+        acts.iter()
+            .filter_map(|act| act.action.event())
+            .any(|event| self.accounts[event].event.payload == payload)
+    }
+
+    pub(super) fn note_deploy(&mut self, rule: Rule, changes_query: bool) {
+        if std::mem::replace(&mut self.route.rule, rule) != rule {
+            // Only a stored request leads to the steps under an earlier key.
+            for account in self.accounts.iter_mut().filter(|account| !account.was_stored) {
+                account.recorded.clear();
+            }
+        }
+        self.url_version += usize::from(changes_query);
+        self.log(format!("deploy with the rule {rule:?} and the query v={}", self.url_version));
+    }
+
     pub(super) fn note_arrival(&mut self, event: usize) {
         let (now, route) = (self.now(), self.route);
+        self.note_key_of_copy(event);
         let account = &mut self.accounts[event];
         account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
-        account.copies += 1;
         let (key, previous) = (route.key(&account.event), account.arrived_at.replace(now));
         // If its request has expired, so has its timer, and the sender is responsible again.
         account.waits.is_owned &=
@@ -250,6 +290,25 @@ impl Book {
         account.keys.extend(original.map(str::to_owned));
     }
 
+    fn note_key_of_copy(&mut self, event: usize) {
+        let (now, route, own) = (self.now(), self.route, &self.accounts[event].event);
+        let shares_id =
+            self.accounts.iter().any(|other| other.event.id == own.id && other.event.tenant != own.tenant);
+        let account = &mut self.accounts[event];
+        let last_active =
+            [account.arrived_at, account.renewed_at, account.done_at, Some(account.recorded_at)];
+        if !account.was_stored && last_active.into_iter().flatten().all(|at| at + RETENTION + route.ttl < now)
+        {
+            account.derived_keys.clear();
+        }
+        account.derived_keys.insert(route.key(&account.event));
+        account.may_miss_request = account.derived_keys.len() > 1 && (shares_id || !route.keeps);
+        if account.may_miss_request {
+            account.discarded_at = None;
+            account.resumable.clear();
+        }
+    }
+
     pub(super) fn note_reset(&mut self, key: &str, drops_steps: bool) {
         self.signals.note_reset(key);
         if drops_steps {
@@ -270,6 +329,7 @@ impl Book {
     /// neither, or may have a request of its own.
     pub(super) fn note_replay(&mut self, event: usize, stored_key: Option<&str>, from_start: bool) {
         let (now, account) = (self.now(), &mut self.accounts[event]);
+        account.derived_keys.insert(self.route.key(&account.event));
         // A redriven copy that has taken its original's key is not looked for under its own.
         let has_moved =
             stored_key.is_some() && account.event.attributes["pushonce-redriven-from"].as_str() == stored_key;
@@ -410,7 +470,10 @@ impl Book {
         }
         let is_retained = at + SLACK > last_stored && self.now() + SLACK < last_stored + RETENTION;
         let is_still_stored = was_stored && !was_discarded && is_retained && is_own;
-        if !process.is_replay && (is_within_ttl || is_still_stored) {
+        // A discard or a cancel that races with a run may leave no tombstone that leads to the key under a new rule.
+        let is_closed = self.rejected.contains(&key) || self.cancelled.contains(&key);
+        let has_lost_key = was_discarded && is_closed && run.key.as_ref() != Some(&key);
+        if !process.is_replay && (is_within_ttl || is_still_stored) && !has_lost_key {
             self.violate(Invariant::NotRepeated, run.event, &format!("repeats its step `{step}` in a retry"));
         }
     }
@@ -485,7 +548,7 @@ impl Book {
         }
         if let Some(event) = self.finished.remove(&(key.text().to_owned(), record.fence)) {
             self.log(format!("    event {event} is done"));
-            self.signals.note_success(key.text(), now);
+            self.signals.note_success(key.text(), now, self.accounts[event].was_discarded);
             self.accounts[event].done_at = Some(now);
             self.accounts[event].last_key = Some(key.text().to_owned());
             self.accounts[event].deduplicated = Some((now, self.route.rule));

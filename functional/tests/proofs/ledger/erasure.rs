@@ -9,19 +9,11 @@ use pushonce::IntoKey as _;
 use pushonce::inbox::{Cancelled, Inbox};
 
 use super::audit::read_raw;
-use super::operator::Row;
 use super::process::Process;
-use super::world::{Action, World};
-
-/// The seeds from here on erase.
-pub(super) const FIRST_ERASING_SEED: u64 = 2_000_000;
+use super::world::World;
 
 impl World {
-    pub(super) fn draw_erasure(&self, row: Option<&Row>) -> Option<Action> {
-        (self.erases && self.draw(|rng| rng.chance(0.15))).then_some(Action::Erase { key: row?.key.clone()? })
-    }
-
-    pub(super) async fn erase(&self, key: &str, process: &Arc<Process>) {
+    pub(super) async fn erase(&self, key: &str, process: Arc<Process>) {
         let (before, _) = read_raw(&self.memory).await;
         let (inbox, keys) = (Inbox::new(process.store()), [("shop", key).into_key().unwrap()]);
         let found = process.run(inbox.erase(&keys)).await.and_then(Result::ok).map(|erased| erased[0].found);

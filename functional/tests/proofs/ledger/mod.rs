@@ -1,11 +1,14 @@
 //! The ledger test: runs the real layer and the operator's functions through random histories on a simulated clock, and
 //! checks after each action that every event is accounted for. `book.rs` has the invariants.
 //!
-//! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run.
+//! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run. A history that has found a bug
+//! goes into `regressions.jsonl`, as the line that its failure prints.
 
 mod audit;
 mod book;
 mod erasure;
+mod generator;
+mod history;
 mod operator;
 mod permutations;
 mod plant;
@@ -17,12 +20,13 @@ mod timers;
 mod world;
 
 use std::collections::BTreeSet;
+use std::mem::take;
 
 use self::book::Invariant;
-use self::erasure::FIRST_ERASING_SEED;
+use self::generator::{Generator, Kind};
+use self::history::History;
 use self::plant::Plant;
-use self::signals::FIRST_SIGNALLING_SEED;
-use self::timers::FIRST_SEED;
+use self::route::Route;
 use self::world::World;
 use crate::simulation::number;
 
@@ -30,7 +34,8 @@ const QUICK_HISTORIES: u64 = 150;
 /// A planted fault must be found within this many.
 const HISTORIES_FOR_A_FAULT: u64 = 400;
 /// What the histories must have reached, or they prove little.
-const EXPECTED: [&str; 29] = [
+const EXPECTED: [&str; 30] = [
+    "crash after 15 calls",
     "delivery conflict",
     "delivery crash",
     "delivery dead-lettered",
@@ -62,8 +67,9 @@ const EXPECTED: [&str; 29] = [
     "status stuck",
 ];
 
-const EXPECTED_WITH_TIMERS: [&str; 18] = [
+const EXPECTED_WITH_TIMERS: [&str; 19] = [
     "cancel Unfinished",
+    "crash after parking",
     "delivery waiting",
     "listed stuck",
     "listed waiting",
@@ -83,44 +89,66 @@ const EXPECTED_WITH_TIMERS: [&str; 18] = [
     "wake waiting",
 ];
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 struct Played {
-    seed: u64,
-    history: Vec<String>,
+    history: History,
+    lines: Vec<String>,
     violations: Vec<(Invariant, String)>,
     seen: BTreeSet<String>,
 }
 
 /// Runs a history in its own runtime, which drops the tasks of crashed processes at the end.
-fn play(seed: u64, plant: Option<Plant>) -> Played {
+fn run(seed: u64, route: Route, plant: Option<Plant>, play: impl AsyncFnOnce(&World)) -> Played {
     pushonce_core::random::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
-        let world = World::new(seed, plant);
-        world.play().await;
-        let book = world.book();
+        let world = World::new(route, plant);
+        play(&world).await;
+        world.drain_queue().await;
+        let book = &mut *world.book();
+        let history = History { name: String::new(), seed, route, entries: take(&mut book.entries) };
         Played {
-            seed,
-            history: book.history.clone(),
-            violations: book.violations.clone(),
-            seen: book.seen.clone(),
+            history,
+            lines: take(&mut book.lines),
+            violations: take(&mut book.violations),
+            seen: take(&mut book.seen),
+        }
+    })
+}
+
+fn play(seed: u64, plant: Option<Plant>) -> Played {
+    let mut generator = Generator::new(seed);
+    run(seed, generator.draw_route(), plant, async |world| generator.play(world).await)
+}
+
+/// Fails if the history no longer fits the product, because it would then test something else.
+fn play_stored(history: &History) -> Played {
+    run(history.seed, history.route, None, async |world| {
+        for entry in history.entries.iter().take_while(|_| world.book().violations.is_empty()) {
+            let is_applied = world.apply(entry.clone()).await;
+            assert!(
+                is_applied,
+                "{}: no target for {entry:?}\n{}",
+                history.name,
+                world.book().lines.join("\n")
+            );
         }
     })
 }
 
 #[test]
 fn every_event_is_accounted_for() {
-    search(0, &EXPECTED);
+    search(Kind::Plain, &EXPECTED);
 }
 
 #[test]
 fn every_waiting_event_is_accounted_for() {
-    search(FIRST_SEED, &EXPECTED_WITH_TIMERS);
+    search(Kind::Timers, &EXPECTED_WITH_TIMERS);
 }
 
 #[test]
 fn an_erased_event_leaves_nothing_and_never_runs() {
-    search(FIRST_ERASING_SEED, &["erase AlreadyDone", "erase Running", "erase Unfinished", "wake skipped"]);
+    search(Kind::Erasure, &["erase AlreadyDone", "erase Running", "erase Unfinished", "wake skipped"]);
 }
 
 #[test]
@@ -133,10 +161,11 @@ fn each_wait_for_a_signal_ends_on_one_branch() {
         "signal late",
         "signal sent",
     ];
-    search(FIRST_SIGNALLING_SEED, &expected);
+    search(Kind::Signals, &expected);
 }
 
-fn search(first: u64, expected: &[&str]) {
+fn search(kind: Kind, expected: &[&str]) {
+    let first = kind.first_seed();
     let count = number("PUSHONCE_HISTORIES").unwrap_or(functional::by_suite(QUICK_HISTORIES, 10_000));
     let seeds = number("PUSHONCE_SEED").map_or(first..first + count, |seed| seed..seed + 1);
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
@@ -149,13 +178,14 @@ fn search(first: u64, expected: &[&str]) {
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
     let mut broken: Vec<_> = played.iter().filter(|played| !played.violations.is_empty()).collect();
-    broken.sort_by_key(|played| played.history.len());
-    for Played { seed, violations, .. } in broken.iter().take(20) {
-        println!("PUSHONCE_SEED={seed}: {:?}", violations[0]);
+    broken.sort_by_key(|played| played.lines.len());
+    for Played { history, violations, .. } in broken.iter().take(20) {
+        println!("PUSHONCE_SEED={}: {:?}", history.seed, violations[0]);
     }
-    if let Some(Played { seed, history, violations, .. }) = broken.first() {
-        let (count, history) = (broken.len(), history.join("\n"));
-        panic!("{count} histories fail. The shortest is PUSHONCE_SEED={seed}:\n{history}\n{violations:#?}");
+    if let Some(Played { history, lines, violations, .. }) = broken.first() {
+        println!("{}", serde_json::to_string(history).unwrap());
+        let (count, seed, lines) = (broken.len(), history.seed, lines.join("\n"));
+        panic!("{count} histories fail. The shortest is PUSHONCE_SEED={seed}:\n{lines}\n{violations:#?}");
     }
     if played.len() as u64 >= QUICK_HISTORIES {
         let is_missing = |name: &&&str| played.iter().all(|played| !played.seen.contains(**name));
@@ -163,20 +193,12 @@ fn search(first: u64, expected: &[&str]) {
     }
 }
 
-/// Histories that only the long run draws, and that have found a fault.
 #[test]
-fn rare_histories_hold() {
-    let plain = [
-        661, 1627, 1865, 1971, 2668, 2809, 2983, 3088, 3208, 3360, 3392, 4616, 5258, 5933, 6372, 7398, 7936,
-        8033, 8603, 9362, 9722,
-    ];
-    let with_timers = [523, 2379, 2937, 4015, 4038, 4356, 4437, 5429, 7281, 8091, 8483, 8804, 9962]
-        .map(|seed| FIRST_SEED + seed);
-    let with_erasure = [901, 1198, 1987, 4074, 4122, 4510, 5988, 6036, 7509, 8298, 8347, 8726, 9713]
-        .map(|seed| FIRST_ERASING_SEED + seed);
-    for seed in plain.into_iter().chain(with_timers).chain(with_erasure).chain([FIRST_SIGNALLING_SEED + 5500])
-    {
-        assert_eq!(play(seed, None).violations, [], "PUSHONCE_SEED={seed}");
+fn stored_regressions_hold() {
+    for line in include_str!("regressions.jsonl").lines() {
+        let history: History = serde_json::from_str(line).unwrap();
+        let Played { lines, violations, .. } = play_stored(&history);
+        assert_eq!(violations, [], "{}:\n{}", history.name, lines.join("\n"));
     }
 }
 
@@ -186,8 +208,8 @@ fn each_planted_fault_is_found() {
         let finds =
             |seed: &u64| play(*seed, Some(plant)).violations.iter().any(|(found, _)| *found == invariant);
         let first = match invariant {
-            Invariant::HasTimer => FIRST_SEED,
-            Invariant::OneBranch => FIRST_SIGNALLING_SEED,
+            Invariant::HasTimer => Kind::Timers.first_seed(),
+            Invariant::OneBranch => Kind::Signals.first_seed(),
             _ => 0,
         };
         let seed = (first..first + HISTORIES_FOR_A_FAULT)
@@ -198,8 +220,11 @@ fn each_planted_fault_is_found() {
 }
 
 #[test]
-fn a_seed_plays_the_same_history_twice() {
-    for seed in (0..10).chain(FIRST_SEED..FIRST_SEED + 5) {
-        assert_eq!(play(seed, None), play(seed, None));
+fn a_stored_history_plays_as_it_was_drawn() {
+    for kind in [Kind::Plain, Kind::Timers, Kind::Erasure, Kind::Signals] {
+        for drawn in (0..3).map(|number| play(kind.first_seed() + number, None)) {
+            let line = serde_json::to_string(&drawn.history).unwrap().leak();
+            assert_eq!(play_stored(&serde_json::from_str(line).unwrap()).lines, drawn.lines);
+        }
     }
 }

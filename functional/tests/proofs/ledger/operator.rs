@@ -8,6 +8,7 @@ use pushonce::inbox::Inbox;
 use pushonce::publish::Publisher;
 use pushonce::store::Force;
 use pushonce::{IntoKey as _, Store};
+use serde::{Deserialize, Serialize};
 
 use super::route::TOKEN;
 
@@ -21,7 +22,7 @@ pub(super) struct Row {
 }
 
 /// The options of a replay.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Options {
     pub(super) from_start: bool,
     pub(super) supplies_token: bool,

@@ -11,12 +11,11 @@ use pushonce::{Ack, DeadLetter, IdempotentLayer, PubSub};
 use pushonce_testing::Push;
 use serde_json::{Value, json};
 
+use super::generator::Generator;
 use super::process::{Fault, Process};
 use super::route::LEASE;
 use super::world::World;
 
-const FAULTS: [fn(usize) -> Fault; 4] =
-    [Fault::CrashBefore, Fault::CrashAfter, Fault::LostResponse, Fault::OutageFrom];
 /// The position of the replay, after the four deliveries.
 const REPLAY: usize = 4;
 
@@ -72,13 +71,13 @@ impl Shop {
     }
 
     fn process(&self, fault: Option<Fault>) -> Arc<Process> {
-        Arc::new(self.world.process(fault))
+        Arc::new(self.world.process(fault, 0))
     }
 }
 
 /// Returns how many calls the process with the fault has made.
 async fn play(case: Case) -> usize {
-    let shop = Shop { world: World::new(0, None), case, writes: Arc::default() };
+    let shop = Shop { world: World::new(Generator::new(0).draw_route(), None), case, writes: Arc::default() };
     let faulty = shop.process(Some(case.fault));
     let at = |position| if position == case.position { faulty.clone() } else { shop.process(None) };
     let mut unacked = Vec::new();
@@ -112,8 +111,13 @@ fn every_order_of_four_versions_ends_with_the_newest_state() {
             let variant = index + position + variant;
             for call in 0.. {
                 let (keeps, rejected) = (variant % 2 == 0, (variant / 2 % 4) as u64 + 1);
-                let case =
-                    Case { order, keeps, rejected, position, fault: FAULTS[(variant / 8 + call) % 4](call) };
+                let case = Case {
+                    order,
+                    keeps,
+                    rejected,
+                    position,
+                    fault: Fault::ALL[(variant / 8 + call) % 4](call),
+                };
                 let runtime =
                     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
                 cases += 1;

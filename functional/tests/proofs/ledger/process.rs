@@ -9,15 +9,17 @@ use pushonce::store::{
     Backend, BoxFuture, Filter, Listing, Memory, Page, Record, StoreError, Stored, Swap, Version,
 };
 use pushonce::{Clock, Key, Store};
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::book::Book;
+use super::history::Trouble;
 use super::plant::Plant;
-use super::timers::Trouble;
+use super::timers::Task;
 use crate::simulation::rng::Rng;
 
 /// What goes wrong, and at which of the process's store calls and pauses.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Fault {
     CrashBefore(usize),
     CrashAfter(usize),
@@ -27,10 +29,13 @@ pub(super) enum Fault {
 }
 
 impl Fault {
+    pub(super) const ALL: [fn(usize) -> Self; 4] =
+        [Self::CrashBefore, Self::CrashAfter, Self::LostResponse, Self::OutageFrom];
+
+    /// The call has no upper bound. Each is a little less likely than the one before, because most processes make few.
     pub(super) fn draw(rng: &mut Rng) -> Option<Self> {
-        let call = rng.below(10);
-        let faults = [Self::CrashBefore, Self::CrashAfter, Self::LostResponse, Self::OutageFrom];
-        rng.chance(0.3).then(|| rng.pick(&faults)(call))
+        let call = (0..).take_while(|_| rng.chance(0.91)).count();
+        rng.chance(0.4).then(|| rng.pick(&Self::ALL)(call))
     }
 }
 
@@ -49,7 +54,7 @@ pub(super) struct Process {
     /// True for a wake too.
     pub(super) is_replay: bool,
     pub(super) is_wake: bool,
-    pub(super) trouble: Option<Trouble>,
+    pub(super) trouble: Option<Trouble<Task>>,
     /// Whether an operator has accepted that recorded steps run again.
     pub(super) from_start: bool,
     pub(super) fault: Mutex<Option<Fault>>,
@@ -88,6 +93,9 @@ impl Process {
     }
 
     async fn die(&self) {
+        if self.calls.load(Ordering::Relaxed) > 15 {
+            self.book.lock().unwrap().seen.insert("crash after 15 calls".to_owned());
+        }
         self.died.cancel();
         pending::<()>().await;
     }
@@ -136,6 +144,10 @@ impl Backend for Process {
             let swap = self.memory.swap(key, seen, next).await?;
             if matches!(swap, Swap::Written(_)) {
                 self.book.lock().unwrap().note_write(key, next);
+                let call = self.calls.load(Ordering::Relaxed) - 1;
+                if next.parked().is_some() && *self.fault.lock().unwrap() == Some(Fault::CrashAfter(call)) {
+                    self.book.lock().unwrap().seen.insert("crash after parking".to_owned());
+                }
                 if let Some(event) =
                     self.delivers.filter(|_| next.runs > 0 && key.consumer().as_str() == "shop")
                 {

@@ -21,12 +21,14 @@ use pushonce::{
     Ack, DeadLetter, Delivery, IdempotentLayer, Lease, RetryAfter, header, json_pointer, message_id,
 };
 use pushonce_testing::own::hmac::signed;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::book::{Book, Invariant};
+use super::history::Trouble;
 use super::process::Process;
 use super::signals::wait_for_signal;
-use super::timers::{RETRY_DELAY, Timers, Trouble};
+use super::timers::{RETRY_DELAY, Timers};
 use crate::simulation::rng::Rng;
 
 pub(super) const LEASE: Duration = Duration::from_secs(30);
@@ -35,7 +37,7 @@ pub(super) const STEPS: [&str; 2] = ["charge", "mail"];
 pub(super) const TOKEN: &str = "pageToken";
 const SECRET: &str = "s3cr3t";
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Sender {
     PubSub,
     /// Never retries.
@@ -43,7 +45,7 @@ pub(super) enum Sender {
     Header,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Rule {
     EventId,
     Order,
@@ -53,21 +55,28 @@ pub(super) enum Rule {
     Typo,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Fields {
     Default,
     StoreToken,
     OmitPage,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) enum Check {
+    Off,
+    Alert,
+    Refuse,
+}
+
 /// Where a request names its event's region, which no key rule reads.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum RegionIn {
     Path,
     Query,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Route {
     pub(super) sender: Sender,
     pub(super) region_in: RegionIn,
@@ -83,14 +92,14 @@ pub(super) struct Route {
     pub(super) has_versions: bool,
     pub(super) is_strict: bool,
     pub(super) shares_consumer: bool,
-    pub(super) check: PayloadCheck,
+    pub(super) check: Check,
     pub(super) fields: Fields,
     pub(super) ttl: Duration,
     /// Implies `keeps`, and rules out `at_most_once`.
     pub(super) timers: Option<Timers>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Bug {
     None,
     FailsIn(&'static str),
@@ -105,7 +114,7 @@ pub(super) enum Bug {
     PostponesStep,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Event {
     pub(super) number: usize,
     pub(super) id: String,
@@ -150,15 +159,10 @@ impl Route {
             at_most_once,
             unguarded: rng.chance(0.3),
             serializes: rng.chance(0.15),
-            has_versions: false,
+            has_versions: rng.chance(0.29),
             is_strict: rng.chance(0.4),
             shares_consumer: rng.chance(0.3),
-            check: rng.pick(&[
-                PayloadCheck::Off,
-                PayloadCheck::Off,
-                PayloadCheck::Alert,
-                PayloadCheck::Refuse,
-            ]),
+            check: rng.pick(&[Check::Off, Check::Off, Check::Alert, Check::Refuse]),
             fields: rng.pick(&[Fields::Default, Fields::StoreToken, Fields::OmitPage]),
             ttl: Duration::from_secs(rng.pick(&[3600, 7 * 86_400])),
             timers: None,
@@ -223,7 +227,9 @@ impl Route {
             .lease(LEASE)
             .time_limit(LEASE)
             .ttl(self.ttl)
-            .payload_check(self.check)
+            .payload_check(
+                [PayloadCheck::Off, PayloadCheck::Alert, PayloadCheck::Refuse][self.check as usize],
+            )
             .key(match self.rule {
                 Rule::EventId => message_id(),
                 Rule::Order => json_pointer("/order"),

@@ -11,10 +11,8 @@ use pushonce::{IntoKey as _, Lease, StepError};
 use super::book::{Book, Invariant, Run, SLACK};
 use super::process::Process;
 use super::route::Bug;
-use super::world::{Action, World};
+use super::world::World;
 
-/// The seeds from here on have signals, and `supersede` if they have versions.
-pub(super) const FIRST_SIGNALLING_SEED: u64 = 3_000_000;
 const SIGNAL: &str = "paid";
 
 /// After a timeout of an hour, it waits once more.
@@ -34,8 +32,8 @@ pub(super) struct Signal {
     told: Option<(Signalled, Duration)>,
     /// When a run that had got it has succeeded.
     used_at: Option<Duration>,
-    /// After a crash before the sweep, a reset keeps a listing from removing its value.
-    was_reset: bool,
+    /// If the success fails to remove its value, a listing does that, unless the key was reset or the request discarded.
+    may_stay: bool,
 }
 
 /// What the book knows about signals.
@@ -56,12 +54,12 @@ impl Signals {
 
     pub(super) fn note_reset(&mut self, key: &str) {
         let used = self.sent.iter_mut().filter(|signal| signal.key == key && signal.used_at.is_some());
-        used.for_each(|signal| signal.was_reset = true);
+        used.for_each(|signal| signal.may_stay = true);
     }
 
-    pub(super) fn note_success(&mut self, key: &str, now: Duration) {
+    pub(super) fn note_success(&mut self, key: &str, now: Duration, is_discarded: bool) {
         if let Some(Some(value)) = self.branches.get(key) {
-            self.sent[*value].used_at = Some(now);
+            (self.sent[*value].used_at, self.sent[*value].may_stay) = (Some(now), is_discarded);
         }
     }
 
@@ -102,24 +100,13 @@ impl Book {
     fn used_values(&self) -> Vec<(String, String)> {
         let sent = self.signals.sent.iter().enumerate();
         let is_recent = |at: Duration| self.now() < at + SLACK;
-        let used = sent.filter(|(_, signal)| signal.used_at.is_some_and(is_recent) && !signal.was_reset);
+        let used = sent.filter(|(_, signal)| signal.used_at.is_some_and(is_recent) && !signal.may_stay);
         used.map(|(number, signal)| (format!(r#""signal":{number}}}"#), signal.key.clone())).collect()
     }
 }
 
 impl World {
-    pub(super) fn draw_signal(&self) -> Option<Action> {
-        let keys: Vec<_> = {
-            let book = self.book();
-            book.route.timers.filter(|timers| timers.has_signals)?;
-            let known = book.accounts.iter().flat_map(|account| account.keys.iter().cloned());
-            // The next event may have either of these.
-            known.chain(["o1".to_owned(), format!("e{}", book.accounts.len())]).collect()
-        };
-        self.draw(|rng| rng.chance(0.2).then(|| Action::Signal { key: keys[rng.below(keys.len())].clone() }))
-    }
-
-    pub(super) async fn signal(&self, key: String, process: &Arc<Process>) {
+    pub(super) async fn signal(&self, key: String, process: Arc<Process>) {
         let (route, number) = {
             let mut book = self.book();
             let signal = Signal {
@@ -127,13 +114,13 @@ impl World {
                 began: process.started,
                 told: None,
                 used_at: None,
-                was_reset: false,
+                may_stay: false,
             };
             book.signals.sent.push(signal);
             (book.route, book.signals.sent.len() - 1)
         };
         // The sender is in the same service, whose queue it uses.
-        let _app = route.app(process, &self.book, Bug::None);
+        let _app = route.app(&process, &self.book, Bug::None);
         let (inbox, to) = (Inbox::new(process.store()), ("shop", key).into_key().unwrap());
         let told = process.run(inbox.signal(&to, SIGNAL, &number)).await.and_then(Result::ok);
         let mut book = self.book();
@@ -148,14 +135,17 @@ impl World {
         if self.book().route.timers.is_none_or(|timers| !timers.has_signals) {
             return;
         }
-        let waiting = Inbox::new(Arc::new(self.process(None)).store()).waiting().await.unwrap();
+        let waiting = Inbox::new(Arc::new(self.process(None, 0)).store()).waiting().await.unwrap();
         let mut book = self.book();
         for waiting in waiting.iter().filter(|waiting| waiting.reason == WaitReason::Signal) {
             let (event, now) = (events[&waiting.request.id], book.now());
             let mut tasks = book.tasks.iter().chain(&book.lost_tasks);
             // Any event with its key may finish the work.
             let has_key = |event: usize| book.accounts[event].keys.contains(waiting.key.text());
-            let is_due = tasks.any(|task| has_key(task.event) && task.at <= now);
+            // If another event has taken the signal already, its next timer continues that work.
+            let is_taken = matches!(book.signals.branches.get(waiting.key.text()), Some(Some(_)));
+            let is_due = tasks
+                .any(|task| has_key(task.event) && (task.at <= now || (is_taken && task.event != event)));
             let account = &book.accounts[event];
             // Under a key of its own, it doesn't get the signals to the key that it is listed with.
             if !is_due && account.restarted_at.is_none() && book.signals.has_confirmed(waiting.key.text()) {

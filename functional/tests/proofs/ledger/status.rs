@@ -86,6 +86,10 @@ impl Book {
             Done => account.settled_at.is_some() || keys.any(|key| self.has_succeeded(key)),
             Cancelled => keys.any(|key| self.cancelled.contains(key)),
             Stale => self.is_outdated(event),
+            // A copy of a done event leaves such a tombstone if an earlier rule's key is still rejected.
+            Discarded if account.keys.len() > 1 && key.is_some_and(|key| self.rejected.contains(key)) => {
+                account.settled_at.is_some() || keys.any(|key| self.has_succeeded(key))
+            }
             Discarded => account.settled_at.is_some(),
             _ => false,
         }

@@ -12,24 +12,23 @@ use pushonce::__private::timer::{Queue, Timer};
 use pushonce::IntoKey as _;
 use pushonce::inbox::Inbox;
 use pushonce::store::{BoxError, BoxFuture};
+use serde::{Deserialize, Serialize};
 use tower::ServiceExt as _;
 
 use super::audit::{RawRequest, read_raw};
 use super::book::{Book, Invariant, SLACK};
-use super::operator::Row;
-use super::process::{Fault, Process};
+use super::history::Trouble;
+use super::process::Process;
 use super::route::{Bug, LEASE};
-use super::world::{Action, World};
+use super::world::World;
 use crate::simulation::rng::Rng;
 
-/// The seeds from here on have timers.
-pub(super) const FIRST_SEED: u64 = 1_000_000;
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(3000);
 const MAX_TIMER: Duration = Duration::from_secs(14 * 86_400);
 /// Enough for each event's sleep, in timers of 14 days, behind every other event of its key.
 const MAX_LAST_WAKES: usize = 400;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Timers {
     pub(super) is_deferred: bool,
     /// The sleep between the two steps.
@@ -38,17 +37,6 @@ pub(super) struct Timers {
     pub(super) is_under_load: bool,
     /// Whether a signal can end that sleep.
     pub(super) has_signals: bool,
-}
-
-/// What a wake meets at its instance.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Trouble {
-    /// This wake comes at the same time, and a handler takes longer than a wake waits for its slot.
-    Rival(Task),
-    /// The proxy knows that its service is down.
-    Down,
-    /// The proxy can't connect to its service.
-    Unreachable,
 }
 
 impl Timers {
@@ -178,44 +166,9 @@ impl Book {
 }
 
 impl World {
-    /// An action of the queue or of an operator, about half of the time.
-    pub(super) fn draw_timer_action(&self, row: Option<&Row>, bug: Bug) -> Option<Action> {
-        let (timers, tasks, now) = {
-            let book = self.book();
-            (book.route.timers?, book.tasks.clone(), book.now())
-        };
-        let due: Vec<_> = tasks.iter().filter(|task| task.at <= now).cloned().collect();
-        let pick = |tasks: &[Task]| Some(tasks.get(self.draw(|rng| rng.below(tasks.len().max(1))))?.clone());
-        let is_repeated = self.draw(|rng| rng.chance(0.2));
-        let trouble = match timers.is_under_load.then(|| self.draw(|rng| rng.below(6))) {
-            Some(0 | 1) => pick(&due).map(Trouble::Rival),
-            Some(2) => Some(Trouble::Down),
-            Some(3) => Some(Trouble::Unreachable),
-            _ => None,
-        };
-        match self.draw(|rng| rng.below(20)) {
-            0..8 => Some(Action::Wake { task: pick(&due)?, bug, is_repeated, trouble }),
-            8..11 => Some(Action::Wake { task: pick(&tasks)?, bug, is_repeated, trouble }),
-            11 => Some(Action::Lose { task: pick(&tasks)? }),
-            12 => Some(Action::Cancel { key: row?.key.clone()? }),
-            _ => None,
-        }
-    }
-
-    pub(super) async fn wake(
-        &self,
-        task: &Task,
-        (bug, is_repeated): (Bug, bool),
-        fault: Option<Fault>,
-        trouble: Option<Trouble>,
-    ) {
-        let process = Process {
-            is_replay: true,
-            is_wake: true,
-            serves: Some(task.event),
-            trouble,
-            ..self.process(fault)
-        };
+    pub(super) async fn wake(&self, task: Task, bug: Bug, is_repeated: bool, service: Process) {
+        let (task, fault) = (&task, *service.fault.lock().unwrap());
+        let process = Process { is_replay: true, is_wake: true, serves: Some(task.event), ..service };
         let (process, route) = (Arc::new(process), self.book().route);
         let app = route.app(&process, &self.book, bug);
         let send = |task| self.send_wake(&process, app.clone(), task, is_repeated);
@@ -283,7 +236,7 @@ impl World {
         book.accounts[task.event].waits.is_owned = false;
     }
 
-    pub(super) async fn cancel(&self, key: &str, process: &Arc<Process>) {
+    pub(super) async fn cancel(&self, key: &str, process: Arc<Process>) {
         let (inbox, key) = (Inbox::new(process.store()), ("shop", key).into_key().unwrap());
         let (requests, _) = read_raw(&self.memory).await;
         let restarted: Vec<_> = requests
@@ -306,17 +259,17 @@ impl World {
     /// Without further faults, the queue runs empty: no event waits for ever.
     pub(super) async fn drain_queue(&self) {
         for _ in 0..MAX_LAST_WAKES {
+            if !self.book().violations.is_empty() {
+                return;
+            }
             let Some(task) = self.book().tasks.iter().min_by_key(|task| task.at).cloned() else { return };
             let now = self.book().now();
             self.clock.jump(task.at.saturating_sub(now));
-            self.wake(&task, (Bug::None, false), None, None).await;
+            self.wake(task.clone(), Bug::None, false, self.process(None, 0)).await;
             tokio::time::sleep(LEASE + LEASE / 4).await;
             let now = self.book().now();
             self.book().tasks.iter_mut().filter(|nacked| **nacked == task).for_each(|nacked| nacked.at = now);
             self.audit(false).await;
-            if !self.book().violations.is_empty() {
-                return;
-            }
         }
         let event = self.book().tasks[0].event;
         self.book().violate(Invariant::HasTimer, event, "is woken for ever");
