@@ -24,11 +24,11 @@ pub enum Cancelled {
     AlreadyDone,
 }
 
-/// Before its event, a key's text may stand for a plain or a joined key, so both are cancelled.
+/// If no event has used the key yet, its text may mean a plain key or a joined one, so both are cancelled.
 pub(super) async fn cancel(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     let mut found = Vec::new();
     for key in resolve(store, key).await? {
-        // Before the key itself, whose cancel may close their requests.
+        // Cancel the keys of restarted events first. They are found through requests that cancelling this key may close.
         for key in Restarts::own_keys(store, &key).await?.into_iter().chain([key]) {
             found.push(cancel_one(store, &key).await?);
             Mailbox::of(store, &key)?.sweep().await?;
@@ -46,7 +46,7 @@ async fn cancel_one(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     for id in KeyHistory::of(&found.record).into_requests().into_iter().chain(parked) {
         let Some(request) = Space::Requests.read(store, &id).await? else { continue };
         let state = assess(read_work_key(&request).await?.as_ref(), Some(&request)).state;
-        // Without its steps, a copy under a new key rule would start over.
+        // The cancel has dropped the key's steps. Leave a tombstone, or a copy under a new key rule would start over.
         if is_replaced && request.is_open() && state == EventState::Done {
             erase_event(&request).await?;
         } else {

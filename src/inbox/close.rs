@@ -43,7 +43,7 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     delete_leftover(record).await.map(|_| true)
 }
 
-/// Deletes a request that has outlived its key's success. Only it leads to any signals that the success has left.
+/// Deletes a request that has outlived its key's success. Its signals go first, because only the request leads to them.
 pub(crate) async fn delete_leftover(record: &RequestRecord) -> Result<bool, StoreError> {
     if let Some(key) = record.work_key() {
         Mailbox::of(&record.at.store, &key)?.sweep().await?;
@@ -92,7 +92,8 @@ async fn discard_as(
         }) else {
             return Ok(Amend::Leave(()));
         };
-        // A copy that would not have run before the discard doesn't run after it.
+        // Late copies are acked only if they wouldn't have run anyway. If the sender was still retrying, its next retry
+        // runs.
         let is_final = matches!(state, EventState::DeadLettered | EventState::Lost | EventState::Incomplete)
             || found.meta.wait.is_some()
             || key.as_ref().is_some_and(|key| needs_operator(key, found, stamp.now));
@@ -132,7 +133,8 @@ pub(super) async fn erase_event(found: &RequestRecord) -> Result<bool, StoreErro
     let is_cancelled =
         found.is_open() && read_work_key(found).await?.is_none_or(|key| key.record.is_cancelled());
     let erased = found.at.amend(First::Unread, |current, stamp| {
-        // The cancelled key has made it done, so a delivery or a listing may have deleted it just now.
+        // The key is cancelled, so the event counts as done, and a delivery or a listing may have deleted its request just
+        // now.
         let live = StoredRequest::find(current).ok().flatten();
         let (stored, request) = live.unwrap_or_else(|| (&found.stored, found.request.clone()));
         if !found.is_still(&request) {

@@ -52,21 +52,22 @@ struct Chunk {
     is_recent: bool,
 }
 
-/// What belongs to one key.
+/// Everything that is stored for one key.
 struct Holdings {
     key: Key,
     events: Vec<RequestRecord>,
     chunks: Vec<Key>,
     /// The chunks of requests that a crash has left without a record.
     orphans: Vec<Key>,
-    /// Whether one of those may be about to get its record. Its event can't run without it, so the key is cancelled.
+    /// Whether a delivery may be about to store a request with those chunks. Erasing them would break it, so the key is
+    /// cancelled.
     has_upload: bool,
 }
 
 impl Holdings {
     /// The key, and those that its replays have run under.
     fn work_keys(&self) -> Vec<Key> {
-        let own = self.events.iter().filter(|event| event.binding() == Binding::Own);
+        let own = self.events.iter().filter(|event| event.binding() == Binding::Restart);
         own.filter_map(|event| event.work_key()).chain([self.key.clone()]).collect()
     }
 
@@ -155,7 +156,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
         }
         Mailbox::of(store, &at.key)?.erase().await?;
     }
-    // These have arrived since the listing, or are stored under another key.
+    // The key may name requests that the listing has missed, because they are newer or are stored under another key.
     let mut earlier_keys = Vec::new();
     for id in
         records.iter().flat_map(|found| KeyHistory::of(&found.record).into_requests()).collect::<Vec<_>>()
@@ -194,7 +195,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
         }
         () => Cancelled::AlreadyDone,
     };
-    // Without its record, a run in flight would write it again.
+    // Keep the record while a run is in flight. Otherwise that run would create it again.
     let mut has_record = found != Cancelled::NotBegun;
     if forgets && found != Cancelled::Running {
         has_record = false;
@@ -212,7 +213,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
 /// The chunks of a stored response, and the copies of a task's result.
 async fn erase_result(at: &Entry, found: &Stored) -> Result<(), StoreError> {
     let result = found.record.receipt.as_ref().and_then(|receipt| receipt.result.as_ref());
-    // The result may also be a user's value.
+    // A handler's own result may happen to look like a stored response, so a result that doesn't parse is left alone.
     let blob = result
         .map(|result| &result["blob"])
         .filter(|blob| blob["bytes"].as_u64() <= Some(VALUE_LIMIT as u64));

@@ -1,15 +1,13 @@
 //! Lists events of any status, and gathers those of one key.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use chrono::{DateTime, Utc};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 
 use super::close::{erase_event, read_work_key};
 use super::operator::Inbox;
+use super::query::{Collector, Depth, Events, PAGE_SIZE, Query};
 use super::sources::{self, retry};
 use super::status::{EventStatus, status};
 use super::storage::backlog::Backlogs;
@@ -20,96 +18,6 @@ use super::summary::Summary;
 use crate::document::read_key;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Filter, Found, Page, StoreError, Stored};
-
-const PAGE_SIZE: usize = 500;
-
-/// Which events to list.
-#[doc(hidden)]
-#[expect(missing_debug_implementations)]
-pub struct Query {
-    pub is_wanted: Box<dyn Fn(&Summary) -> bool + Send + Sync>,
-    /// It doesn't count failures.
-    pub limit: usize,
-    /// Whether to look for failures in every record, and not only in the index.
-    pub scans: bool,
-    /// How many records to read for the keys that have neither failed nor a stored request.
-    pub max_records: usize,
-}
-
-#[doc(hidden)]
-#[derive(Debug, Default)]
-pub struct Events {
-    /// Failures, then running, waiting and closed events. The next to wake, or else the newest, is the first of each.
-    pub found: Vec<Summary>,
-    /// By consumer and status, including those beyond the limit.
-    pub counts: BTreeMap<(Option<String>, EventStatus), usize>,
-    /// Whether it has stopped before the last record.
-    pub has_unread_keys: bool,
-    pub unreadable: Vec<StoreError>,
-}
-
-/// Keeps the first events of a listing, whose pages come in any order.
-pub(super) struct Collector {
-    query: Query,
-    /// With the keys that a request or a failure accounts for, if keys are read too.
-    state: Mutex<(Events, HashSet<Key>)>,
-    /// The running keys that a scan has found. Their requests may come later.
-    running: Mutex<Vec<Summary>>,
-}
-
-impl Collector {
-    pub(super) fn add_running(&self, keys: Vec<Summary>) {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
-    }
-
-    /// Adds an event unless it is a key that a request accounts for.
-    fn add_unlisted(&self, event: Summary) {
-        let is_listed = |key| self.state.lock().unwrap_or_else(PoisonError::into_inner).1.contains(key);
-        if event.id.is_some() || !event.key.as_ref().is_some_and(is_listed) {
-            self.add(event);
-        }
-    }
-
-    pub(super) fn add(&self, event: Summary) {
-        let (events, keys) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_failure = event.failure.is_some();
-        let is_open = event.is_open || is_failure;
-        let is_wanted = (self.query.is_wanted)(&event);
-        keys.extend(
-            event
-                .key
-                .clone()
-                .filter(|_| (self.query.scans || self.query.max_records > 0) && (is_open || is_wanted)),
-        );
-        if is_wanted {
-            *events.counts.entry((event.consumer.clone(), event.status)).or_default() += 1;
-            events.found.push(event);
-        }
-        if !is_failure && events.found.len() / 2 > self.query.limit.max(PAGE_SIZE) {
-            keep_first(&mut events.found, self.query.limit);
-        }
-    }
-}
-
-fn keep_first(found: &mut Vec<Summary>, limit: usize) {
-    fn place(event: &Summary) -> impl Ord + '_ {
-        let rank = event.status.clamp(EventStatus::Failing, EventStatus::Stale);
-        let due: Option<DateTime<Utc>> = event.wait.filter(|_| event.failure.is_none()).map(|(_, due)| due);
-        (event.failure.is_none().then_some(rank), due, Reverse(event.last_at), &event.key, &event.id)
-    }
-    found.sort_by(|one, other| place(one).cmp(&place(other)));
-    found.truncate(found.partition_point(|event| event.failure.is_some()).saturating_add(limit));
-}
-
-/// Where to look for the events of a key. Its record names neither those that have never claimed it, nor those of its
-/// earlier work.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Depth {
-    Named,
-    /// Also in the first page of stored requests, and in all of them if the key is neither done nor names an open one.
-    Search,
-}
 
 /// A key with its stored events.
 #[doc(hidden)]
@@ -123,7 +31,7 @@ pub struct KeyEvents {
 }
 
 impl KeyEvents {
-    /// Whether an event that the key doesn't name is likely to decide its status.
+    /// Whether the key's status probably depends on a stored request that its record doesn't name.
     fn is_undecided(&self) -> bool {
         let is_closed = self
             .own
@@ -153,19 +61,14 @@ impl KeyEvents {
 impl Inbox {
     /// `on_page` gets the number of records that a scan has read.
     pub async fn events(&self, query: Query, on_page: impl FnMut(u64) + Send) -> Result<Events, StoreError> {
-        let collector = Arc::new(Collector { query, state: Mutex::default(), running: Mutex::default() });
-        let (Query { scans, max_records, limit, .. }, others) = (&collector.query, Some(collector.clone()));
-        let failures = self.list(scans.then_some(on_page), others).await?;
+        let (scans, mut left) = (query.scans, query.max_records);
+        let collector = Arc::new(Collector::new(query));
+        let failures = self.list(scans.then_some(on_page), Some(collector.clone())).await?;
         failures.found.into_iter().for_each(|failure| collector.add(failure.into()));
-        let running = std::mem::take(&mut *collector.running.lock().unwrap_or_else(PoisonError::into_inner));
-        running.into_iter().for_each(|event| collector.add_unlisted(event));
-        let state = || collector.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let (all, mut after, mut left) = (Filter::default(), None, *max_records);
+        collector.add_running_keys();
+        let (all, mut after) = (Filter::default(), None);
         let mut has_unread_keys = left > 0;
-        while has_unread_keys
-            && left > 0
-            && state().0.found.iter().filter(|event| event.failure.is_none()).count() < *limit
-        {
+        while has_unread_keys && left > 0 && !collector.is_full() {
             let page = Page { after, limit: left.min(PAGE_SIZE) };
             let listing = retry(|| self.store().list(&all, &page)).await?;
             (left, has_unread_keys, after) = (left - page.limit, listing.next.is_some(), listing.next);
@@ -175,13 +78,11 @@ impl Inbox {
                 .filter_map(|found| self.unlisted(found))
                 .for_each(|event| collector.add_unlisted(event));
         }
-        let mut events = std::mem::take(&mut state().0);
-        keep_first(&mut events.found, *limit);
-        Ok(Events { has_unread_keys, unreadable: failures.unreadable, ..events })
+        Ok(Events { has_unread_keys, unreadable: failures.unreadable, ..collector.take() })
     }
 
-    /// The event of a record that no listing of failures leads to: a key without a failure, or a closed dead letter of a
-    /// topic.
+    /// The event of a record that the listing of failures doesn't reach: a key without a failure, or a topic's closed dead
+    /// letter.
     fn unlisted(&self, Found { key, stored, .. }: Found) -> Option<Summary> {
         let ((consumer, text), stored) = (key.split_once(':')?, stored.ok()?);
         if consumer == Space::Letters.consumer().as_str() {

@@ -75,12 +75,12 @@ impl OpenFailure {
         let stored = stored.filter(|_| !matches!(assessed.rerun, Rerun::Fresh | Rerun::Superseded));
         let (record, status) = (stored.map(|stored| &stored.record), stored.map(Status::of));
         let is_parked = record.is_some_and(|record| record.parked().is_some());
-        // A parked key is claimed, but by no run.
+        // A parked key looks claimed, but no run holds it.
         let status = status.map(|status| if is_parked { Status::Released } else { status });
         let is_open = matches!(status, Some(Status::Held { .. } | Status::Lapsed));
         let has_uncounted_run = is_open || matches!(state, EventState::Lost | EventState::Incomplete);
         let runs = record.map_or(0, |key| key.runs + u32::from(has_uncounted_run || key.is_rejected()));
-        // Events share their key's attempts, so another's error must not hide this one's.
+        // All events of a key share its attempts. Prefer the request's own error, which another event's attempt would hide.
         let own_error = event.and_then(|event| event.meta.error.clone());
         let claimed_by = record.and_then(|record| Some(KeyHistory::of(record).claimant()?.name.clone()));
         let is_of_another =

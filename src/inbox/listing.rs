@@ -7,8 +7,8 @@ use chrono::{DateTime, Utc};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use super::close::{delete_leftover, read_work_key};
-use super::events::Collector;
 use super::failure::OpenFailure;
+use super::query::Collector;
 use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable};
 use super::state::{EventState, assess};
 use super::storage::backlog::Backlogs;
@@ -30,23 +30,23 @@ pub struct Failures {
     pub unreadable: Vec<StoreError>,
 }
 
-/// What a request or a marker says about a key. It keeps no request that needs no attention.
+/// What one stored request or marker contributes to the listing of its key.
 struct Case {
     failure: Option<Box<OpenFailure>>,
     /// The key's record, if a marker has led to it.
     marked: Option<Box<Stored>>,
     /// When an operator has discarded or redriven the request.
     settled_at: Option<DateTime<Utc>>,
-    /// Whether the request accounts for a parked key that looks overdue.
+    /// Whether the event's wake is only queued behind others, so that its overdue key is not a failure.
     is_in_backlog: bool,
 }
 
 /// What the pages of a listing share.
 #[derive(Default)]
 pub(super) struct Lister {
-    /// Whether it also deletes the requests that are done, as far as the store lets it.
+    /// Whether the listing also deletes the requests that are done. Errors of those deletions are ignored.
     sweeps: bool,
-    /// It gets the stored events that are no failures.
+    /// Collects the stored events that are not failures, if the caller wants those too.
     others: Option<Arc<Collector>>,
     backlogs: Backlogs,
 }
@@ -78,14 +78,14 @@ pub(super) async fn failures(
         }
     }
     listed.found.extend(by_key.into_iter().flat_map(|(key, cases)| failures_of_key(key, cases)));
-    // Pages are examined in any order, which must not show.
+    // Pages are examined concurrently, so sort the result to make its order stable.
     listed.found.sort_by(|one, other| {
         (other.last_at, &one.key, one.request_id()).cmp(&(one.last_at, &other.key, other.request_id()))
     });
     Ok(listed)
 }
 
-/// Leaves out what says nothing.
+/// Examines one page, and leaves out the cases that can't affect the listing.
 async fn read_page(
     store: Store,
     Sources { requests, markers, running, unreadable, .. }: Sources,
@@ -104,7 +104,7 @@ async fn read_page(
     Ok(cases)
 }
 
-/// The request is read before its key, so a deletion on its version can't miss a later arrival.
+/// Reads the request before its key. If a copy arrives in between, the conditional deletion below fails, as it should.
 async fn read_case(
     store: &Store,
     source: Result<RequestRecord, Marker>,
@@ -160,7 +160,7 @@ async fn read_case(
 /// One for each event of a key. The key itself is listed only if no stored event accounts for its last run.
 fn failures_of_key(key: Key, mut cases: Vec<Case>) -> Vec<OpenFailure> {
     let mut failures: Vec<_> = cases.iter_mut().filter_map(|case| Some(*case.failure.take()?)).collect();
-    // A message that was both stored and published comes back through the topic.
+    // A dead letter that was both stored and published is also received from the topic. List only the replayable entry.
     let message = |failure: &OpenFailure| failure.request.as_ref()?.source_message_id.clone();
     let has_route =
         |failure: &OpenFailure| failure.request.as_ref().is_some_and(|request| request.route().is_some());

@@ -7,20 +7,20 @@ use tokio::time::sleep;
 use pushonce_core::store::{Store, StoreError};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// As long as one statement waits for the lock.
+/// As long as one SQLite statement waits for the database's write lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 
 const LOCKED: &str = "another connection has locked the SQLite file: commit your transaction first, or try again if it is \
     another process's";
 
-/// The lock is usually that of the caller's own transaction, so retries would only keep every other write waiting.
+/// Fails early if SQLite's write lock stays taken. The caller's own transaction usually holds it, so retries can't help.
 pub(crate) async fn unless_locked<T, E: From<StoreError>>(
     store: &Store,
     operation: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
     tokio::select! {
         biased;
-        // First, so that it counts from before the operation's first write.
+        // Polled first, so that the timeout starts before the operation's first write.
         () = until_locked(store) => Err(StoreError::unanswered(LOCKED).into()),
         result = operation => result,
     }

@@ -27,6 +27,7 @@ mod failure;
 mod listing;
 pub(crate) mod locked;
 mod operator;
+mod query;
 pub(crate) mod reopen;
 pub(crate) mod replay;
 mod search;
@@ -45,10 +46,12 @@ pub use self::close::Discarded;
 pub use self::erase::Erased;
 pub use self::error::{DiscardError, RedriveError};
 #[doc(hidden)]
-pub use self::events::{Depth, Events, KeyEvents, Query};
+pub use self::events::KeyEvents;
 pub use self::failure::OpenFailure;
 pub use self::listing::Failures;
 pub use self::operator::Inbox;
+#[doc(hidden)]
+pub use self::query::{Depth, Events, Query};
 pub use self::replay::{Replay, ReplayError, ReplayOutcome, Replayed};
 #[doc(hidden)]
 pub use self::search::Unfinished;

@@ -11,10 +11,10 @@ use super::cancel::{Cancelled, cancel};
 use super::close::{self, Discarded, read_work_key, sweep};
 use super::erase::{Erased, erase_all};
 use super::error::DiscardError;
-use super::events::{Collector, Depth};
 use super::failure::OpenFailure;
 use super::listing::{self, Failures, Lister};
 use super::locked::unless_locked;
+use super::query::{Collector, Depth};
 use super::reopen;
 use super::replay::Replay;
 use super::search::{Unfinished, search};
@@ -83,7 +83,7 @@ impl Inbox {
         self.list(Some(on_page), None).await
     }
 
-    /// It scans if it has `on_page`.
+    /// Lists the failures. With `on_page`, it scans every record instead of reading the index.
     pub(super) async fn list(
         &self,
         on_page: Option<impl FnMut(u64) + Send>,

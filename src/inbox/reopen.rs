@@ -8,7 +8,7 @@ use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
-/// A key names only its last 16 requests, and that of the rejected event must stay among them.
+/// A key's record names only its last 16 requests. With this limit, the rejected event's own request stays among them.
 const MAX_NAMED_BEHIND: usize = 8;
 
 /// Frees the key if its record is still `seen`. Returns whether it has, and the record that the key has now.
@@ -29,8 +29,8 @@ pub(crate) async fn reopen_for_replay(
     amended.await.map(|amended| (amended.value, amended.latest))
 }
 
-/// Frees the key if the event can resume under it and `consents` accepts its record, and lets a copy with another
-/// message id use it. Returns what the event found, and the record before that.
+/// Frees the key for a redriven copy, if the event can resume there and `consents` accepts the record. Returns what a run
+/// of the event would find, and the record before the change.
 pub(super) async fn reopen_for_redrive(
     key: &Entry,
     request: &StoredRequest,
@@ -52,7 +52,7 @@ pub(super) async fn reopen_for_redrive(
     Ok(amended.await?.value)
 }
 
-/// Lets the key's next success, and an operator who looks at the key, find this request. The ttl keeps counting.
+/// Adds the request's id to a rejected key, so that the key's next success and `show` find it. The TTL doesn't restart.
 pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
     let amended = key.amend(First::Unread, |current, stamp| {
         let has_room = |key: &Record| KeyHistory::of(key).into_requests().len() < MAX_NAMED_BEHIND;
@@ -67,7 +67,7 @@ pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Resul
     amended.await.map(drop)
 }
 
-/// Lets a redriven message resume after the steps of a failed key whose ttl has passed. Its dead letter may name no key.
+/// Lets a redriven message resume the steps of a failed key whose TTL has passed, even if its dead letter named no key.
 pub(crate) async fn reopen_for_redriven(entry: &Entry) -> Result<(), StoreError> {
     let amended = entry.amend(First::Unread, |current, stamp| {
         let failed =
@@ -102,7 +102,7 @@ pub(super) async fn reset(
     Ok(reset)
 }
 
-/// Lets the waits whose steps a reset has dropped begin again.
+/// After a reset has dropped the steps of waits, removes their signals and timeouts, so that those waits start afresh.
 pub(super) async fn forget_signals(
     store: &Store,
     key: &Key,

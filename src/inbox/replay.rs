@@ -26,7 +26,7 @@ use pushonce_core::key::Key;
 use pushonce_core::outcome::HEADER;
 use pushonce_core::store::{BoxError, Store, StoreError, Stored};
 
-/// A concurrent run may replace the grant, and the service may be busy.
+/// A replay is retried, because a concurrent run may replace its grant, and the service may be busy.
 const MAX_TRIES: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(400);
 const MAX_REASON_BYTES: usize = 500;
@@ -238,7 +238,8 @@ impl Replay {
                     first.get_or_insert(record);
                     conclusion
                 }
-                // Only a success deletes a request.
+                // The request was there at the first try and is gone now. Only a success deletes a request, so the event is
+                // done.
                 None if first.is_some() => Some((ReplayOutcome::AlreadyDone, None)),
                 None => Some(unknown()),
             };
@@ -321,7 +322,7 @@ impl Replay {
             },
             Some("stale") if self.read().await?.is_none_or(|(record, _)| !record.is_open()) => replaced(),
             Some("stale") => refused(STALE),
-            // Another replay may have been rejected just now.
+            // A rejected key is reported as a duplicate too, so check whether a concurrent replay has just failed.
             Some("duplicate") => self
                 .last_error()
                 .await?
@@ -348,7 +349,7 @@ impl Replay {
         }))
     }
 
-    /// Whether it is in a sleep or a wait that this replay neither ends nor moves.
+    /// Whether the event is in a sleep or a wait that this replay would neither end nor move to another path.
     fn sleeps_on(&self, record: &RequestRecord, stored: Option<&Stored>) -> bool {
         let is_asleep = pending_wait(stored, record)
             .is_some_and(|wait| wait.reason == WaitReason::Sleep && record.now_us() < wait.due_us);
@@ -379,7 +380,7 @@ fn step_of(record: &RequestRecord) -> Option<&str> {
     record.meta.wait.as_ref()?.step.as_deref()
 }
 
-/// A sender that couldn't reach its timer has left it waiting.
+/// Whether the awaited signal has arrived. The event still waits if the signal's sender couldn't create a timer.
 async fn has_its_signal(record: &RequestRecord) -> Result<bool, StoreError> {
     let Some((awaited, key)) = record.awaited().zip(record.work_key()) else { return Ok(false) };
     Ok(Mailbox::of(&record.at.store, &key)?.list().await?.iter().any(|(name, _)| *name == awaited.name))

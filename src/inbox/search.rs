@@ -70,7 +70,7 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
     })
 }
 
-/// The ids of some senders have their source as a further part.
+/// Some senders' ids are joined with their source, so a part of the id matches too.
 fn has_id(event: &DeadLetterEntry, id: &str) -> bool {
     let is_it = |own: &String| own == id || split(own).is_some_and(|parts| parts.contains(&id));
     event.id == id || event.source_message_id.iter().chain(&event.message_id).any(is_it)

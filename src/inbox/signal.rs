@@ -157,7 +157,7 @@ impl Inbox {
         let store = self.store();
         let Some(stored) = read_key(store, key).await? else { return Ok(true) };
         if stored.has_succeeded() {
-            // The key was still unfinished when the value was written.
+            // The key may have finished while the value was being written, and then nobody else would remove that value.
             mailbox.sweep().await?;
             return Ok(true);
         }
@@ -176,7 +176,7 @@ impl Inbox {
                 tracing::warn!(event = "signal-delayed", %key, signal = name, "the signal counts, but {DELAYED}");
                 return Ok(false);
             };
-            // Release 0.1.2 parks a key again without updating the request's id of the timer.
+            // Prefer the key's timer id, because release 0.1.2 parks a key again without updating the id in the request.
             let timer = parked.as_ref().map_or(awaited.timer, |parked| parked.timer);
             let ends = |wait: &Wait| wait.step.as_deref() == Some(name);
             hasten(&request, timer, &*queue, ends, CREATE_TIMEOUT).await.map_err(SignalError::NotWoken)?;

@@ -18,7 +18,7 @@ use pushonce_core::task;
 /// A page also ends at 4 MiB.
 const PAGE_SIZE: usize = 500;
 const CONCURRENT_PAGES: usize = 3;
-/// Enough for a store to batch them.
+/// How many reads are in flight at once. That is enough for a store to batch them.
 pub(super) const CONCURRENT_READS: usize = 64;
 const MAX_TRIES: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -26,7 +26,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Where to look for failures.
 #[derive(Default)]
 pub(super) struct Sources {
-    /// Without their payloads, which may not fit the memory.
+    /// The stored requests, without their payloads, which might not fit in memory.
     pub(super) requests: Vec<RequestRecord>,
     pub(super) markers: Vec<Marker>,
     /// The keys in their first run, which only a scan finds.
@@ -91,7 +91,7 @@ pub(super) fn indexed(store: &Store) -> impl Stream<Item = Result<Sources, Store
     stream::select(requests(store).boxed(), markers(store).boxed())
 }
 
-/// Examines each page, and yields the results in any order. While further pages are fetched, another thread can do that.
+/// Examines each page in a task of its own while the next is fetched, and yields the results in any order.
 pub(super) fn examine<'a, T: Send + 'static, F>(
     pages: impl Stream<Item = Result<Sources, StoreError>> + Send + 'a,
     examine: impl Fn(Sources) -> F + Send + 'a,

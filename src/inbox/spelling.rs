@@ -21,15 +21,15 @@ impl Consumers {
         Ok(Self { is_complete: is_listed || (!store.outlives_process() && !names.is_empty()), names })
     }
 
-    /// Their names, if this is certainly none of them.
+    /// Returns the known consumers' names if the store is certain that `consumer` is not among them.
     pub(crate) fn unless_known(&self, consumer: &Consumer) -> Option<Vec<String>> {
         let is_unknown = self.is_complete && !self.names.contains(consumer);
         is_unknown.then(|| self.names.iter().map(ToString::to_string).collect())
     }
 }
 
-/// The reading of the key that has a record. Otherwise all of its readings, the most interpreted last. A key with only
-/// one reading costs no store call.
+/// A typed key can mean a plain or a joined key. Returns the one that has a record, or else all, with the literal one
+/// first. A key with only one meaning costs no store call.
 pub(crate) async fn resolve(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
     let mut readings = vec![key.clone()];
     // A string alone is a key of the consumer `default`.

@@ -58,21 +58,21 @@ impl EventState {
     }
 }
 
-/// What another run of the event would find.
+/// What another run of the event would find under a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rerun {
-    /// Nothing of it has run under the key.
+    /// The event has never run under this key.
     Fresh,
-    /// The key has its history, and any steps.
+    /// The key still has the event's earlier runs, and any steps.
     Resume,
     Held {
         left: Duration,
     },
     /// The key is at-most-once, and its run has begun.
     Lost,
-    /// It has run, and its key has no record any more.
+    /// The event has run, but its key's record has expired or was deleted.
     Gone,
-    /// The key belongs to other work, so its own steps are gone or were never recorded.
+    /// Other work has used the key since, so the event's own steps are gone or were never recorded.
     Superseded,
     Done,
 }
@@ -83,7 +83,7 @@ pub(crate) struct Assessment {
     pub(crate) rerun: Rerun,
 }
 
-/// The records have their ages, so this needs no clock. Without a request, the event is the key's last run.
+/// The state of an event, or of the key's last run if there is no request. Records carry their age, so this needs no clock.
 pub(crate) fn assess(key: Option<&Stored>, request: Option<&RequestRecord>) -> Assessment {
     request.map_or_else(|| assess_key(key), |request| assess_event(key, request).0)
 }
@@ -96,14 +96,14 @@ pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord)
 fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assessment, Option<&'a Wait>) {
     let rerun = rerun(key, request);
     let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
-    // In a backlog, the lease of a parked key runs out before its wake comes.
+    // Behind a backlog of wakes, a parked key's deadline can pass before its wake comes. The event still waits then.
     let parked = own.and_then(|own| if request.is_in_backlog { own.record.parked() } else { own.parked() });
     let (is_parked, mut pending) = (parked.is_some(), None);
     let is_own_run = |own: &Stored| {
         own.record.state == State::Claimed
             && KeyHistory::of(&own.record).is_claimed_by(request.name().as_deref())
     };
-    // A wait that should have parked the key and has not may have no timer either.
+    // A sleep parks its key only after creating the timer. If the key isn't parked, the timer may be missing too.
     let wait = request.meta.wait.as_deref().filter(|wait| {
         let is_unrun = !wait.reason.parks() && request.meta.error.is_none() && !own.is_some_and(is_own_run);
         (request.now_us() < wait.overdue_us || request.is_in_backlog)
@@ -141,10 +141,10 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assess
     (Assessment { state, rerun }, pending)
 }
 
-/// The same for the event under any key, such as that of a new rule.
+/// What another run of the event would find under this key, which may be that of a new rule.
 pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
-    // It may be a true duplicate, however long ago, so only `--from-start` runs it.
-    if request.is_skipped && !request.has_run() && request.binding() != Binding::Own {
+    // An event that another path has skipped may have been a true duplicate, so only `--from-start` may run it.
+    if request.is_skipped && !request.has_run() && request.binding() != Binding::Restart {
         return match key {
             Some(key) if has_succeeded_itself(key, request) => Rerun::Done,
             Some(_) => Rerun::Superseded,
@@ -158,14 +158,14 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     let payloads = payload_digests(record, request);
     let subject = Subject {
         name: name.as_deref(),
-        // A redriven event has left its work to a copy, which has a request of its own.
+        // A redriven copy has its own request, so the key can't name this one.
         id: request.redriven.is_none().then_some(&request.id),
         payloads: request.needs_own_payload().then_some(&payloads),
         canonical: request.by_value.as_ref().map(|value| value.digest.as_str()),
     };
     let Some(arrival) = request.arrivals().into_iter().find(|arrival| !history.covers(&subject, *arrival))
     else {
-        // Another route's success has not done this one's work.
+        // A success on another path doesn't count for this event.
         let is_skipped = (request.is_pending() || request.is_skipped)
             && stored.has_succeeded()
             && record.is_done_by_other_route(request.route);
@@ -195,7 +195,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     }
 }
 
-/// Whether a copy of a skipped event has run on its own path, once the key was free.
+/// Whether a copy of a skipped event has since succeeded on its own path, after the key's TTL or a reset.
 fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
     key.has_succeeded()
         && key
@@ -207,18 +207,18 @@ fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
         && request.name().is_some_and(|name| KeyHistory::of(&key.record).has_run(&name))
 }
 
-/// The short digests by which a key may know the request's payload: that of its bytes, and the key's own if their
-/// payloads differ only in formatting.
+/// The short digests under which the key may have recorded this payload: that of its bytes, and the key's own digest if the
+/// two payloads differ only in formatting.
 fn payload_digests(key: &Record, request: &StoredRequest) -> Vec<String> {
     let is_equal = || request.by_value.as_ref().is_some_and(|value| has_payload_value(key, &value.digest));
     let equal = key.digest.as_ref().filter(|_| is_equal()).map(short_digest);
     request.meta.checked_digest.iter().cloned().chain(equal).collect()
 }
 
-/// Whether a sender's copy must not run after the ttl: later work has replaced the event's history, or it is lost.
+/// Whether a sender's late copy must wait for an operator, because later work has replaced its steps or its run was lost.
 pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64) -> bool {
     let since = request.arrivals()[0];
-    // Another path's success has dropped any steps that it had finished.
+    // Another path has completed the key, which has dropped any steps that this event had finished.
     if request.is_pending()
         && request.has_run()
         && key.has_succeeded()
@@ -226,7 +226,7 @@ pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64
     {
         return true;
     }
-    // Without an id, the same payload may be new work.
+    // An event without an id can't be told from new work with the same payload, so it runs.
     request.source_message_id.is_some()
         && Duration::from_micros(arrival.saturating_sub(since)) >= key.record.ttl
         && match rerun(Some(key), request) {
@@ -253,7 +253,7 @@ fn assess_key(key: Option<&Stored>) -> Assessment {
         Status::Released => (EventState::Closed, Rerun::Resume),
         _ => return Assessment { state: EventState::Done, rerun: Rerun::Done },
     };
-    // A reset leaves no holder.
+    // A failure is closed by the end of the TTL, or by a reset, which removes the record's holder.
     let is_closed = stored.is_past_ttl() || record.holder.is_none();
     Assessment { state: if is_closed { EventState::Closed } else { state }, rerun }
 }

@@ -82,8 +82,8 @@ impl fmt::Display for EventStatus {
     }
 }
 
-/// Without a request, the event is the key's last run. `None` if that has neither failed nor finished the work, as
-/// between two slices, or if the key has forgotten a failure with the end of its ttl.
+/// The status of an event, or of the key's last run if there is no request. `None` if that run has neither failed nor
+/// finished, as between two slices, or if its failure has expired.
 pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> Option<EventStatus> {
     let is_cancelled = key.is_some_and(|key| key.record.is_cancelled());
     if let Some(request) = request
@@ -116,7 +116,7 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
     })
 }
 
-/// After a reset, a copy can run without replacing its tombstone.
+/// Whether a copy has succeeded after the discard. A reset allows that, and the tombstone may stay.
 fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
     key.record.receipt.as_ref().is_some_and(|receipt| {
         receipt.progress == Progress::Finished
@@ -126,14 +126,15 @@ fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
     })
 }
 
-/// A half-done event is not, because its next run makes it a dead letter, unless its route supersedes.
+/// Whether the event counts as stale. Without `supersede`, a half-done event doesn't, because its next run makes it a dead
+/// letter.
 fn is_replaced(key: Option<&Stored>, request: Option<&RequestRecord>) -> bool {
     let Some(request) = request else { return key.is_some_and(|key| key.record.is_stale()) };
     let supersedes = request.version.as_ref().is_some_and(|version| version.supersedes);
     request.is_overtaken && (supersedes || key.is_none_or(|key| !key.record.has_effects()))
 }
 
-/// Only a reset or a discard leaves no holder.
+/// The status of a released key. A record without a holder was released by a reset or a discard, and not by a run.
 fn status_of_free_key(key: &Stored) -> Option<EventStatus> {
     (key.record.holder.is_none() && !key.is_past_ttl()).then_some(EventStatus::Discarded)
 }

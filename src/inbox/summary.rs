@@ -10,7 +10,6 @@ use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterEntry;
 use super::storage::records::RequestRecord;
 use super::storage::wait::WaitReason;
-use super::waiting::Waiting;
 use crate::document::time;
 use pushonce_core::key::Key;
 use pushonce_core::store::record::Verb;
@@ -152,26 +151,6 @@ impl From<OpenFailure> for Summary {
     }
 }
 
-impl Summary {
-    /// It has no error, so it doesn't describe an event that waits after a failure.
-    pub fn of_waiting(Waiting { key, due_at, reason, step, request }: Waiting, now: DateTime<Utc>) -> Self {
-        Self {
-            status: if reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting },
-            consumer: request.consumer,
-            key: Some(key),
-            id: Some(request.id),
-            event_id: request.source_message_id,
-            detail: describe_wait((reason, due_at), step.as_deref(), Some(now)),
-            step,
-            since: Some(request.received_at),
-            last_at: Some(request.received_at),
-            wait: Some((reason, due_at)),
-            is_open: true,
-            failure: None,
-        }
-    }
-}
-
 fn consumer_of(key: Option<&Key>, request: Option<&DeadLetterEntry>) -> Option<String> {
     key.map(|key| key.consumer().to_string()).or_else(|| request?.consumer.clone())
 }
@@ -181,7 +160,7 @@ pub fn format_time(time: DateTime<Utc>) -> String {
     time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
-fn describe_wait(
+pub(super) fn describe_wait(
     (reason, due_at): (WaitReason, DateTime<Utc>),
     step: Option<&str>,
     now: Option<DateTime<Utc>>,

@@ -11,17 +11,19 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use super::close::read_work_key;
 use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable, retry};
 use super::state::pending_wait;
+use super::status::EventStatus;
 use super::storage::backlog::Backlogs;
 use super::storage::letter::DeadLetterEntry;
 use super::storage::records::{RequestRecord, Space};
 use super::storage::restarts::Restarts;
 use super::storage::timer::{self, TimerRecord};
 use super::storage::wait::WaitReason;
+use super::summary::{Summary, describe_wait};
 use crate::document::{read_key, time};
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Page, Store, StoreError};
 
-/// A longer list reads every stored request.
+/// Up to this many events are found through their timers. A longer list reads every stored request.
 const MAX_BY_TIMERS: usize = 1000;
 const MAX_TIMER_PAGE_SIZE: usize = 4000;
 
@@ -39,6 +41,26 @@ pub struct Waiting {
     pub step: Option<String>,
     /// Its stored request, without the data.
     pub request: DeadLetterEntry,
+}
+
+impl Summary {
+    /// It has no error, so it doesn't describe an event that waits after a failure.
+    pub fn of_waiting(Waiting { key, due_at, reason, step, request }: Waiting, now: DateTime<Utc>) -> Self {
+        Self {
+            status: if reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting },
+            consumer: request.consumer,
+            key: Some(key),
+            id: Some(request.id),
+            event_id: request.source_message_id,
+            detail: describe_wait((reason, due_at), step.as_deref(), Some(now)),
+            step,
+            since: Some(request.received_at),
+            last_at: Some(request.received_at),
+            wait: Some((reason, due_at)),
+            is_open: true,
+            failure: None,
+        }
+    }
 }
 
 /// Finds waiting events, of one consumer or of all.
@@ -79,8 +101,8 @@ impl Finder {
         Ok(found.into_iter().map(|(_, converted)| converted).collect())
     }
 
-    /// In-process timers sort by time, which spares a large inbox its listing. `None` if they can't fill the list, or
-    /// the `sample` of requests has tasks of Cloud Tasks, which are not in the store.
+    /// Finds the next events through the in-process timers, which are sorted by time. `None` if those can't fill the list,
+    /// or if the `sample` of requests shows that Cloud Tasks has some of the timers.
     async fn next_by_timers(
         &self,
         sample: &Sources,
@@ -105,13 +127,14 @@ impl Finder {
         Ok((found.len() == limit).then_some(found))
     }
 
-    /// A timer fires no later than its event is due, and earlier for a long sleep.
+    /// The next waiting events of one consumer. A timer can fire before its event is due, so this may read beyond `limit`
+    /// timers.
     async fn next_of(&self, consumer: &Consumer, limit: usize) -> Result<Vec<Waiting>, StoreError> {
         let (filter, mut page) = (timer::filter(consumer), Page { after: None, limit: limit + 1 });
         let (mut unread, mut found) = (BinaryHeap::new(), Vec::<Waiting>::new());
         loop {
             let listing = retry(|| self.store.list(&filter, &page)).await?;
-            // A page that has left the consumer's range ends with other records.
+            // A page may run past this consumer's timers, so its last record may be no timer.
             let last = listing.found.last().and_then(timer::named_time).filter(|_| listing.next.is_some());
             let horizon_us = last.unwrap_or(u64::MAX);
             for found in listing.found {
@@ -143,7 +166,7 @@ impl Finder {
         }
     }
 
-    /// The event that has parked this key, or one that runs beside it.
+    /// The waiting event of this key: the one that has parked it, or one that was restarted under a separate key.
     pub(super) async fn under_key(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
         for key in [key.clone()].into_iter().chain(Restarts::own_keys(&self.store, key).await?) {
             let Some(parked) = read_key(&self.store, &key).await?.and_then(|key| key.record.parked()) else {
@@ -185,7 +208,7 @@ impl Finder {
     }
 }
 
-/// The listing of failures reports it.
+/// Skips an unreadable record, because the listing of failures reports it.
 fn unless_unreadable<T>(read: Result<Option<T>, StoreError>) -> Result<Option<T>, StoreError> {
     read.or_else(|error| if is_unreadable(&error) { Ok(None) } else { Err(error) })
 }
@@ -194,7 +217,7 @@ fn time_or_max(micros: u64) -> DateTime<Utc> {
     if micros == u64::MAX { DateTime::<Utc>::MAX_UTC } else { time(micros) }
 }
 
-/// An event may have several timers.
+/// Keeps the first `limit` events by due time, each once, because an event may have several timers.
 fn keep_next(found: &mut Vec<Waiting>, limit: usize) {
     found.sort_by(|one, other| (one.due_at, &one.request.id).cmp(&(other.due_at, &other.request.id)));
     found.dedup_by(|one, other| one.request.id == other.request.id);

@@ -94,7 +94,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Whether a request of this method has events.
+    /// Whether the layer guards requests with this method.
     pub(super) fn guards(&self, method: &Method) -> bool {
         // A route may take any method, and each one that can change something needs a token.
         let is_push = || *method == Method::POST || self.auth.is_some() && !method.is_safe();
@@ -104,7 +104,7 @@ impl Config {
 
     /// Whether `guard_methods` has added this method to the sender's own.
     pub(super) fn adds_method(&self, method: &Method) -> bool {
-        // A webhook sender accepts any method, but only one that replays responses has the method in its ids.
+        // A webhook sender accepts any method. Only `IdempotencyKey` already includes the method in its ids.
         let is_own =
             || self.sender.as_ref().is_some_and(|sender| sender.wants_answers() && sender.sends(method));
         self.methods.contains(method) && *method != Method::POST && !is_own()
@@ -112,6 +112,11 @@ impl Config {
 
     pub(super) fn warn_once(&self, warning: &str) {
         self.warnings.log_once(&self.consumer, warning);
+    }
+
+    /// How long a timer's queue must wait for the response to a wake.
+    pub(super) fn wake_time_limit(&self) -> Duration {
+        self.settings.time_limit.saturating_add(self.settings.lease)
     }
 
     pub(super) fn compares_payloads(&self) -> bool {
@@ -137,7 +142,7 @@ impl Config {
         self.timers.as_ref()?.as_deref().ok().filter(|_| !self.is_disabled)
     }
 
-    /// Shows that a wake with this due time is being handled.
+    /// Stores that a wake with this due time is being handled, so that listings don't report later wakes as stuck.
     pub(super) async fn report_backlog(&self, due_us: u64) {
         if let Some(timers) = self.route_timers() {
             timers.backlog.report(&self.store, &self.consumer, self.settings.lease, due_us).await;
@@ -148,7 +153,7 @@ impl Config {
         task_id.is_none() && self.key.is_message_id()
     }
 
-    /// Tells whether the key rule has changed since a request was stored. `None` for a closure.
+    /// A hash of the key rule, which shows whether the rule has changed since a request was stored. `None` for a closure.
     pub(super) fn rule_tag(&self) -> Option<String> {
         self.key
             .attributes()
@@ -179,8 +184,8 @@ impl Config {
         }
     }
 
-    /// Shortens the wait and the lease, so that the sender has not given up when a crashed run can be taken over.
-    /// Extends the default ttl to the time in which the sender can repeat an event, and the body limit to its requests.
+    /// Adapts the defaults to the sender. The wait and the lease get short enough for a retry to take over a crashed run
+    /// before the sender gives up. The TTL and the body limit grow to cover the sender's retries and requests.
     pub(super) fn fit_to_sender(&mut self) {
         let Some(sender) = &self.sender else { return };
         let (Patience { answer, retries }, window) = (sender.patience(), sender.resend_window());
@@ -209,7 +214,7 @@ impl Config {
                 self.settings.lease
             ));
         }
-        // A business key may be meant to run again after the ttl.
+        // Only a key that is the event's id gets the longer TTL, because a business key may be meant to run again.
         if !self.explicit.ttl && ttl >= DEFAULT_TTL && self.key.always_has_message_id() {
             self.options.settings.ttl = ttl.max(window);
         }
@@ -221,7 +226,7 @@ impl Config {
         }
     }
 
-    /// Under `PUSHONCE_DISABLED`, gives the handler a lease of a key of its own, which nothing guards.
+    /// Under `PUSHONCE_DISABLED`, gives the handler a lease on a throwaway key, so that its steps still work.
     pub(super) fn add_unguarded_lease(&self, extensions: &mut Extensions) {
         if self.is_disabled
             && let Ok(key) = Key::new(self.consumer.clone(), random::id().to_string())

@@ -58,6 +58,7 @@
 mod admit;
 mod any_body;
 mod config;
+mod finish;
 #[cfg(feature = "opentelemetry")]
 mod opentelemetry;
 pub(crate) mod options;
@@ -65,6 +66,7 @@ mod pipeline;
 mod read;
 mod rejection;
 mod report;
+mod request;
 mod respond;
 mod run;
 mod service;
@@ -75,8 +77,6 @@ pub(crate) mod warnings;
 
 #[doc(hidden)]
 pub use self::admit::entity::RemoteHandler;
-#[doc(hidden)]
-pub use self::admit::gate::ServiceDown;
 pub use self::any_body::AnyBody;
 #[doc(hidden)]
 pub use self::any_body::{BoxBodies, FromBytes};
@@ -86,6 +86,8 @@ pub use self::options::IdempotentLayer;
 pub use self::options::PayloadCheck;
 #[doc(hidden)]
 pub use self::read::key::entity_key;
+#[doc(hidden)]
+pub use self::rejection::ServiceDown;
 pub use self::report::Report;
 #[doc(hidden)]
 pub use self::run::attempt::ServiceFailed;

@@ -8,7 +8,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use crate::delivery::{Delivery, Trace};
 
-/// Must come before the span is entered, which fixes its parent.
+/// Makes the span a child of the request's trace. Call it before the span is entered, because the parent can't change
+/// later.
 pub(super) fn continue_request(span: &Span, headers: &HeaderMap) {
     let Some(trace) = (!span.is_disabled()).then(|| Trace::of(headers)).flatten() else { return };
     // The app's own middleware may have continued the trace already.

@@ -1,4 +1,4 @@
-//! Takes a guarded request through its four stages: read, admit, run, respond.
+//! Takes a guarded request through its five stages: read, admit, run, finish, respond.
 
 use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
@@ -13,27 +13,28 @@ use http_body::Body;
 use serde::de::IgnoredAny;
 use tracing::{Instrument as _, Span};
 
-use super::admit::entity::end_replaced;
-use super::admit::finish::{self, Fate};
 use super::admit::gate::Gate;
-use super::admit::keeper::Keeper;
 use super::config::{Config, Mode};
+use super::finish::apply::{Ended, apply};
+use super::finish::ending::Ending;
+use super::finish::plan::plan;
+use super::finish::snapshot::Snapshot;
 use super::read::key::Event;
 use super::read::replay::{Restored, read_replay};
 use super::read::request::{Arrived, Content, read_events, read_push};
 use super::read::wake::{Woken, read_wake};
 use super::rejection::Rejection;
+use super::request::RequestWriter;
 use super::respond::build::respond;
 use super::respond::reply::Reply;
 use super::run::end::{RunEnd, RunNotes};
 use super::run::handler::Handler;
 use super::run::work::run;
-use super::{span, task_tracking};
+use super::span;
 use crate::delivery::{Delivery, GRANT_HEADER, Origin, path_params};
 use crate::inbox::storage::lock::{LockError, with_lock};
 use crate::timer::wake::{ack_idle, is_wake};
-use pushonce_core::lease::{Lease, RunError, Skip};
-use pushonce_core::outcome::Verdict;
+use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::task::{Caller, outlive_caller};
 
@@ -45,15 +46,15 @@ const AXUM_LIMIT: usize = 2_000_000;
 #[derive(Clone)]
 pub(super) struct Pipeline {
     pub(super) config: Arc<Config>,
-    /// Whether the path of its route has parameters, which its first request shows.
+    /// Whether the route's path has parameters. The router doesn't say, so the first request decides.
     pub(super) has_parameters: Arc<OnceLock<bool>>,
     pub(super) span: Span,
 }
 
-/// How an event has come.
+/// How an event has reached the pipeline.
 enum Via {
     Sender,
-    /// In a batch, and the handler's service has failed to become ready.
+    /// An event of a batch, for which the wrapped service's `poll_ready` has failed.
     Unready,
     /// A replay or a wake.
     Store(Box<Restored>),
@@ -66,7 +67,7 @@ pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> 
     caller: Caller,
 ) -> Response<Bytes> {
     let (config, (mut head, body)) = (&pipeline.config, request.into_parts());
-    // Its grant authenticates a replay. The rare paths are boxed, to keep the future of a push small.
+    // A replay or a wake is authenticated by its grant header. These rare paths are boxed, to keep a push's future small.
     if head.headers.keys().any(|name| name == GRANT_HEADER) {
         if is_wake(&head.headers) {
             return Box::pin(pipeline.handle_wake(ready, head, caller)).await;
@@ -116,7 +117,7 @@ impl Pipeline {
         events: Vec<Delivery>,
         body_length: usize,
     ) -> Response<Bytes> {
-        // The ready instance may hold a permit, for which its clones would wait.
+        // The service that was polled ready may hold a concurrency permit, so drop it before its clones wait for one.
         let fresh = ready.clone();
         drop(ready);
         let responses = stream::iter(events).map(move |event| {
@@ -182,7 +183,7 @@ impl Pipeline {
         if has_key {
             return handled.await;
         }
-        // Without a key, only this lock keeps two replays from both running it.
+        // The event has no key to claim, so a lock on its request keeps two concurrent replays from both running it.
         with_lock(&self.config.store, &id, handled).await.unwrap_or_else(|error| {
             self.reject(Rejection::Run(match error {
                 LockError::InProgress { left } => RunError::Skipped(Skip::InProgress { left }),
@@ -228,92 +229,60 @@ impl Pipeline {
         };
         let has_parameters = *self.has_parameters.get_or_init(|| path_params(&head).is_some());
 
-        let (mut keeper, mut alias) = (Keeper::new(&self.config, &event, &head, has_parameters), None);
+        let mut writer = RequestWriter::new(&self.config, &event, &head, has_parameters);
         span::record_delivery(&self.span, &head.headers, &event.delivery, event.key());
-        let gate = Gate {
-            config,
-            event: &mut event,
-            head: &head,
-            keeper: &mut keeper,
-            caller: &mut caller,
-            alias: &mut alias,
-        };
+        let mut gate = Gate::new(config, &mut event, &head, &mut writer, &mut caller);
         let admitted = match via {
             Via::Sender => gate.admit_sent(rejection).await,
             Via::Unready => Box::pin(gate.admit_sent(Some(Rejection::NotReady))).await,
             Via::Store(restored) => Box::pin(gate.admit_restored(*restored, rejection)).await,
         };
 
-        let (lease, (mut reply, mut fate)) = match admitted {
+        let (ending, mut reply, lease, diagnosis) = match admitted {
             Ok(acquired) => {
                 let request = handler_request(config, &event.delivery, head);
                 let mut notes = RunNotes::default();
-                let mut ran = run(config, &event, &mut keeper, acquired, &mut notes, (ready, request)).await;
+                let mut ran = run(config, &event, &mut writer, acquired, &mut notes, (ready, request)).await;
                 let lease = ran.lease.take().filter(|_| !matches!(notes.end, Some(RunEnd::NotRouted(..))));
-                let reply = Reply::from_run(config, &event, lease.as_ref(), ran, notes);
-                (lease, reply)
+                let (ending, diagnosis) =
+                    (Ending::of_run(&event, &ran, notes.end.as_ref()), notes.diagnosis.take());
+                (ending, Reply::from_run(config, &event, lease.as_ref(), ran, notes), lease, diagnosis)
             }
             Err(why) => {
-                let (reply, fate) = Reply::not_admitted(config, &event, keeper.is_done_by_other_route, why);
-                let Verdict { outcome, status, .. } = reply.verdict;
-                match status.is_success() && keeper.is_skipped_for_other_route(outcome) {
-                    false => (None, (reply, fate)),
-                    true => {
-                        let listed = Box::pin(keeper.list_skipped(&event)).await;
-                        (
-                            None,
-                            (
-                                listed.map_or_else(|error| Reply::rejected(config, error.into()), |()| reply),
-                                Fate::Unchanged,
-                            ),
-                        )
-                    }
-                }
+                let why = gate.turn_away(why).await;
+                (
+                    Ending::without_run(config, &event, &why),
+                    Reply::not_admitted(config, &event, why),
+                    None,
+                    None,
+                )
             }
         };
 
-        if event.is_wake() {
-            // Before its request is deleted, because only that makes the timer's next try update the task.
-            let is_updated = Box::pin(update_task(config, &event, &mut reply)).await;
-            if !is_updated && !reply.verdict.status.is_success() {
-                fate = Fate::Unchanged;
-            }
-            reply = reply.for_timer();
-        }
+        let found = Snapshot::of(&writer, &event, lease.as_ref());
+        let plan = plan(ending, &found);
         let shared;
-        let event = if finish::is_needed(&keeper, &event, &fate, lease.as_ref()) {
-            shared = Arc::new(event);
-            Box::pin(finish::finish(keeper, shared.clone(), fate, lease.as_ref(), alias)).await;
-            &*shared
-        } else {
-            drop((alias, keeper));
+        let event = if plan.is_empty() {
+            drop(writer);
             &event
-        };
-        if let Some(replaced) = lease.as_ref().and_then(Lease::replaced_request).filter(|_| config.supersedes)
-        {
-            // Two tied events that wait would wake each other in turn.
-            let is_tie = lease.as_ref().is_some_and(Lease::is_tie);
-            if !(is_tie && event.is_wake()) {
-                Box::pin(end_replaced(config, event, replaced, is_tie)).await;
+        } else {
+            shared = Arc::new(event);
+            let error = ending.has_error().then(|| reply.error_to_store(config, diagnosis)).flatten();
+            let task_end = reply.end.clone().map(|end| (end, reply.recorded));
+            let ended = Ended { ending, found, writer, event: shared.clone(), error, task_end };
+            if let Err(error) = Box::pin(apply(plan, ended, lease.as_ref())).await {
+                reply.note_task_not_updated(error);
             }
+            &*shared
+        };
+        if event.is_wake() {
+            reply = reply.for_timer();
         }
         if let Some(job) = event.job.as_ref().filter(|_| config.mode == Mode::Api) {
             reply = Box::pin(reply.with_large_body(&job.entry)).await;
         }
-        if event.task_id.is_some() && !event.is_wake() {
-            Box::pin(update_task(config, event, &mut reply)).await;
-        }
         respond(config, Some(event), lease.as_ref(), reply)
     }
-}
-
-/// Records the end of the work in the event's task, if it has one. Returns false if that has failed.
-async fn update_task(config: &Config, event: &Event, reply: &mut Reply) -> bool {
-    let (Some(follow), Some(id), Some(end)) = (&config.follow, &event.task_id, reply.end.clone()) else {
-        return true;
-    };
-    let updated = task_tracking::record_end(follow, id, end, reply.recorded).await;
-    updated.map_err(|error| reply.note_task_not_updated(error)).is_ok()
 }
 
 /// The request for the handler: the same body, and the decoded delivery as an extension.

@@ -15,6 +15,11 @@ use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
 use pushonce_core::store::{BoxError, StoreError};
 
+/// An extension by which the proxy says that its service is down: on a request before the run, or on a response if it
+/// could not connect.
+#[derive(Debug, Clone, Copy)]
+pub struct ServiceDown;
+
 /// Why a delivery can't run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Rejection {
@@ -64,10 +69,12 @@ pub(super) enum Rejection {
 /// Why a delivery is acked without a run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Acked {
+    /// One of the stored request's keys has succeeded for this event.
+    #[error("{}", if *conflict { "its key was done before, with another payload" } else { "the event was done before" })]
+    Done { conflict: bool },
+    /// The event's request is gone, or a tombstone leads to its success under the key of an earlier rule.
     #[error("the event was done before")]
-    Done,
-    #[error("its key was done before, with another payload")]
-    DoneWithOtherPayload,
+    DoneElsewhere,
     #[error("an operator has discarded the event")]
     Discarded,
     #[error("the event is listed as a dead letter or as lost, and only an operator can run it again")]
@@ -83,10 +90,10 @@ pub(super) enum Acked {
 impl Acked {
     pub(super) fn verdict(&self) -> Verdict {
         match self {
-            Self::Done | Self::Discarded | Self::Listed => {
+            Self::Done { conflict: false } | Self::DoneElsewhere | Self::Discarded | Self::Listed => {
                 Verdict::new(Outcome::Duplicate, StatusCode::NO_CONTENT)
             }
-            Self::DoneWithOtherPayload => Verdict::new(Outcome::Conflict, StatusCode::NO_CONTENT),
+            Self::Done { conflict: true } => Verdict::new(Outcome::Conflict, StatusCode::NO_CONTENT),
             Self::Deferred | Self::Waiting(_) => Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED),
             Self::GivenUp(_) => Verdict::new(Outcome::DeadLettered, StatusCode::OK),
         }
@@ -98,6 +105,8 @@ impl Acked {
 pub(super) enum NotRun {
     Acked(Acked),
     Rejected(Rejection),
+    /// Admission has listed the event, because another path has used its key. The response follows the inner reason.
+    OtherPath(Box<NotRun>),
 }
 
 impl From<Acked> for NotRun {

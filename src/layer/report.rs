@@ -72,7 +72,7 @@ impl Report<'_> {
         Some(self.hidden_in(&self.lease?.failed_step()?.name))
     }
 
-    /// A message id for the log. Another sender's id may be personal, and is the key by default.
+    /// A message id for the log. A webhook's id is the key by default, so it is hashed if keys are.
     pub(super) fn id_shown<'b>(&self, id: &'b str) -> Cow<'b, str> {
         match self.delivery.map(Delivery::shape) {
             Some(Shape::Event) => self.hidden_in(id).into(),

@@ -69,9 +69,9 @@ pub(super) fn record_delivery(span: &Span, headers: &HeaderMap, delivery: &Deliv
     if span.is_disabled() {
         return;
     }
-    // As a string, because every log format escapes strings.
+    // Recorded as a string, because every log format escapes strings, and the id comes from the sender.
     let id = delivery.message_id().map(|id| match delivery.shape() {
-        // It is the key by default, which may be hashed in the log.
+        // A webhook's id is the key by default, so it is hashed if keys are.
         Shape::Event => Cow::Owned(hidden(key, id)),
         _ => Cow::Borrowed(id),
     });

@@ -23,11 +23,11 @@ use pushonce_core::store::StoreError;
 use pushonce_core::store::record::RESULT_LIMIT;
 use pushonce_core::task;
 
-/// The mark of a response that was stored.
+/// The header that tells a client that it gets a stored response.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 /// Headers of one connection or one moment. A cookie may be a session, which must not be stored.
 const UNSTORED_HEADERS: [HeaderName; 5] = [CONNECTION, CONTENT_LENGTH, DATE, SET_COOKIE, TRANSFER_ENCODING];
-/// The mark of a response that lacks its body.
+/// The header that tells a client that the stored response lacks its body.
 const BODY_OMITTED: HeaderName = HeaderName::from_static("pushonce-body-omitted");
 /// How long the completion of a key waits for the chunks of its response.
 const CHUNKS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ struct StoredResponse {
     blob: Option<Blob>,
 }
 
-/// Whether a repeat gets this response too. It doesn't if the status rejects the request or reports an outage.
+/// Whether a duplicate gets this response too. A status that rejects the request or reports an outage is not stored.
 pub(super) fn is_final(status: StatusCode) -> bool {
     !matches!(status.as_u16(), 400 | 401 | 403 | 408 | 415 | 422 | 425 | 429 | 502..=504)
 }
@@ -105,10 +105,11 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     if fits && try_store(&stored) {
         return;
     }
-    // It also fails if the handler has committed its key, because a record can't change after that.
+    // Try again without the body. That fails too if the handler's transaction has completed the key, whose record is then
+    // final.
     (stored.text, stored.base64) = (None, None);
     stored.blob = write_body(lease, response.body(), ttl).await;
-    // Stored even with a blob, for release 0.1.0, which can't read one.
+    // Release 0.1.0 can't read a body from chunks, so this header is stored for it. Later releases remove the header.
     let omitted = (BODY_OMITTED.to_string(), "true".to_owned());
     stored.headers.push(omitted.clone());
     if !try_store(&stored) {

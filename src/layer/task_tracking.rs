@@ -37,12 +37,12 @@ pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), R
     let inspected = with_timeout(|| Box::pin(async { Ok(entry.store.inspect(&entry.key).await?) })).await;
     match inspected.map_err(Rejection::TaskUnavailable)? {
         Some(Inspected { status: Status::Done { .. } | Status::Started { .. }, .. }) => return Ok(()),
-        // The work began in time, and no run has it now.
+        // The task has expired, but its work began in time and is only sleeping, so it may finish.
         Some(Inspected { record, .. }) if record.parked().is_some() && late => return Ok(()),
         Some(Inspected { status: Status::Held { left }, record, .. }) if record.parked().is_none() => {
             return Err(RunError::Skipped(Skip::InProgress { left }).into());
         }
-        // The work began in time.
+        // The same for work that has crashed or failed.
         Some(Inspected { status: Status::Lapsed, .. }) if late => return Ok(()),
         Some(Inspected { status: Status::Released, record, .. })
             if late && (record.runs > 0 || !record.data.is_empty()) =>

@@ -12,6 +12,8 @@ use pushonce_core::time::answer_within;
 pub(super) const NOT_ON_CLOUD_RUN: &str = "on Cloud Run no instance may be running when a timer is due, so timers need Cloud \
     Tasks: set `timers` in the Terraform module, or `PUSHONCE_TIMER_QUEUE` and `PUSHONCE_SERVICE_URL`";
 
+pub(crate) const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Calls a route at a given time, and again until it gets a success.
 pub trait Queue: fmt::Debug + Send + Sync + 'static {
     /// Creates the timer durably. Its wake may take `time_limit`.

@@ -17,11 +17,11 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 use pushonce_core::time::{duration_micros, micros};
 
-/// A wake is late after this many leases, which is also the length of a window.
+/// A wake counts as late after this many leases. The backlog is also measured in windows of that length.
 const LATE_LEASES: u32 = 3;
 
-/// The due time of the oldest late wake in the current window and in the one before, because entities and instances
-/// lag by different times.
+/// The due time of the oldest late wake, for the current and the previous window. One value would not do, because entities
+/// and instances lag by different times.
 #[derive(Debug, Serialize, Deserialize)]
 struct Backlog {
     window_us: u64,
@@ -38,7 +38,8 @@ impl Document for Backlog {
 pub(crate) struct Reporter(Mutex<(u64, u64)>);
 
 impl Reporter {
-    /// Notes that a wake with this due time is being handled. After an error, a listing may only show too much.
+    /// Notes that a wake with this due time is being handled. If the write fails, a listing may show waiting events as
+    /// stuck.
     pub(crate) async fn report(&self, store: &Store, consumer: &Consumer, lease: Duration, due_us: u64) {
         let (now, lease_us) = (micros(store.clock().wall()), duration_micros(lease));
         let window = lease_us.saturating_mul(LATE_LEASES.into());

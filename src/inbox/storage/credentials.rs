@@ -24,12 +24,12 @@ const CREDENTIAL_WORDS: [&str; 19] = [
     "signature",
     "token",
 ];
-/// Or if one of its words is one of these.
+/// A name is also a credential if one of its words is one of these.
 const CREDENTIAL_PARTS: [&str; 9] =
     ["assertion", "auth", "oidc", "otp", "pass", "pw", "pwd", "session", "sig"];
-/// Or if it ends with `key`, unless one of these comes before that.
+/// A name that ends with `key` is a credential too, unless the word before that is one of these.
 const HARMLESS_KEYS: [&str; 5] = ["event", "idempotency", "ordering", "partition", "routing"];
-/// These can repeat a query with its credentials.
+/// These headers can contain the request's URL, with any credentials in its query.
 const URL_HEADERS: [&str; 6] = [
     "referer",
     "x-envoy-original-path",
@@ -42,7 +42,7 @@ const URL_HEADERS: [&str; 6] = [
 /// A route's exceptions to the rule for credentials.
 #[derive(Debug, Default)]
 pub(crate) struct FieldPolicy {
-    /// With the fields of its key rules, because keys are stored anyway.
+    /// The fields of `store_fields`, and those that key rules read, because keys are stored anyway.
     stored: Vec<Field>,
     omitted: Vec<Field>,
 }
@@ -65,8 +65,8 @@ impl FieldPolicy {
         Ok(Self { stored, omitted })
     }
 
-    /// Whether a wake would lack this omitted field although the route has not accepted that. It can't do without a part
-    /// of its path, and no handler should expect a sender's credentials in a header.
+    /// Whether a wake would lack this field although the route hasn't listed it in `omit_fields`. A part of the path always
+    /// counts, because the wake needs the path. A header never does, and only gets a warning.
     pub(crate) fn is_lost_silently(&self, omitted: &str) -> bool {
         omitted.starts_with("path:") || (omitted.starts_with("query:") && !self.is_omitted(omitted))
     }
@@ -76,7 +76,7 @@ impl FieldPolicy {
         self.omitted.iter().any(|own| own.to_string() == field)
     }
 
-    /// What the route says about the field, if anything.
+    /// `Some(true)` if the route omits the field, `Some(false)` if it stores the field, and `None` if it names neither.
     pub(super) fn omits(&self, field: &Field) -> Option<bool> {
         self.omitted.contains(field).then_some(true).or_else(|| self.stored.contains(field).then_some(false))
     }
@@ -91,7 +91,7 @@ pub(super) fn looks_like_credential(field: &Field) -> bool {
     }
     let is_key =
         joined.strip_suffix("key").is_some_and(|rest| !HARMLESS_KEYS.iter().any(|kind| rest.ends_with(kind)));
-    // In a path these names usually identify a resource. Azure Functions and OAuth have their secret in `code`.
+    // In a path, such names usually identify a resource. Azure Functions and OAuth put their secret in the query's `code`.
     !matches!(field, Field::Path(_))
         && (is_key
             || joined == "code"

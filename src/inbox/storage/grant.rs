@@ -11,7 +11,8 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
 use pushonce_core::store::{Store, StoreError};
 
-/// Precedes the id of a stored request. Release 0.1.1 rejects that value, instead of running the request by its rules.
+/// Comes before a request's id in the header. Release 0.1.1 rejects such a grant, instead of replaying it by its older
+/// rules.
 const REQUEST_PREFIX: &str = "inbox.";
 /// Long enough for a cold start.
 const GRANT_TTL: Duration = Duration::from_secs(5 * 60);
@@ -46,7 +47,7 @@ pub async fn issue_grant(store: &Store, id: &str, from_start: bool) -> Result<Op
     issue(&record, Overrides { from_start, ..Overrides::default() }, None).await
 }
 
-/// With the secret in it, a reader of the store can't test guesses of the values.
+/// Hashes the supplied values together with the secret, so that a reader of the store can't test guesses of those values.
 fn seal(secret: &str, body: &str) -> String {
     hash(&join(&[secret.to_owned(), body.to_owned()]))
 }

@@ -25,7 +25,7 @@ pub struct OriginalBody(pub Arc<OnceLock<(Bytes, Option<HeaderValue>)>>);
 /// The headers and query parameters that an operator adds to a replay. They travel in its body.
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Supplied {
-    /// Each byte of a value is one character.
+    /// Values are Latin-1, so that any bytes fit into JSON.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) query: Vec<(String, String)>,
 }
@@ -47,21 +47,21 @@ pub(crate) enum Format {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HttpRequest {
     pub(crate) method: String,
-    /// An omitted parameter stands in it as `{name}`.
+    /// A parameter that isn't stored appears in the path as `{name}`.
     pub(crate) path: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) query: Option<String>,
-    /// Each byte of a value is one character.
+    /// Values are Latin-1, so that any bytes fit into JSON.
     pub(super) headers: Vec<(String, String)>,
     pub(crate) format: Format,
     /// The SHA-256 of the body.
     pub(crate) digest: String,
-    /// `None` if it is the event's data.
+    /// `None` if the body is the same as the event's data, which is stored anyway.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
     pub(super) body: Option<Bytes>,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
     pub(super) original_body: Option<Bytes>,
-    /// Where the body has the event's data in base64, if those are large and not stored apart.
+    /// Where the body has the event's data in base64. Large data is stored only there, and not a second time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) data_at: Option<Range<usize>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,7 +72,7 @@ pub(crate) struct HttpRequest {
     /// The omitted headers that were attributes too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted_attributes: Vec<String>,
-    /// Which of the route's secrets has signed it.
+    /// The index of the route's secret that has signed the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secret: Option<u16>,
     /// Whether a replay's signature fills in the omitted parameters of the path.
@@ -126,7 +126,7 @@ impl HttpRequest {
             secret: credentials.secret,
             signs_path: false,
         };
-        // What the sender signs anew is not missing.
+        // A replay is signed again, so the signature's fields don't count as missing.
         if let Some(sender) = sender.filter(|_| !omitted.is_empty()) {
             let (mut signed, ()) = http::Request::new(()).into_parts();
             signed.uri = Uri::try_from(request.target_path()).unwrap_or_default();
@@ -143,7 +143,7 @@ impl HttpRequest {
         self.headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
     }
 
-    /// As it was encoded.
+    /// The query's `name=value` pair, still percent-encoded.
     pub(crate) fn query_pair(&self, name: &str) -> Option<&str> {
         self.query.as_ref()?.split('&').find(|pair| name_of(pair) == name)
     }
@@ -194,7 +194,7 @@ impl HttpRequest {
         }
     }
 
-    /// The handler may check the signature too. Without a shared secret the request stays unsigned.
+    /// Signs the request again, because the handler may check the signature too. That needs a shared secret.
     pub(crate) fn sign(
         &self,
         sender: &dyn Sender,
@@ -251,7 +251,7 @@ fn hide_parameter(path: &str, name: &str, value: &str) -> String {
             segments[at] = &placeholder;
             segments.join("/")
         }
-        // It is a part of a segment, or several.
+        // The value is not a whole segment of the path: it is a part of one, or spans several.
         None if path.contains(value) => path.replace(value, &placeholder),
         None => decode(path).replace(value, &placeholder),
     }

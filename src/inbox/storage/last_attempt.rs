@@ -31,13 +31,13 @@ impl Document for LastAttempt {
 }
 
 impl LastAttempt {
-    /// Notes this copy of the stored event, if it may be the last.
+    /// Notes which request this delivery belongs to, if Pub/Sub may forward the message after this attempt.
     pub(crate) async fn write(
         store: &Store,
         copy: &DeadLetterEntry,
         stored: &StoredRequest,
     ) -> Result<(), StoreError> {
-        // The emulator's pushes have no count.
+        // The emulator sends no delivery count, so the request's own count of arrivals stands in.
         let attempt = copy.attempts.unwrap_or(stored.meta.retries.saturating_add(1));
         let at = (attempt >= MIN_FORWARDED_ATTEMPT).then(|| entry(store, copy));
         let (Some(at), last) = (at.flatten(), Self { request: stored.id.clone(), attempt }) else {
@@ -49,8 +49,8 @@ impl LastAttempt {
         written.await.map(drop)
     }
 
-    /// The id of the request whose attempts were used up. Another message may have the same content and publish time, so
-    /// an earlier attempt proves nothing.
+    /// The id of the request that a forwarded message belongs to. Only the last attempt counts, because another message may
+    /// have the same content and publish time.
     pub(crate) async fn find(
         store: &Store,
         forwarded: &DeadLetterEntry,

@@ -114,7 +114,7 @@ impl Marker {
         if at.delete(&seen).await? { Ok(()) } else { self.delete(store).await }
     }
 
-    /// Deletes a key's marker, unless it points to a stored request too.
+    /// Deletes a key's marker, unless release 0.1.1 has stored a dead letter under the same id.
     pub(crate) async fn delete_unless_kept(&self, store: &Store) -> Result<(), StoreError> {
         if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.is_open()) {
             self.delete(store).await

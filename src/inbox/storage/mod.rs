@@ -15,5 +15,5 @@ pub(crate) mod request;
 pub(crate) mod restarts;
 pub(crate) mod timer;
 pub(crate) mod upsert;
-pub(crate) mod version;
+mod version;
 pub(crate) mod wait;

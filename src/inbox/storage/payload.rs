@@ -15,7 +15,7 @@ use pushonce_core::store::record::DATA_LIMIT;
 
 /// Leaves room for what is added later: an error, a reason, a key, grants and the result of a redrive.
 const MAX_INLINE_BYTES: usize = DATA_LIMIT - 12 * 1024;
-/// A longer field stays only in the head.
+/// A longer field is removed from the record, and kept only in the chunk with the request's head.
 pub(crate) const MAX_FIELD_BYTES: usize = 1024;
 
 impl Document for DeadLetterEntry {
@@ -38,7 +38,7 @@ impl DeadLetterEntry {
         Ok(payload <= MAX_INLINE_BYTES && self.encode()?.len() <= MAX_INLINE_BYTES)
     }
 
-    /// Returns the entry that its record can hold.
+    /// Writes the large parts as chunks, and returns the rest of the entry, which fits into a record.
     pub(super) async fn write_chunks(mut self, owner: &Entry) -> Result<Self, StoreError> {
         match self.move_to_chunks(owner).await {
             Ok(()) => Ok(self),
@@ -88,7 +88,7 @@ impl DeadLetterEntry {
         }
     }
 
-    /// Leaves only what identifies the event. `whole` has its key, even if that was in a chunk.
+    /// Leaves only what identifies the event. The key comes from `whole`, because it may have been in a chunk.
     pub(crate) fn erase_head(&mut self, whole: &Self) {
         self.key = self.key.take().or_else(|| whole.key.clone());
         (self.reason, self.ordering_key) = (None, None);
@@ -96,7 +96,7 @@ impl DeadLetterEntry {
         self.strip_head();
     }
 
-    /// The entry with everything but the payload, if that is in a chunk. It must not be written back.
+    /// Reads the head from its chunk, if it has one. The result is too large to be written back.
     pub(super) async fn read_head(&self, owner: &Entry) -> Result<Option<Self>, StoreError> {
         let Some(blob) = self.chunks.get(&Part::Head) else { return Ok(None) };
         let head: Self = serde_json::from_slice(&self.read_part(*blob, owner).await?)
@@ -106,7 +106,7 @@ impl DeadLetterEntry {
         Ok(Some(Self { state, source, reason, key, redriven, discarded_at, chunks, ..head }))
     }
 
-    /// Reads all chunks. The result must not be written back.
+    /// Reads all chunks. The result is too large to be written back.
     pub(super) async fn read_chunks(self, owner: &Entry) -> Result<Self, StoreError> {
         let mut entry = self.read_head(owner).await?.unwrap_or(self);
         for (part, blob) in entry.chunks.clone() {

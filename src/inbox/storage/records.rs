@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::request::{Closure, StoredRequest};
-use super::timer::Place;
 use crate::document::{Document as _, read_key};
 use pushonce_core::key::spaces::hash;
 use pushonce_core::key::{Consumer, Key, join};
@@ -91,11 +90,11 @@ pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<RequestRecord
 pub(crate) struct RequestRecord {
     pub(crate) at: Entry,
     pub(crate) stored: Stored,
-    /// It may have what its chunks hold, so an update reads the record again.
+    /// This may include the contents of its chunks, so it is never written back. An update reads the record again.
     pub(crate) request: StoredRequest,
-    /// Whether its wake is late only because older ones are still running. Only `Backlogs::check` finds that out.
+    /// Whether the event's wake is late only because older wakes are still running. `Backlogs::check` sets this.
     pub(crate) is_in_backlog: bool,
-    /// Set by [`check_version`](Self::check_version).
+    /// Whether its entity has begun a newer version. [`check_version`](Self::check_version) sets this.
     pub(crate) is_overtaken: bool,
 }
 
@@ -177,17 +176,12 @@ impl RequestRecord {
         self.is_in(Space::Requests) || self.request.route().is_some()
     }
 
-    /// When it was read, by the clock of its last writer and the store's count of its age.
+    /// The time at which the record was read: the time of its last write, plus the age that the store reports.
     pub(crate) fn now_us(&self) -> u64 {
         self.stored.record.written.saturating_add(duration_micros(self.stored.age))
     }
 
-    pub(crate) fn place(&self) -> Place {
-        let due_us = self.meta.wait.as_ref().map_or_else(|| self.now_us(), |wait| wait.due_us);
-        Place { due_us, received_us: self.waiter().received_us, entity: self.entity.clone() }
-    }
-
-    /// How much longer a delivery is handling it, unless that has crashed.
+    /// How much longer a delivery counts as handling the request. `None` if no delivery does, or if it has crashed.
     pub(crate) fn busy_for(&self) -> Option<Duration> {
         let until = Duration::from_millis(self.request.meta.busy_until_age_ms?);
         until.checked_sub(self.stored.full_age())
@@ -217,7 +211,7 @@ impl RequestRecord {
         if tombstone.erasing.is_empty() && !tombstone.needs_redirect() {
             return self.at.delete(&self.stored).await;
         }
-        // If this is interrupted, the next listing finds the chunks by it. A late copy finds its key by it.
+        // Write a tombstone instead. It names the chunks in case their erasure is interrupted, and the key for a late copy.
         tombstone.strip_head();
         let written = self.at.amend(First::Is(self.stored.clone()), |current, stamp| {
             Ok(match current.filter(|current| current.version == self.stored.version) {

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::http::Format;
 use super::letter::{DeadLetterEntry, DeadLetterState, Source};
-use super::version::StoredVersion;
 use super::wait::{Awaited, Wait, WaitReason};
 use crate::canonical;
 use crate::document::{self, Document};
@@ -18,7 +17,7 @@ use pushonce_core::store::{Record, StoreError};
 pub(crate) struct StoredRequest {
     #[serde(flatten)]
     pub(crate) letter: DeadLetterEntry,
-    /// Absent in a dead letter of a topic or of release 0.1.1.
+    /// Empty in a dead letter of a topic or of release 0.1.1.
     #[serde(default, rename = "progress", skip_serializing_if = "is_default")]
     pub(crate) meta: Metadata,
     /// At the top level, because release 0.1.2 drops unknown members of `progress`.
@@ -38,7 +37,7 @@ pub(crate) struct StoredRequest {
     pub(crate) signal: Option<Box<Awaited>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) version: Option<Box<StoredVersion>>,
-    /// Only in a tombstone that no discard has made.
+    /// Set in a tombstone that a cancel or a newer event has made, and not a discard.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) closed_as: Option<ClosedAs>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -48,7 +47,7 @@ pub(crate) struct StoredRequest {
     pub(crate) erasing: Vec<Blob>,
 }
 
-/// Where a stored request stands, whatever its key says.
+/// The state of a stored request by its own record, without looking at its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestState {
     /// Its sender or its timer runs it again.
@@ -68,7 +67,8 @@ pub(crate) enum Closure {
     Withdrawn,
     /// It was discarded, cancelled or erased. A copy is acked without a run.
     Discarded,
-    /// A copy is led to its key if that isn't today's. Otherwise the record stays only until its chunks are blanked.
+    /// The event has succeeded. The tombstone leads a late copy to an earlier rule's key, or names chunks that are yet to
+    /// be blanked.
     Done,
 }
 
@@ -82,24 +82,34 @@ pub(crate) enum ClosedAs {
     Unknown,
 }
 
+/// The entity and the version of an event under `newest`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StoredVersion {
+    /// The text of its entity's key.
+    pub(crate) entity: String,
+    pub(crate) value: String,
+    pub(crate) supersedes: bool,
+}
+
 /// How a request relates to the key that it names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Binding {
-    /// It runs under that key, or without one if it names none.
+    /// The event runs under the named key, or without a key if none is named.
     Named,
-    /// It was rejected before it had a key, so it must not run without one.
+    /// The event was rejected before it had a key, so it must not run without one.
     Missing,
-    /// An earlier rule derived that key, and its success can't complete today's, which other work has.
+    /// An earlier rule derived the key. Other work uses the current rule's key, so this event's success can't complete
+    /// that.
     Earlier,
-    /// Later work has taken that key, so it runs under one of its own.
-    Own,
+    /// Later work has taken the key, so after `--from-start` the event runs under a separate key.
+    Restart,
 }
 
 /// What identifies the event, and what its deliveries have left. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Metadata {
-    /// What its key's record calls it.
+    /// The hash of the event's id, or else of its payload, by which its key's record identifies it.
     pub(crate) name: Option<String>,
     /// A hash of its path and the bytes of its payload.
     pub(crate) fingerprint: Option<String>,
@@ -114,19 +124,20 @@ pub(crate) struct Metadata {
     /// Hashes of the headers, attributes and query parameters that this rule has read, by name.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) key_inputs: Vec<(String, String)>,
-    /// The attributes that a redriven copy needs, for the route's rules to find the same in it.
+    /// The attributes that a redriven copy needs, so that the route's rules derive the same key, entity and version from
+    /// it.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) carried: Vec<(String, String)>,
     /// The digest of its payload's bytes, if the route compares payloads.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) checked_digest: Option<String>,
-    /// The arrival of its last run, or its first arrival. Only a success that covers both arrivals makes it done.
+    /// The arrival that began its last run, or else its first arrival. A success must cover both this and the last arrival.
     pub(crate) since_us: Option<u64>,
     pub(crate) last_arrival_us: Option<u64>,
     /// How often it has arrived again.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) retries: u32,
-    /// The age of its record until which a delivery is handling it.
+    /// A delivery is handling the request until its record reaches this age. After that, the event is stuck.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) busy_until_age_ms: Option<u64>,
     /// Why its last delivery failed.
@@ -161,7 +172,7 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// Those of a request that has just arrived.
+    /// The flags of a request that has just arrived.
     pub(crate) fn new(binding: Binding, needs_own_payload: bool) -> Self {
         Self { is_unkeyed: binding == Binding::Missing, needs_own_payload, is_unrun: true, ..Self::default() }
     }
@@ -306,31 +317,31 @@ impl StoredRequest {
 
     pub(crate) fn binding(&self) -> Binding {
         match self.meta.flags {
-            Flags { has_own_key: true, .. } => Binding::Own,
+            Flags { has_own_key: true, .. } => Binding::Restart,
             Flags { lacks_alias: true, .. } => Binding::Earlier,
             Flags { is_unkeyed: true, .. } if self.key.is_none() => Binding::Missing,
             _ => Binding::Named,
         }
     }
 
-    /// Under any but an earlier key, it has yet to run.
+    /// Sets the binding. Unless that is `Earlier`, the event moves to a key under which it has not run yet.
     pub(crate) fn bind(&mut self, binding: Binding) {
         let flags = &mut self.meta.flags;
-        (flags.has_own_key, flags.lacks_alias) = (binding == Binding::Own, binding == Binding::Earlier);
+        (flags.has_own_key, flags.lacks_alias) = (binding == Binding::Restart, binding == Binding::Earlier);
         flags.is_unrun |= binding != Binding::Earlier;
     }
 
     /// Whether a late copy finds the event's success only through its tombstone.
     pub(crate) fn needs_redirect(&self) -> bool {
-        matches!(self.binding(), Binding::Earlier | Binding::Own)
+        matches!(self.binding(), Binding::Earlier | Binding::Restart)
     }
 
-    /// Whether a run has reported back. Until then, a key without a record has lost nothing.
+    /// Whether a run has ended and been noted. Until then, a key without a record can't have had any steps of this event.
     pub(crate) fn has_run(&self) -> bool {
         !self.meta.flags.is_unrun
     }
 
-    /// A sender's run, which has an `arrival`, stands for the event's earlier arrivals.
+    /// Notes a run. A sender's run has an `arrival`, and also settles the event's earlier arrivals.
     pub(crate) fn note_run(&mut self, arrival: Option<u64>) {
         self.meta.flags.is_unrun = false;
         if let Some(arrival) = arrival {
@@ -338,7 +349,7 @@ impl StoredRequest {
         }
     }
 
-    /// Whether an operator has let it start over, so that its key doesn't show what it had done before.
+    /// Whether an operator has let the event start over, so that its key no longer shows its earlier steps.
     pub(crate) fn has_restarted(&self) -> bool {
         self.meta.flags.has_restarted
     }
@@ -347,15 +358,15 @@ impl StoredRequest {
         self.meta.flags.has_restarted = true;
     }
 
-    /// Whether a success with another payload leaves it open.
+    /// Whether the event stays open if its key succeeds with another payload.
     pub(crate) fn needs_own_payload(&self) -> bool {
         self.meta.flags.needs_own_payload
     }
 
-    /// Adds the digest by value if it has its payload, which is all that a request of release 0.1.2 lacks.
+    /// Adds the digest of the payload's canonical form, which a request of release 0.1.2 lacks. It needs the payload.
     pub(crate) fn with_value_digest(mut self) -> Self {
         if let (None, Some(http), Some(data)) = (&self.by_value, &self.http, &self.data) {
-            // The content type of a push says nothing about its data.
+            // A Pub/Sub push has the content type of its envelope, which says nothing about the data inside.
             let content_type = http.header("content-type").filter(|_| http.format != Format::Push);
             self.by_value = canonical::digest(content_type, data).map(|digest| {
                 let digest = hex(&digest);
@@ -365,7 +376,8 @@ impl StoredRequest {
         self
     }
 
-    /// Whether both have the same payload by value. Equal bytes without a canonical form don't count.
+    /// Whether both have the same payload in canonical form. False for payloads without such a form, even if their bytes
+    /// are equal.
     pub(crate) fn has_same_value(&self, other: &Self) -> bool {
         self.by_value
             .as_ref()
@@ -394,12 +406,12 @@ impl StoredRequest {
         self.signal.as_deref().filter(|signal| wait.step.as_ref() == Some(&signal.name))
     }
 
-    /// The reason of its `wait`, which tells a sleep from a wait for a signal.
+    /// Why the event waits. A wait for a signal is stored as a sleep, so this also checks for an awaited signal.
     pub(crate) fn reason_of(&self, wait: &Wait) -> WaitReason {
         if self.awaited().is_some() { WaitReason::Signal } else { wait.reason }
     }
 
-    /// What a key that it parks calls it.
+    /// How a parked key's record identifies this request.
     pub(crate) fn waiter(&self) -> Waiter {
         Waiter { request: self.id.clone(), received_us: self.received_at.timestamp_micros() }
     }
@@ -414,17 +426,17 @@ impl StoredRequest {
     pub(crate) fn work_key(&self) -> Option<Key> {
         let key = self.named_key()?;
         match self.binding() {
-            Binding::Own => {
+            Binding::Restart => {
                 Key::new(key.consumer().clone(), join(&["replay".to_owned(), self.id.clone()])).ok()
             }
             _ => Some(key),
         }
     }
 
-    /// Takes over the key of its own tombstone, which may have its steps.
+    /// A request that replaces its own tombstone keeps the tombstone's key, because that key may have the event's steps.
     pub(crate) fn resuming(mut self, tombstone: &Self) -> Self {
         let (own, earlier) = (&mut self.meta, &tombstone.meta);
-        if (earlier.key_tag != own.key_tag || tombstone.binding() == Binding::Own)
+        if (earlier.key_tag != own.key_tag || tombstone.binding() == Binding::Restart)
             && !tombstone.is_open()
             && (!tombstone.is_done() || tombstone.needs_redirect())
             && tombstone.key.is_some()

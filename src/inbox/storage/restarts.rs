@@ -23,7 +23,8 @@ impl Document for Restarts {
 }
 
 impl Restarts {
-    /// Call it before each claim of the request's own key. The record then lives as long as the request.
+    /// Lists the request as restarted. Call it before each claim of its separate key, so that the list outlives the
+    /// request.
     pub(crate) async fn add(request: &RequestRecord) -> Result<(), StoreError> {
         let Some(at) = request.named_key().and_then(|key| entry(&request.at.store, &key)) else {
             return Ok(());
@@ -43,13 +44,15 @@ impl Restarts {
         Ok(document::load::<Self>(&at).await?.unwrap_or_default().requests)
     }
 
-    /// The keys under which the open ones run.
+    /// The separate keys of this key's restarted events that are still open.
     pub(crate) async fn own_keys(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
         let mut keys = Vec::new();
         for id in Self::ids(store, key).await? {
             let found = Space::Requests.read(store, &id).await?;
             let is_own = |found: &RequestRecord| {
-                found.is_open() && found.binding() == Binding::Own && found.named_key().as_ref() == Some(key)
+                found.is_open()
+                    && found.binding() == Binding::Restart
+                    && found.named_key().as_ref() == Some(key)
             };
             keys.extend(found.filter(is_own).and_then(|found| found.work_key()));
         }

@@ -23,7 +23,7 @@ struct StoredTimer {
     timer: Id,
     method: String,
     path: String,
-    /// The time in its name at first. It moves on while an instance sends its wake, and after a nack.
+    /// No wake is sent before this. It begins as the time in the record's name, and is moved by a claim or a nack.
     not_before_us: u64,
     #[serde(default)]
     nacks: u32,
@@ -35,12 +35,19 @@ struct StoredTimer {
 /// Where a wake stands in the line for a slot. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Place {
-    /// When its event's wait ends, which is after its timer for a long sleep.
+    /// When the event's wait ends. A long sleep takes several timers, so this can be later than the timer.
     pub(crate) due_us: u64,
     pub(crate) received_us: i64,
     /// A hash of its entity under `serialize`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) entity: Option<String>,
+}
+
+impl RequestRecord {
+    pub(crate) fn place(&self) -> Place {
+        let due_us = self.meta.wait.as_ref().map_or_else(|| self.now_us(), |wait| wait.due_us);
+        Place { due_us, received_us: self.waiter().received_us, entity: self.entity.clone() }
+    }
 }
 
 impl Document for StoredTimer {
@@ -63,7 +70,7 @@ pub(crate) fn filter(consumer: &Consumer) -> Filter {
     Filter { prefix: format!("{}:{consumer}:", space()), state: None }
 }
 
-/// Deletes the timers of these requests, which have their paths.
+/// Deletes the timers of these requests, because a timer stores the request's path.
 pub(crate) async fn delete_for(
     store: &Store,
     consumer: &Consumer,
@@ -111,7 +118,7 @@ impl TimerRecord {
             Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? };
         let document =
             StoredTimer { request, timer, method, path, not_before_us: at_us, nacks: 0, place: Some(place) };
-        // Its request is renewed just before, and expires as late.
+        // The timer gets the same TTL as its request, which was renewed just before.
         let created = at.amend(First::Nothing, |current, stamp| match current {
             Some(_) => Ok(Amend::Leave(())),
             None => Ok(Amend::Write(
@@ -166,7 +173,8 @@ impl TimerRecord {
     /// Whether its event is closed, listed or has another timer.
     pub(crate) async fn has_ended(&self) -> Result<bool, StoreError> {
         match Space::Requests.read(&self.at.store, self.request_id()).await? {
-            // The timer for its new path is due at the same time, and its run may have the key, which then names no timer.
+            // After `replay --path`, a new timer has the same due time. While that timer's run holds the key, the key names
+            // no timer.
             Some(request)
                 if request.http.as_ref().is_some_and(|http| http.target_path() != self.document.path) =>
             {
@@ -177,7 +185,7 @@ impl TimerRecord {
         }
     }
 
-    /// Keeps other instances from sending its wake for a while. `None` if another has done so, or it is gone.
+    /// Keeps other instances from sending this wake for a lease. `None` if another instance has claimed it, or it is gone.
     pub(crate) async fn claim(&self, lease: Duration) -> Result<Option<Self>, StoreError> {
         let seen = self.not_before_us();
         self.update(lease, |document| document.not_before_us == seen).await

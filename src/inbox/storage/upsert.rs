@@ -9,21 +9,21 @@ use pushonce_core::__private::DEAD_LETTER_TTL;
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{StoreError, Stored};
 
-/// Chunks are written for a day more than their record.
+/// Chunks expire this much later than their record.
 const CHUNK_MARGIN: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What to do about the event that is stored.
+/// What to do if a request is already stored under the id.
 pub(crate) enum Merge {
     Leave,
-    /// Writes the new one in its place.
+    /// Writes the arrived request in its place.
     Replace,
-    /// Writes this. If it is open, its retention starts again.
+    /// Writes this request. If it is open, its retention starts again.
     Update(StoredRequest),
 }
 
 pub(crate) struct Upserted {
     pub(crate) record: RequestRecord,
-    /// Whether this call has written the new one.
+    /// Whether this call has written the arrived request.
     pub(crate) is_new: bool,
 }
 
@@ -41,7 +41,7 @@ pub(crate) async fn upsert(
     merge: impl Fn(StoredRequest) -> Merge + Send + Sync,
 ) -> Result<Upserted, StoreError> {
     let (mut is_ready, mut is_extended) = (arrived.fits()?, false);
-    // The read saves a duplicate the chunks.
+    // A large request is read first, so that a duplicate doesn't upload its chunks.
     let mut first = if is_ready { First::Nothing } else { First::Unread };
     loop {
         let amended = at.amend(first, |current, stamp| {
@@ -51,7 +51,8 @@ pub(crate) async fn upsert(
             };
             let found = StoredRequest::find(current)?;
             let decision = match &found {
-                // An earlier try has landed, and must not erase its own chunks.
+                // An earlier try of this write has landed. Replacing that record would erase the chunks that it shares with
+                // this try.
                 Some((_, request)) if !arrived.chunks.is_empty() && request.chunks == arrived.chunks => {
                     Merge::Leave
                 }
@@ -93,7 +94,7 @@ pub(crate) async fn upsert(
             Step::MustExtend(request) => {
                 for blob in request.chunks.values() {
                     match blob.read(&at, DEAD_LETTER_TTL).await {
-                        // It is being deleted, which the next look shows.
+                        // A missing chunk means that the request is being deleted, which the next turn of the loop finds.
                         Ok(_) | Err(StoreError::Corrupt { .. }) => is_extended = true,
                         Err(error) => return Err(error),
                     }
@@ -141,7 +142,7 @@ pub(crate) async fn renew(
     }
 }
 
-/// Grants count by the record's age, which starts again.
+/// A grant expires by the record's age. Renewing the record resets that age, so subtract it from each grant.
 fn rebase_grants(request: &mut StoredRequest, stored: &Stored) {
     for grant in &mut request.grants {
         grant.until_age_seconds = grant.until_age_seconds.saturating_sub(stored.full_age().as_secs());

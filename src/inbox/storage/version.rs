@@ -1,19 +1,10 @@
-//! The entity and the version of a request under `newest`, by which an operator learns that it is stale without a run.
-
-use serde::{Deserialize, Serialize};
+//! Under `newest`, tells an operator without a run that a stored request is stale.
 
 use super::records::RequestRecord;
+use super::request::StoredVersion;
 use crate::document::read_key;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::StoreError;
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StoredVersion {
-    /// The text of its entity's key.
-    pub(crate) entity: String,
-    pub(crate) value: String,
-    pub(crate) supersedes: bool,
-}
 
 impl RequestRecord {
     /// Finds out whether its entity has begun a newer version.

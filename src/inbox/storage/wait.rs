@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use pushonce_core::key::spaces::hash;
 use pushonce_core::random::Id;
 
-/// Each delivery of a sender that creates a timer adds a secret, and so does each signal.
+/// How many secrets of timers a request keeps. Each sender's delivery that creates a timer adds one, and so does each
+/// signal.
 const MAX_SECRETS: usize = 16;
 /// A wake is overdue after this many leases.
 pub(crate) const OVERDUE_LEASES: u32 = 10;
@@ -46,13 +47,14 @@ impl WaitReason {
         }
     }
 
-    /// Whether the event has had the key, and parks it until it is due.
+    /// Whether the event has run, and parks its key until it is due.
     pub(crate) fn parks(self) -> bool {
         !matches!(self, Self::Deferred | Self::Duplicate)
     }
 }
 
-/// It stays after the wake, and then says that pushonce owns the retries. Times are microseconds since the Unix epoch.
+/// What an event waits for. It stays after the wake, to show that timers and not the sender retry the event. Times are
+/// microseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) reason: WaitReason,
@@ -67,13 +69,13 @@ pub(crate) struct Wait {
     pub(crate) secrets: Vec<String>,
 }
 
-/// What a signal's sender needs to wake a request. Its [`Wait`] is stored as a sleep, which release 0.1.2 keeps intact.
+/// What a signal's sender needs to wake a request. The [`Wait`] itself is stored as a sleep, which release 0.1.2 can read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Awaited {
     pub(crate) name: String,
-    /// The id with which its key is about to be parked.
+    /// The id of the timer that the key is parked with.
     pub(crate) timer: Id,
-    /// What its queue calls the service. `None` for the in-process timer.
+    /// Identifies the service that Cloud Tasks sends the wake to. `None` for the in-process timer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) service: Option<String>,
 }
@@ -83,7 +85,7 @@ impl Wait {
         self.secrets.contains(&hash(secret))
     }
 
-    /// The wait that follows `earlier`, and accepts the timers of both.
+    /// Merges this wait with an `earlier` one, so that the timers of both are accepted.
     pub(crate) fn after(&self, earlier: Option<Box<Self>>) -> Box<Self> {
         let mut wait = match earlier {
             // A redelivery doesn't change what its event waits for.
@@ -103,7 +105,7 @@ impl Wait {
         wait
     }
 
-    /// The first secret stays, because its timer has parked the key.
+    /// At the limit, the first secret is never evicted, because the key is parked with its timer.
     pub(crate) fn add_secret(&mut self, hash: String) {
         if !self.secrets.contains(&hash) {
             self.secrets.push(hash);

@@ -51,7 +51,8 @@ pub async fn receive(
         let is_new = request.is_open() && request.message_id.is_none();
         let marked =
             request.update(|event, _| mark_received(event, &letter)).await?.unwrap_or(request).request.letter;
-        // A second forwarded message may only look the same.
+        // Two different messages can have the same content. If another forwarded message has the request, this one is
+        // stored apart.
         let is_another = letter.source == Source::Attempts
             && marked.message_id.is_some()
             && marked.message_id != letter.message_id;
@@ -75,7 +76,8 @@ pub async fn receive(
     Ok((if is_new { letter } else { record.request.letter }, is_new))
 }
 
-/// The stored request of the same event. With two entries, an operator's decision about one would miss the other.
+/// The request that a route has stored for the same event. A second entry would escape an operator's decision about the
+/// first.
 async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<RequestRecord>, StoreError> {
     if letter.source == Source::Attempts {
         let Some(id) = LastAttempt::find(store, letter).await? else { return Ok(None) };

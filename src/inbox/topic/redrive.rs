@@ -137,8 +137,8 @@ impl Redrive {
         }
     }
 
-    /// Returns the key if it was rejected and is reset, or would be without a dry run, and again if it has steps to
-    /// resume after.
+    /// Resets the key if it is rejected, unless this is a dry run. Returns the key that is reset, and the key whose steps
+    /// the copy can resume.
     async fn reopen_key(&self, record: &RequestRecord) -> Result<(Option<Key>, Option<Key>), RedriveError> {
         let (event, Some(key)) = (&record.request, record.named_key()) else { return Ok((None, None)) };
         let rejected =
@@ -205,7 +205,7 @@ impl Redrive {
         let marked = record.update(|event, _| {
             (event.state, event.redriven) = (DeadLetterState::Redriven, Some(republished.clone()));
             if is_request {
-                // The copy's success then makes it done.
+                // Move the arrival to now, so that the success of the published copy also makes this event done.
                 (event.meta.since_us, event.meta.last_arrival_us) = (Some(now), Some(now));
             }
         });

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 
-use super::keeper::{Keeper, KnownMarker};
 use crate::delivery::Trace;
 use crate::key_rule::EVENT_ID;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
+use crate::layer::request::RequestWriter;
 use pushonce_core::__private::{
     Acquired, ClaimOptions, KeyHistory, NotAcquired, PayloadHint, Retain, TrackedEvent, Tracking, Versioned,
     acquire, event_name, short_digest,
@@ -18,7 +18,12 @@ use pushonce_core::store::Record;
 use pushonce_core::task::Caller;
 use pushonce_core::verbs::Job;
 
-pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: &HeaderMap) -> ClaimOptions {
+pub(super) fn options(
+    config: &Config,
+    event: &Event,
+    writer: &RequestWriter,
+    headers: &HeaderMap,
+) -> ClaimOptions {
     let delivery = &event.delivery;
     let trace = Trace::of(headers).or_else(|| Trace::of_publisher(delivery));
     let retain = match delivery.attempt() {
@@ -28,12 +33,12 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
         _ => Retain::OnRejection,
     };
     let tracked = config.allows_replay.then(|| {
-        let replayed = keeper.record.as_ref().filter(|_| keeper.is_restored);
+        let replayed = writer.record().filter(|_| writer.is_restored());
         Arc::new(TrackedEvent {
-            tag: keeper.tag(event),
+            tag: writer.tag(event),
             has_earlier_key: !event.has_derived_key,
-            request: (config.keeps_requests || keeper.record.is_some()).then(|| keeper.id(event)),
-            arrival: replayed.map_or_else(|| keeper.arrival(), |record| record.arrivals()[1]),
+            request: (config.keeps_requests || writer.record().is_some()).then(|| writer.id(event)),
+            arrival: replayed.map_or_else(|| writer.arrival(), |record| record.arrivals()[1]),
         })
     });
     ClaimOptions {
@@ -46,13 +51,13 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
             retain,
             event: tracked,
             payload: payload_hint(config, event).map(Arc::new),
-            route: keeper.route,
+            route: writer.route(),
         }),
         stops_at_history: config.stores_dead_letters(),
         approval: None,
         versioned: event.version.as_ref().map(|version| {
-            // Layers with one scope share their entities, so the name has the consumer.
-            let name = event.key().map_or_else(|| keeper.id(event), Key::in_full);
+            // Several consumers can share an entity through a scope, so the event's name includes its consumer.
+            let name = event.key().map_or_else(|| writer.id(event), Key::in_full);
             let (version, allows_stale) = ((**version).clone(), event.overrides.allows_stale);
             let is_stable = config.newest.as_ref().is_some_and(|rule| !rule.is_of_delivery());
             Arc::new(Versioned {
@@ -61,13 +66,13 @@ pub(super) fn options(config: &Config, event: &Event, keeper: &Keeper, headers: 
                 name: event_name(&name),
                 ttl: config.settings.ttl,
                 allows_stale,
-                request: config.supersedes.then(|| keeper.id(event)),
+                request: config.supersedes.then(|| writer.id(event)),
             })
         }),
     }
 }
 
-/// Logs what is surprising about a duplicate that no claim has compared with its key.
+/// Logs a cancelled key or a different payload, as a claim would. A decision can find a duplicate without a claim.
 pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
     event.key().inspect(|key| done.warn_if_cancelled(key));
     if let Some((hint, job)) = payload_hint(config, event).zip(event.job.as_ref()) {
@@ -77,7 +82,7 @@ pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
 
 fn payload_hint(config: &Config, event: &Event) -> Option<PayloadHint> {
     let retries_differ = config.sender.as_ref().is_none_or(|sender| sender.retries_differ());
-    // Under its id, such a sender's event can only be a retry.
+    // This sender's retries may change the payload. If the key is the event's id, a different payload is just a retry.
     let is_pointless =
         retries_differ && config.is_keyed_by_id(event.task_id.as_deref()) && !is_published_by_step(event);
     if config.explicit.check || config.compares_payloads() || is_pointless {
@@ -87,7 +92,7 @@ fn payload_hint(config: &Config, event: &Event) -> Option<PayloadHint> {
     Some(PayloadHint { payload, retries_differ, warned_at: config.payload_warned_at.clone() })
 }
 
-/// Its id is an effect id, which comes again if the publisher's key runs again after its ttl or a reset.
+/// A step publishes under its effect id. That id repeats, perhaps with another payload, if the publisher's key runs again.
 fn is_published_by_step(event: &Event) -> bool {
     event
         .delivery
@@ -95,36 +100,33 @@ fn is_published_by_step(event: &Event) -> bool {
         .is_some_and(|id| id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Claims the key, and shows meanwhile that the event waits.
+/// Claims the key. While the claim waits for another run, the stored request is renewed so that it isn't listed as stuck.
 pub(super) async fn claim(
     job: &Job,
-    keeper: &Keeper,
+    writer: &RequestWriter,
     caller: &mut Caller,
     options: &ClaimOptions,
 ) -> Result<Acquired, NotAcquired> {
     tokio::select! {
         biased;
         acquired = acquire(job, caller, options) => acquired,
-        never = keeper.heartbeat() => match never {},
+        never = writer.heartbeat() => match never {},
     }
 }
 
-/// Takes note of what the claimed record says about its marker and other events.
-pub(super) fn inspect(acquired: &Acquired, keeper: &mut Keeper, event: &Event) {
+/// Notes the marker and the requests that the claimed record names, and warns if the run inherits another event's steps.
+pub(super) fn inspect(acquired: &Acquired, writer: &mut RequestWriter, event: &Event) {
     if acquired.record().unknown.is_empty() {
         return;
     }
-    if let Some(version) = acquired.record().marker() {
-        keeper.marker = KnownMarker::At(Box::new(version));
-    }
+    writer.note_claim(acquired.record());
     if !acquired.record().may_have_requests() {
         return;
     }
     let history = KeyHistory::of(acquired.record());
-    keeper.siblings = history.clone().into_requests();
-    // Under a payload check, one event's payloads differ only in formatting.
-    let retries_differ = keeper.config.compares_payloads()
-        || keeper.config.sender.as_ref().is_some_and(|sender| sender.retries_differ());
+    // Under a payload check, two copies of one event can differ only in formatting, which needs no warning.
+    let retries_differ = writer.config().compares_payloads()
+        || writer.config().sender.as_ref().is_some_and(|sender| sender.retries_differ());
     if history.steps_owner().zip(history.claimant()).is_some_and(|(steps, own)| {
         (steps.name != own.name || !retries_differ) && steps.payload != own.payload
     }) {

@@ -16,7 +16,7 @@ use pushonce_core::store::record::{Record, State, Verb};
 
 /// The first part of a key that names its caller or tenant.
 const OWNED: &str = "owner";
-/// A younger reservation is not rewritten. Stores keep a record for a day after its ttl, which covers this.
+/// A reservation younger than this is not rewritten. That is safe, because stores keep a record for a day after its TTL.
 const REFRESH_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// How far Pub/Sub's clock may be ahead of an instance's.
@@ -42,11 +42,11 @@ pub(super) async fn isolate(
 ) -> Result<Key, Rejection> {
     let rule = &config.key;
     let uses = |attribute| rule.uses_attribute(delivery, task, attribute);
-    // An id belongs to one caller, task or run.
+    // A message id already belongs to one caller, task or run, so such a key needs no owner.
     let is_unique = rule.uses_message_id(delivery, task) || task == Some(key.text());
     match (delivery.origin(), tenant(delivery).as_deref()) {
         (Some(Origin::Client { caller, former_id }), _) => {
-            // No earlier release has guarded an added method.
+            // Earlier releases didn't guard the methods of `guard_methods`, so no older record can exist for such a key.
             let is_added = |parts: Vec<&str>| config.methods.iter().any(|method| method == parts[0]);
             let former_text = match former_id {
                 Some(id) if !split(key.text()).is_some_and(is_added) => {
@@ -59,7 +59,8 @@ pub(super) async fn isolate(
                 Some(caller) if !is_unique => with_prefix(config, caller, &key)?,
                 _ => key,
             };
-            // A key that names its owner is no former key, and a 409 for it would reveal another caller's ids.
+            // A key with an owner is never an earlier release's key. Checking it would let a caller probe another caller's
+            // ids.
             let is_owned = split(former.text()).is_some_and(|parts| parts[0] == OWNED);
             if own != former
                 && !is_owned
@@ -86,10 +87,10 @@ pub(super) async fn isolate(
     }
 }
 
-/// Whether a run under another key could repeat the work of this record, with other effect ids and without its steps.
+/// Whether an earlier release's record blocks the run. Running under a new key would repeat that record's work and steps.
 fn blocks(former: Option<Inspected>, digest: [u8; 32]) -> bool {
     former.is_some_and(|Inspected { record, status, .. }| {
-        // A reset leaves no holder.
+        // A failed run leaves its holder in the record, whereas an operator's reset removes the holder.
         let has_failed = record.holder.is_some() && record.runs > 0 && record.digest == Some(digest);
         status != Status::Released || has_failed || !record.data.is_empty()
     })
@@ -104,8 +105,8 @@ async fn may_use(config: &Config, delivery: &Delivery, key: &Key, tenant: &str) 
     }
 }
 
-/// A record of a producer without a tenant, or of an earlier release. Its work may be this tenant's, so another key
-/// could repeat it. The key stays shared, unless the message would get values that it can't have stored itself.
+/// Checks a record that names no tenant. Its work may be this tenant's, and a prefixed key would repeat that. So the key
+/// stays shared, unless the message would get a result or steps that another message has stored.
 fn check_unowned(delivery: &Delivery, key: &Key, found: &Inspected) -> Result<(), Rejection> {
     let Inspected { record, status, .. } = found;
     let is_foreign = match (status, &record.receipt) {

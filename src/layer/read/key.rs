@@ -15,11 +15,12 @@ use crate::inbox::reopen::reopen_for_redriven;
 use crate::inbox::storage::request::{Binding, Overrides, StoredRequest};
 use crate::key_rule::CONTINUED_KEY;
 use crate::layer::config::Config;
+use crate::layer::options::PayloadCheck;
 use crate::layer::rejection::{Rejection, Unkeyed};
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
 use pushonce_core::__private::{EventVersion, event_name};
 use pushonce_core::key::{Consumer, InvalidKey, Key, join, split};
-use pushonce_core::lease::{Entry, Note, RunError};
+use pushonce_core::lease::{Entry, Note, RunError, Skip};
 use pushonce_core::store::record::{State, Verb};
 use pushonce_core::store::{StoreError, Stored};
 use pushonce_core::verbs::{Job, SERIALIZE_WAIT, Settings};
@@ -29,8 +30,8 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) delivery: Delivery,
     /// The guarded run; `None` for an event without a key.
     pub(in crate::layer) job: Option<Job>,
-    /// The job by today's rule, if a redriven message runs under the key of an earlier one.
-    pub(in crate::layer) todays_job: Option<Box<Job>>,
+    /// The job under the current rule's key, if a redriven message runs under the key of an earlier rule.
+    pub(in crate::layer) alias_job: Option<Box<Job>>,
     /// The run of an event that has no key, but an entity.
     pub(in crate::layer) keyless_job: Option<Box<Job>>,
     pub(in crate::layer) version: Option<Box<EventVersion>>,
@@ -38,15 +39,13 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) overrides: Overrides,
     /// The id of the message's task, if the layer has a [`Follow`](crate::layer::Follow).
     pub(in crate::layer) task_id: Option<String>,
-    /// Whether it has passed admission control, because it called the store before its claim.
+    /// Whether the store's load shedding has already let this event in, so that its claim needn't ask again.
     pub(in crate::layer) is_admitted: bool,
-    /// Whether it has no key, and may run without one.
+    /// Whether the event has no key, and may run without one.
     pub(in crate::layer) is_unguarded: bool,
     pub(in crate::layer) is_undecoded: bool,
-    /// False if it runs under the key of an earlier rule, or one of its own.
+    /// False if the event runs under an earlier rule's key, or under a new key after `--from-start`.
     pub(in crate::layer) has_derived_key: bool,
-    /// Whether its stored request was found done under one of its keys.
-    pub(in crate::layer) is_done: bool,
 }
 
 impl Event {
@@ -54,7 +53,7 @@ impl Event {
         Self {
             delivery,
             job: None,
-            todays_job: None,
+            alias_job: None,
             keyless_job: None,
             version: None,
             value_digest: OnceLock::new(),
@@ -64,7 +63,6 @@ impl Event {
             is_unguarded: false,
             is_undecoded: false,
             has_derived_key: true,
-            is_done: false,
         }
     }
 
@@ -81,6 +79,13 @@ impl Event {
         job.map(|job| &job.entry.key)
     }
 
+    /// Whether the key was used with another payload, and this event must not be acked as its duplicate.
+    pub(in crate::layer) fn is_nacked_conflict(&self, config: &Config, skip: &Skip) -> bool {
+        // A message id names one message, so another payload is other work. Without a receipt, no payload is done yet.
+        matches!(skip, Skip::Duplicate { conflict: true, receipt }
+            if receipt.is_none() || config.check == PayloadCheck::Refuse || config.is_keyed_by_id(self.task_id.as_deref()))
+    }
+
     /// A short hash of its entity.
     pub(in crate::layer) fn entity_tag(&self) -> Option<String> {
         self.entity().map(|entity| event_name(entity.text()))
@@ -95,8 +100,8 @@ impl Event {
             .copied()
     }
 
-    /// For a replay or a wake, whose request may have the key that today's rules don't find. `underived` is their error,
-    /// which is returned if the event can't run despite that.
+    /// Lets a replay or a wake use its stored key. `underived` is the current rules' error if they have found none, and is
+    /// returned only if the event can't run despite its stored key.
     pub(in crate::layer) fn fit_to_request(
         &mut self,
         config: &Config,
@@ -106,7 +111,8 @@ impl Event {
         let lacks_part = request.binding() == Binding::Missing
             || (config.newest.is_some() && self.version.is_none())
             || (request.key.is_none() && config.serialize.is_some() && self.entity().is_none());
-        // The same rule can't always rebuild a key, which may have a prefix that only the sender's request explains.
+        // If the rule is unchanged, the stored key wins. It may have a caller's or a tenant's prefix, which a replay can't
+        // derive.
         let is_same_rule = match &request.meta.rule {
             Some(rule) => config.rule_tag().as_ref() == Some(rule),
             None => (request.key.as_deref().and_then(split).zip(self.key()))
@@ -118,7 +124,7 @@ impl Event {
         underived.filter(|why| lacks_part || matches!(why, Rejection::Run(RunError::Store(_))))
     }
 
-    /// Derives the keys and the version by today's rules.
+    /// Derives the keys and the version by the current rules.
     pub(in crate::layer) async fn derive_keys(
         &mut self,
         config: &Config,
@@ -134,7 +140,7 @@ impl Event {
         let Some(rule) = config.newest.as_ref().filter(|_| !config.is_disabled) else {
             return self.derive_job(config, &head.method).await;
         };
-        // Both, because a rejected request is stored with its key, and a replay can run without today's.
+        // Derive the key even if the version is missing, so that the rejected request is stored with its key.
         let version = Box::pin(version::read(config, rule, &self.delivery)).await;
         let version = version.map(|version| self.version = Some(Box::new(version)));
         Box::pin(self.derive_job(config, &head.method)).await.and(version)
@@ -169,8 +175,8 @@ impl Event {
                 };
                 match original {
                     Some(key) => {
-                        let todays = std::mem::replace(&mut job, job_under(config, delivery, key)?);
-                        self.todays_job = (!is_by_id).then(|| Box::new(todays));
+                        let current = std::mem::replace(&mut job, job_under(config, delivery, key)?);
+                        self.alias_job = (!is_by_id).then(|| Box::new(current));
                     }
                     None if !is_by_id => Box::pin(reopen_for_redriven(&job.entry)).await?,
                     None => {}
@@ -220,7 +226,7 @@ fn find_key(
         // If the rule finds no key, the id of the message's task is the key.
         None => config.key.find(delivery, task_id)?.or(task_id.map(Cow::Borrowed)),
     };
-    // The rule is meant for events, and a command can't be deferred without a key.
+    // A Slack command usually lacks what the key rule reads. It needs a key to be deferred, so its own id serves as that.
     let text = text.or_else(|| {
         delivery
             .message_id()
@@ -235,7 +241,7 @@ fn find_key(
             Err(Unkeyed::new(delivery, "key", &config.key).into())
         };
     };
-    // An update or a deletion is no duplicate of the POST with the same id.
+    // A PUT or a DELETE is not a duplicate of the POST with the same id, so the method becomes a part of the key.
     let text =
         if config.adds_method(method) { join(&[method.to_string(), text.into_owned()]).into() } else { text };
     Ok(Some(Key::new(config.consumer.clone(), text).map_err(RunError::Key)?))
@@ -261,7 +267,7 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
 }
 
-/// The key that the original of a redriven message had here. `own` is the copy's, by today's rule.
+/// The key that the original of a redriven message had on this route. `own` is the copy's key by the current rule.
 async fn find_original_key(
     config: &Config,
     delivery: &Delivery,
@@ -281,7 +287,7 @@ async fn find_original_key(
         Some(key) if read(&key).await?.is_some_and(|found| found.record.is_redriven()) => Some(key),
         _ => None,
     };
-    // The copy may have run under its own key: by a new rule, or before the original's id was a key.
+    // The copy may already have run under its own key. It then stays there, so that its result and its steps still count.
     let own = read(own).await?.map(|found| found.record);
     if own.as_ref().is_some_and(|record| record.state == State::Done) {
         return Ok(None);
@@ -290,7 +296,7 @@ async fn find_original_key(
     if let Some(key) = confirmed.as_ref().filter(|key| *key.consumer() == config.consumer) {
         return Ok((!has_own_steps).then(|| key.clone()));
     }
-    // Another subscription's dead letter was redriven, and this one has had the same message.
+    // The dead letter may be another subscription's. This subscription then had the original too, under the original's id.
     let ids = confirmed.as_ref().map(Key::text).into_iter().chain(delivery.attribute(REDRIVEN_FROM));
     for key in
         ids.filter(|_| config.key.is_message_id()).filter_map(|id| key_of(config.consumer.as_str(), id))

@@ -17,9 +17,9 @@ use pushonce_core::store::BoxError;
 pub(in crate::layer) struct Arrived {
     pub(in crate::layer) head: Parts,
     pub(in crate::layer) delivery: Delivery,
-    /// Why it could not be decoded. It is still stored, with its body as its data.
+    /// Why the event could not be decoded. It is still stored, with the whole body as its data.
     pub(in crate::layer) undecoded: Option<Rejection>,
-    /// The body counts against the budget until the response is known.
+    /// Counts the body against the process's memory budget until the response is known.
     pub(in crate::layer) buffered: Buffered,
 }
 
@@ -28,7 +28,7 @@ impl Arrived {
         Self { head, delivery, undecoded: None, buffered: Buffered::default() }
     }
 
-    /// An event that is only a part of the body has another length, and is JSON.
+    /// If the event is only a part of the body, as in a batch, the content headers are changed to describe that part.
     pub(in crate::layer) fn of_sender(mut head: Parts, delivery: Delivery, body_length: usize) -> Self {
         if delivery.body().len() != body_length {
             head.headers.remove(CONTENT_LENGTH);
@@ -80,7 +80,7 @@ where
     B: Body<Error: Into<BoxError>>,
 {
     let (body, buffered) = body::read(body, config.limits).await?;
-    // Each event is a slice of the body.
+    // The events share the body's memory, so the body counts against the budget until the last event is dropped.
     let body = buffered.until_dropped(body);
     let request = sender::Request::new(head, &body, config.store.senders_clock().wall());
     let events = match sender::events(sender, &request).await? {

@@ -23,7 +23,8 @@ pub(super) async fn read(
         return Err(Rejection::RedrivenVersion);
     }
     let mut text = rule.resolve(delivery)?;
-    // A dead letter that Pub/Sub has forwarded is redriven with its own id, and only its entry has the original time.
+    // A redriven message has a new publish time. If Pub/Sub had forwarded its dead letter, the stored entry has the
+    // original.
     if let (None, Some(id)) = (&text, delivery.attribute(REDRIVEN_FROM))
         && let Some(time) = records::find(&config.store, id).await?.and_then(|letter| letter.published_at)
     {

@@ -1,6 +1,7 @@
 //! Authenticates a timer's wake, waits for its slot, and rebuilds the stored request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::request::Parts;
 use tokio::time::sleep;
@@ -12,16 +13,19 @@ use crate::inbox::storage::http::Supplied;
 use crate::inbox::storage::records::{RequestRecord, Space};
 use crate::inbox::storage::request::Overrides;
 use crate::inbox::storage::timer::is_replaced;
-use crate::layer::admit::gate::ServiceDown;
-use crate::layer::admit::schedule::postpone;
 use crate::layer::config::Config;
-use crate::layer::rejection::{Rejection, ReplayRefusal, WakeRefusal};
+use crate::layer::rejection::{Rejection, ReplayRefusal, ServiceDown, WakeRefusal};
 use crate::timer::dispatch::LocalWake;
+use crate::timer::queue::{CREATE_TIMEOUT, create_timer};
 use crate::timer::route::RouteTimers;
 use crate::timer::screen::Verified;
 use crate::timer::slots::Slot;
 use crate::timer::wake::{Token, Wake};
 use pushonce_core::task;
+use pushonce_core::time::micros;
+
+/// How much later a wake comes again if it has found no free slot.
+const POSTPONEMENT: Duration = Duration::from_secs(1);
 
 pub(in crate::layer) struct Woken {
     pub(in crate::layer) delivery: Delivery,
@@ -30,7 +34,8 @@ pub(in crate::layer) struct Woken {
     pub(in crate::layer) slot: Option<Arc<Slot>>,
 }
 
-/// `None` if the wake has nothing to do: its event is closed or listed, another instance sends it, or it comes again.
+/// `None` if the wake is to be acked without a run: its event is closed or listed, another instance is sending the wake, or
+/// the wake was postponed.
 pub(in crate::layer) async fn read_wake(
     config: &Config,
     head: &mut Parts,
@@ -93,7 +98,7 @@ async fn read_request(config: &Config, token: &Token) -> Result<Option<RequestRe
     Ok(Space::Requests.read(&config.store, &token.request).await?)
 }
 
-/// For a route that no longer has timers, so that a replay or a discard ends the task too.
+/// On a route that no longer has timers, a wake is still acked if an operator has since replayed or discarded its event.
 async fn has_ended(config: &Config, token: &Token) -> bool {
     !config.is_disabled
         && config.replay_lookups.try_take()
@@ -119,7 +124,8 @@ async fn authenticate(
         return Ok(None);
     };
     if !token.has_secret_of(&record) {
-        // Later signals may have pushed out the secret of a timeout that was never needed.
+        // Each signal adds a secret, and may have evicted that of this timeout. If another timer has replaced it, ack the
+        // wake.
         let has_ended = record.signal.is_some() && is_replaced(&record, token.timer).await?;
         return if has_ended { Ok(None) } else { Err(WakeRefusal::Unknown.into()) };
     }
@@ -127,8 +133,8 @@ async fn authenticate(
     Ok(Some(record))
 }
 
-/// A task's deadline leaves a lease beyond the time limit, so the wait may take half of that. Then the wake goes back
-/// into its queue.
+/// Waits for a slot of `concurrency`, and otherwise postpones the wake. The task's deadline is one lease longer than the
+/// handler's time limit, so the wait may take half a lease.
 async fn wait_for_slot(
     config: &Config,
     timers: &RouteTimers,
@@ -143,6 +149,9 @@ async fn wait_for_slot(
         () = sleep(config.settings.lease / 2) => {}
     }
     config.report_backlog(record.place().due_us).await;
-    postpone(config, &record, token.clone()).await?;
+    // A nack would slow down the whole queue and look like a failure there, so a later task replaces this one.
+    let (queue, at_us) =
+        (config.queue().ok_or(WakeRefusal::NoTimers)?, micros(config.store.clock().wall() + POSTPONEMENT));
+    create_timer(queue, &record, token.clone(), at_us, config.wake_time_limit(), CREATE_TIMEOUT).await?;
     Ok(None)
 }

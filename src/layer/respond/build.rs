@@ -98,7 +98,7 @@ impl Report<'_> {
     fn reason(&self) -> String {
         use Outcome::{Conflict, InProgress, Refused, Unauthorized, Unavailable, Unkeyed};
         match (self.outcome, self.error) {
-            // The receipt names another request, which may be another caller's.
+            // Don't quote the error. It names the request that did the work, which may be another caller's.
             (Conflict, Some(error)) if error.is::<Skip>() => match error.downcast_ref() {
                 Some(Skip::Duplicate { receipt: None, .. }) => {
                     "already begun with another payload\n".to_owned()

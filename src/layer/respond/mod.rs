@@ -1,6 +1,5 @@
 //! Turns the result of a delivery into its response, its log line and its count.
 
 pub(super) mod build;
-mod consumer_collision;
 mod log;
 pub(super) mod reply;

@@ -4,11 +4,8 @@ use bytes::Bytes;
 use http::header::RETRY_AFTER;
 use http::{Response, StatusCode};
 
-use super::consumer_collision;
 use crate::follow::End;
-use crate::layer::admit::finish::Fate;
 use crate::layer::config::{Config, Mode};
-use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
 use crate::layer::rejection::{Acked, NotRun, Rejection};
 use crate::layer::run::end::{RunEnd, RunNotes};
@@ -63,62 +60,31 @@ impl Reply {
     }
 
     /// For an event that was not admitted.
-    pub(in crate::layer) fn not_admitted(
-        config: &Config,
-        event: &Event,
-        is_done_by_other_route: bool,
-        why: NotRun,
-    ) -> (Self, Fate) {
-        let why = match why {
-            NotRun::Rejected(why) => why,
+    pub(in crate::layer) fn not_admitted(config: &Config, event: &Event, why: NotRun) -> Self {
+        match why {
+            NotRun::OtherPath(why) => Self::not_admitted(config, event, *why),
             NotRun::Acked(why) => {
-                let (end, fate) = match why {
+                let end = match why {
                     // The run of an earlier wake may have crashed before it updated its task.
-                    Acked::Done | Acked::DoneWithOtherPayload => {
-                        (event.is_wake().then_some(End::Completed(None)), Fate::Duplicate)
+                    Acked::Done { .. } | Acked::DoneElsewhere => {
+                        event.is_wake().then_some(End::Completed(None))
                     }
-                    Acked::GivenUp(_) => (Some(End::DeadLettered), Fate::Unchanged),
-                    _ => (None, Fate::Unchanged),
+                    Acked::GivenUp(_) => Some(End::DeadLettered),
+                    _ => None,
                 };
-                return (Self { end, ..Self::new(why.verdict(), why) }, fate);
+                Self { end, ..Self::new(why.verdict(), why) }
             }
-        };
-        let is_closed = matches!(why, Rejection::Unwanted { .. });
-        let is_replaced = config.supersedes && why.verdict().outcome == Outcome::Stale;
-        let reply = match why {
-            // Its request stays, so that the operator can still override this.
-            Rejection::Stale { .. } if event.delivery.is_replay() && !is_replaced => {
-                let reply = Self::rejected(config, why);
-                let fate = reply.failed(config, None, false);
-                return (reply, fate);
+            // A stale replay leaves its task open, because the operator can still override the refusal.
+            NotRun::Rejected(why @ Rejection::Stale { .. })
+                if why.verdict().outcome == Outcome::Stale
+                    && (config.supersedes || !event.delivery.is_replay()) =>
+            {
+                Self { end: Some(End::Completed(None)), ..Self::rejected(config, why) }
             }
-            Rejection::Stale { .. } if why.verdict().outcome == Outcome::Stale => {
-                return (
-                    Self { end: Some(End::Completed(None)), ..Self::rejected(config, why) },
-                    Fate::Stale,
-                );
-            }
-            Rejection::Run(RunError::Skipped(skip)) => {
-                if let Skip::Duplicate { receipt: Some(receipt), .. } = &skip
-                    && !is_done_by_other_route
-                {
-                    consumer_collision::log_other_source(config, receipt, event);
-                }
-                Self::skipped(config, event, skip)
-            }
-            Rejection::Run(error) => Self::new(outcome_of(&error), error),
-            why => Self::rejected(config, why),
-        };
-        let fate = match (&reply.end, reply.verdict.outcome) {
-            _ if is_closed => Fate::Succeeded,
-            (Some(End::Completed(_)), _) => Fate::Duplicate,
-            (Some(End::DeadLettered), _) => Fate::Unchanged,
-            // This says nothing about the event, and must not hide its last error.
-            _ if event.delivery.is_restored() => Fate::Unchanged,
-            (_, Outcome::InProgress | Outcome::Lost) => Fate::Failed { error: String::new(), has_run: false },
-            _ => reply.failed(config, None, false),
-        };
-        (reply, fate)
+            NotRun::Rejected(Rejection::Run(RunError::Skipped(skip))) => Self::skipped(config, event, skip),
+            NotRun::Rejected(Rejection::Run(error)) => Self::new(outcome_of(&error), error),
+            NotRun::Rejected(why) => Self::rejected(config, why),
+        }
     }
 
     /// `lease` is `None` if the event has no key, or its handler never began.
@@ -127,21 +93,13 @@ impl Reply {
         event: &Event,
         lease: Option<&Lease>,
         Ran { result, uncertain, .. }: Ran<()>,
-        RunNotes { end, handler_status, diagnosis }: RunNotes,
-    ) -> (Self, Fate) {
-        let fate_if_done = match end {
-            _ if matches!(&result, Err(RunError::Work(error)) if error.is::<AfterCommit>()) => {
-                Fate::Incomplete
-            }
-            Some(RunEnd::Incomplete { is_stored: true, .. }) => Fate::GivenUp,
-            Some(RunEnd::Incomplete { .. }) => Fate::Incomplete,
-            _ => Fate::Succeeded,
-        };
+        RunNotes { end, handler_status, .. }: RunNotes,
+    ) -> Self {
         let completed = || Some(End::Completed(lease.and_then(Lease::result)));
         let succeeded = |body| Self { end: completed(), ..Self::succeeded(config, event, body, uncertain) };
         let reply = match (result, end) {
             (Err(RunError::Work(_)), Some(RunEnd::Incomplete { .. })) if event.delivery.is_replay() => {
-                return (Self::new(FAILED, "the replay has left a step unfinished"), Fate::GivenUp);
+                return Self::new(FAILED, "the replay has left a step unfinished");
             }
             (Ok(()), Some(RunEnd::Succeeded(response)))
             | (Ok(()) | Err(RunError::Work(_)), Some(RunEnd::Incomplete { response, .. })) => {
@@ -170,19 +128,12 @@ impl Reply {
             },
             None => reply,
         };
-        let fate = match &reply.end {
-            Some(End::Completed(_)) => fate_if_done,
-            Some(_) => Fate::GivenUp,
-            None if reply.verdict.outcome == Outcome::Continued => Fate::Continued,
-            None if reply.verdict.status == StatusCode::ACCEPTED => Fate::Unchanged,
-            None => reply.failed(config, diagnosis, lease.is_some() || event.job.is_none()),
-        };
         // `at_most_once` marked the key before the work began, so there is no second run.
         if config.settings.verb == Verb::AtMostOnce && lease.is_some() && !reply.verdict.status.is_success() {
             let verdict = Verdict::new(Outcome::Lost, reply.verdict.status);
-            return (Self { verdict, end: Some(End::Lost), recorded: true, ..reply }, fate);
+            return Self { verdict, end: Some(End::Lost), recorded: true, ..reply };
         }
-        (reply, fate)
+        reply
     }
 
     fn succeeded(
@@ -251,24 +202,23 @@ impl Reply {
         }
     }
 
-    fn failed(&self, config: &Config, diagnosis: Option<String>, has_run: bool) -> Fate {
+    /// The error for an operator's listing. `diagnosis` is that of a failed handler, which says more.
+    pub(in crate::layer) fn error_to_store(
+        &self,
+        config: &Config,
+        diagnosis: Option<String>,
+    ) -> Option<String> {
         let error = diagnosis.or_else(|| Some(chain(&**self.error.as_ref()?))).unwrap_or_default();
-        Fate::Failed { error: config.text_to_store(&error), has_run }
+        Some(config.text_to_store(&error)).filter(|error| !error.is_empty())
     }
 
     fn skipped(config: &Config, event: &Event, skip: Skip) -> Self {
-        let by_message_id = config.is_keyed_by_id(event.task_id.as_deref());
         let (verdict, end) = match &skip {
             Skip::InProgress { .. } => (outcome_of(&skip), None),
-            // A message id names one message. Another payload is another message, and its work is not done yet.
-            Skip::Duplicate { conflict: true, .. } if by_message_id => {
-                (Verdict::new(Outcome::Conflict, StatusCode::INTERNAL_SERVER_ERROR), None)
-            }
-            // Without a receipt, neither payload has been handled, so nothing may be acked.
-            Skip::Duplicate { conflict: true, receipt }
-                if config.check == PayloadCheck::Refuse || receipt.is_none() =>
-            {
-                (Verdict::new(Outcome::Conflict, StatusCode::CONFLICT), None)
+            _ if event.is_nacked_conflict(config, &skip) => {
+                let is_by_id = config.is_keyed_by_id(event.task_id.as_deref());
+                let status = if is_by_id { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::CONFLICT };
+                (Verdict::new(Outcome::Conflict, status), None)
             }
             // The run that did the work may have crashed before it updated its task.
             Skip::Duplicate { receipt, .. } => match receipt.as_ref().map(|receipt| receipt.progress) {
@@ -300,7 +250,8 @@ impl Reply {
         Self { response, end, ..Self::new(verdict, skip) }
     }
 
-    /// With the status for a timer, regardless of the route's sender. After 429 or 503, Cloud Tasks slows its whole queue.
+    /// Sets the status for a timer's queue. It avoids 429 and 503 for one event's trouble, because Cloud Tasks then slows
+    /// its whole queue.
     pub(in crate::layer) fn for_timer(self) -> Self {
         let status = match (self.verdict.outcome, self.verdict.status) {
             (Outcome::InProgress, _) => StatusCode::CONFLICT,

@@ -46,7 +46,7 @@ pub(super) fn diagnose(lease: Option<&Lease>, unsuccessful: &Unsuccessful) -> Di
     Diagnosis { outcome, step: step.filter(|_| !is_unrelated).map(|step| step.name), error }
 }
 
-/// An attempt names its step anyway.
+/// Removes the wrapper that names the step, because an attempt stores the step's name separately.
 fn without_step<'a>(error: &'a (dyn std::error::Error + 'static)) -> &'a (dyn std::error::Error + 'static) {
     match error.downcast_ref() {
         Some(StepError::Failed { source, .. }) => &**source,
@@ -54,7 +54,7 @@ fn without_step<'a>(error: &'a (dyn std::error::Error + 'static)) -> &'a (dyn st
     }
 }
 
-/// The beginning of a 5xx's plain text or JSON. A 4xx often quotes the request.
+/// The beginning of a 5xx response's plain text or JSON. A 4xx response is left out, because it often quotes the request.
 fn excerpt(response: &Response<Bytes>) -> Option<String> {
     let media = response.headers().get(CONTENT_TYPE).and_then(|media| media.to_str().ok()).map(media_type);
     let is_text = response.status().is_server_error()

@@ -6,10 +6,11 @@ use http::{Response, StatusCode};
 use pushonce_core::outcome::Verdict;
 use pushonce_core::store::BoxError;
 
-/// What the work has decided. The settling of its key can still overrule that.
+/// How the handler's run has ended. A failure to complete or release the key can still overrule this.
 pub(in crate::layer) enum RunEnd {
     Succeeded(Response<Bytes>),
-    /// It has succeeded with an unfinished step. If it `is_stored` for a replay, its key is rejected instead of done.
+    /// The handler has succeeded with an unfinished step. If the event `is_stored` for a replay, its key is rejected, not
+    /// done.
     Incomplete {
         response: Response<Bytes>,
         is_stored: bool,
@@ -25,15 +26,15 @@ pub(in crate::layer) enum RunEnd {
     GivenUp,
     /// The same, because its entity has begun a newer version.
     Stale,
-    /// It should be a dead letter, but that was not confirmed.
+    /// The event should be a dead letter, but storing or publishing it has failed.
     NotGivenUp,
-    /// A timer runs it again, or it sleeps and could get none.
+    /// The event waits for a timer. If the verdict is an error, it should wait but the timer could not be created.
     Parked(Verdict, BoxError),
-    /// Its next slice is published.
+    /// The rest of the work is published as the next slice.
     Continued,
 }
 
-/// What the work leaves for the response, because its lease only takes an error.
+/// What the run passes on to the response. Its return value goes to the lease, and can only be success or an error.
 #[derive(Default)]
 pub(in crate::layer) struct RunNotes {
     /// `None` after a panic, a timeout or an error of the service itself.

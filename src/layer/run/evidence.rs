@@ -11,7 +11,7 @@ use pushonce_core::__private::UnfinishedStep;
 use pushonce_core::lease::{History, Lease};
 use pushonce_core::store::BoxError;
 
-/// A compressed response that is no longer than this is a word such as `OK`.
+/// A compressed body up to this size is taken for a word such as `OK`, and not for an HTML page.
 const MAX_COMPRESSED_WORD_BYTES: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
@@ -21,16 +21,16 @@ const MAX_COMPRESSED_WORD_BYTES: usize = 100;
 )]
 struct HtmlPage;
 
-/// Fails on a strict route. On any other, it returns the step that makes the run incomplete.
+/// Returns the step that the handler has left unfinished, if any. On a strict route, that is an error instead.
 pub(super) async fn check_success(
     config: &Config,
     lease: Option<&Lease>,
     response: &Response<Bytes>,
     is_truncated: bool,
 ) -> Result<Option<UnfinishedStep>, BoxError> {
-    // The proxy knows the steps of a message without a key.
+    // A message without a key has no lease, so the proxy reports its unfinished step in the response's extensions.
     let unfinished = lease.and_then(Lease::unfinished_step).or_else(|| response.extensions().get().cloned());
-    // After a commit, a failure would change nothing.
+    // If the handler's transaction has already completed the key, failing the run would not make it run again.
     let may_fail = config.is_strict && !lease.is_some_and(Lease::is_handed_over);
     if let Some(step) = unfinished.as_ref().filter(|_| may_fail) {
         return Err(step.clone().into());
@@ -75,11 +75,11 @@ fn is_html_page(response: &Response<Bytes>, is_truncated: bool) -> bool {
     is_truncated || has(b"<!doctype html") || has(b"<html")
 }
 
-/// What tells whether a response comes from a router instead of a handler.
+/// What is needed to recognize a response that comes from the router, without any handler having run.
 pub(super) struct Routing {
     /// `Router::layer` also wraps the router's fallback.
     is_fallback: bool,
-    /// Only where a redirect would be stored.
+    /// The request's URI, only on a route that stores its responses, where a redirect would be replayed forever.
     uri: Option<Uri>,
 }
 
@@ -95,7 +95,7 @@ impl Routing {
         }
     }
 
-    /// Why no handler has run, so that the key must stay unused.
+    /// If the router has responded instead of a handler, says why. The key is then released unchanged.
     pub(super) fn explain(&self, response: &Response<Bytes>) -> Option<&'static str> {
         match response.status() {
             StatusCode::NOT_FOUND if self.is_fallback => {

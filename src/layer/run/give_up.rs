@@ -20,14 +20,14 @@ use pushonce_core::key::hidden;
 use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
-/// Fails if a run that could not give up by itself has reached `max_failures`.
+/// A run that crashes can't create its dead letter. So the next delivery fails here if `max_failures` is reached.
 pub(super) async fn check_failures(max: u32, event: &Event, lease: &Lease) -> Result<(), Unsuccessful> {
     let is_due = matches!(lease.history(), History::Unknown { .. }) && !event.delivery.is_replay();
     if is_due && lease.failed_runs().await >= max { Err(Unsuccessful::TooManyFailures) } else { Ok(()) }
 }
 
-/// Returns what has become of the message unless it has simply failed, and the error for its lease. `max_failures` is
-/// `None` if this failure doesn't count.
+/// Makes the event a dead letter if that is due. Returns how the run ends if so, and the error that settles the key.
+/// `max_failures` is `None` if this failure doesn't count.
 pub(super) async fn give_up_if_due(
     run: &mut Run<'_>,
     failed: Unsuccessful,
@@ -66,7 +66,7 @@ pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -
     let is_replayable =
         config.allows_replay && config.stores_dead_letters() && !lease.is_some_and(Lease::is_handed_over);
     let reason = config.text_to_store(&step.to_string());
-    // Its outcome is logged.
+    // A step after a commit needs no warning here, because the delivery's own log line reports it.
     if let Some(lease) = lease.filter(|lease| !is_replayable && lease.late_step().is_some()) {
         lease.mark_incomplete(step);
         return Ok(false);
@@ -96,19 +96,19 @@ pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -
     Ok(is_replayable)
 }
 
-/// A run that has lost its key stores and publishes nothing.
+/// Stores and publishes a dead letter. It first renews the lease, so a run that has lost its key does neither.
 pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> Result<(), NotOurs> {
     let Run { config, event, lease, .. } = *run;
     let not_stored = |error| NotOurs::Unknown(chain(&error));
     if let Some(lease) = lease.filter(|_| config.stores_dead_letters()) {
-        lease.retain_for_dead_letter(run.keeper.id(event), run.keeper.tag(event)).await;
+        lease.retain_for_dead_letter(run.writer.id(event), run.writer.tag(event)).await;
     }
     let limit = prove(lease).await?;
     if let Some(lease) = lease {
         lease.retain_steps().await.map_err(not_stored)?;
     }
     if config.stores_dead_letters() {
-        run.keeper.give_up(event, source, reason).await.map_err(not_stored)?;
+        run.writer.give_up(event, source, reason).await.map_err(not_stored)?;
     }
     let Some((publisher, topic)) = config.dead_letters.as_ref().filter(|_| source != Source::Incomplete)
     else {

@@ -16,8 +16,8 @@ use super::evidence::{Routing, check_success, redirect_target};
 use crate::ack::{Failure, HandlerResult};
 use crate::delivery::describe_mismatch;
 use crate::extract::layer_guards;
-use crate::layer::admit::gate::ServiceDown;
 use crate::layer::config::{Config, Mode};
+use crate::layer::rejection::ServiceDown;
 use crate::layer::span;
 use crate::layer::stored_response::{self, Retryable};
 use pushonce_core::__private::{FailedStep, Intent};
@@ -29,7 +29,7 @@ use pushonce_core::store::BoxError;
 /// The remedy for a handler that ends in a bare `?` on a `lock` whose work was done before.
 const DONE_INSIDE: &str = "a `lock` inside the handler was done before: wrap it in `unless_done` to go on";
 
-/// How the rejections of axum's extractors begin. The rest may quote the request.
+/// How the rejections of axum's extractors begin. Only this part is logged, because the rest may quote the request.
 const AXUM_REJECTIONS: [&str; 9] = [
     "Failed to deserialize the JSON body into the target type",
     "Failed to parse the request body as JSON",
@@ -87,7 +87,7 @@ pub(super) async fn call<B>(
     };
     let (parts, body) = response.into_parts();
     let replays_responses = config.mode == Mode::Api;
-    // A client needs the whole response, and the work is done.
+    // The client of an API needs the whole response, and the side effect has happened, so no limit applies.
     let limit = if replays_responses { usize::MAX } else { config.response_limit.unwrap_or(RESPONSE_LIMIT) };
     let body = read_to_end(body, limit)
         .await
@@ -134,7 +134,8 @@ pub(super) async fn call<B>(
     }
     if let (Some(HandlerResult(result)), Some(lease)) = (response.extensions_mut().remove(), &lease) {
         match lease.set_result(result) {
-            // A failure would repeat the work.
+            // The result can't be stored. Failing the run for that would repeat the work, so the key is completed without
+            // it.
             Err(error) if error.is::<StepError>() => {
                 tracing::error!(target: "pushonce::layer::handler", %error, "the key is done without a result");
             }
@@ -144,7 +145,8 @@ pub(super) async fn call<B>(
     Ok(response)
 }
 
-/// What a failed handler has asked for without passing it on. Its response `is_opaque` if it has no cause at all.
+/// The dead letter or retry that a failed handler has asked for, if its own error type has hidden that. The response
+/// `is_opaque` if it carries no error at all.
 fn find_hidden_cause(
     lease: Option<&Lease>,
     created: Option<Box<Intent>>,
@@ -179,16 +181,16 @@ async fn read_to_end<R: Body<Error: Into<BoxError>>>(
     }
 }
 
-/// Why a handler has no success.
+/// Why a call of the handler has not ended in a success.
 pub(super) enum Unsuccessful {
     Responded(Box<HandlerFailed>),
     /// The service or its response's body has failed.
     Error(BoxError),
     /// A router has responded instead of a handler.
     NotRouted(Box<Response<Bytes>>, &'static str),
-    /// It was not called, because the last of its runs never reported back and `max_failures` is reached.
+    /// The handler was not called, because its last run never reported back and `max_failures` is reached.
     TooManyFailures,
-    /// It was dropped between two steps.
+    /// The handler was stopped between two steps, because its slice is over or it sleeps.
     SliceEnded,
     /// The proxy could not connect to its service for a wake.
     NotReached,

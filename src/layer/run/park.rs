@@ -8,8 +8,8 @@ use super::context::Run;
 use super::end::RunEnd;
 use super::handler::Unsuccessful;
 use crate::inbox::storage::wait::WaitReason;
-use crate::layer::admit::schedule::{Plan, check_can_wait, schedule};
 use crate::layer::rejection::WaitsUntil;
+use crate::layer::request::timer::{NextWake, check_can_wait, schedule};
 use pushonce_core::__private::Sleeper;
 use pushonce_core::chain::chain;
 use pushonce_core::lease::{Continued, DeadLetter, Lease, Misuse, NotOurs, RetryAfter};
@@ -31,25 +31,27 @@ pub(super) enum Retry {
 }
 
 impl Retry {
-    /// For a run that has not asked for anything. No sender retries an event that was acked for a timer.
-    pub(super) fn by_default(Run { config, keeper, .. }: &Run<'_>) -> Self {
-        let has_waited = keeper.open_record().is_some_and(|own| own.is_pending() && own.meta.wait.is_some());
-        if has_waited && keeper.is_restored && config.queue().is_some() {
+    /// For a handler that has asked for no delay. Once an event is acked for a timer, no sender retries it, so a timer
+    /// must.
+    pub(super) fn by_default(Run { config, writer, .. }: &Run<'_>) -> Self {
+        let has_waited = writer.open_record().is_some_and(|own| own.is_pending() && own.meta.wait.is_some());
+        if has_waited && writer.is_restored() && config.queue().is_some() {
             Self::WithBackoff
         } else {
             Self::BySender
         }
     }
 
-    /// Replaces the failure if it asks for a timer that it can't have.
+    /// Also replaces `failed` with a setup error if it asks for a delay and the event can't have a timer.
     pub(super) fn of(run: &Run<'_>, failed: &mut Unsuccessful) -> Self {
-        // The handler returns only one of its steps' errors, or one of its own type.
+        // Several steps may have asked for a delay, and the handler returns at most one of their errors. The longest delay
+        // wins.
         let of_steps =
             run.lease.filter(|_| DeadLetter::find(failed.error()).is_none()).and_then(Lease::longest_delay);
         let Some(delay) = RetryAfter::find(failed.error()).max(of_steps) else {
             return Self::by_default(run);
         };
-        let Err(why) = check_can_wait(run.keeper, run.event) else { return Self::After(delay) };
+        let Err(why) = check_can_wait(run.writer, run.event) else { return Self::After(delay) };
         *failed = misuse(why);
         Self::BySender
     }
@@ -63,45 +65,45 @@ fn misuse(why: String) -> Unsuccessful {
     Unsuccessful::Error(Misuse::Setting(why).into())
 }
 
-/// Lets the handler sleep. Returns what is left to wait if the wake is early, so that the handler must not run.
-pub(super) fn begin(run @ Run { event, keeper, .. }: &Run<'_>, lease: &Lease) -> Option<Plan> {
+/// Enables sleeps on the lease. If the wake has come too early, returns the remaining wait, and the handler must not run.
+pub(super) fn begin(run @ Run { event, writer, .. }: &Run<'_>, lease: &Lease) -> Option<NextWake> {
     let wait =
-        keeper.open_record().and_then(|own| own.meta.wait.as_deref()).filter(|wait| wait.reason.parks());
+        writer.open_record().and_then(|own| own.meta.wait.as_deref()).filter(|wait| wait.reason.parks());
     lease.allow_sleep(wait.filter(|_| event.overrides.skips_wait).and_then(|wait| wait.step.clone()));
-    let is_early = |due_us| keeper.is_wake() && !event.overrides.skips_wait && due_us > keeper.now_us();
-    wait.filter(|wait| is_early(wait.due_us)).and_then(|_| current_plan(run))
+    let is_early = |due_us| writer.is_wake() && !event.overrides.skips_wait && due_us > writer.now_us();
+    wait.filter(|wait| is_early(wait.due_us)).and_then(|_| current_wait(run))
 }
 
-/// What the event has waited for, so that a wake which has not reached its handler comes again in its turn.
-pub(super) fn current_plan(run: &Run<'_>) -> Option<Plan> {
-    let own = run.keeper.open_record()?;
+/// The wait that is stored in the request. A wake that could not reach its handler sets a timer for that again.
+pub(super) fn current_wait(run: &Run<'_>) -> Option<NextWake> {
+    let own = run.writer.open_record()?;
     let wait = own.meta.wait.as_deref()?;
-    Some(Plan { reason: own.reason_of(wait), step: wait.step.clone(), due_us: wait.due_us })
+    Some(NextWake { reason: own.reason_of(wait), step: wait.step.clone(), due_us: wait.due_us })
 }
 
-/// The sleep that the run has reached, whatever its handler has returned since, unless a step has failed.
-pub(super) fn plan_sleep(
+/// The sleep or wait that the handler has reached, even if it has swallowed that and returned. A failed step comes first.
+pub(super) fn reached_sleep(
     run: &Run<'_>,
     lease: &Lease,
     has_failed: bool,
-) -> Option<Result<Plan, Unsuccessful>> {
+) -> Option<Result<NextWake, Unsuccessful>> {
     let Sleeper { name, until_us, awaits_signal } = lease.sleeper()?;
     if let Some(why) = lease.why_not_asleep() {
         return (!has_failed).then(|| Err(Unsuccessful::Error(why.into())));
     }
     let reason = if awaits_signal { WaitReason::Signal } else { WaitReason::Sleep };
-    let plan = Plan { reason, step: Some(name), due_us: until_us };
-    Some(check_can_wait(run.keeper, run.event).map(|()| plan).map_err(misuse))
+    let next = NextWake { reason, step: Some(name), due_us: until_us };
+    Some(check_can_wait(run.writer, run.event).map(|()| next).map_err(misuse))
 }
 
-/// Parks a run that has not failed. It counts as no run, even if it gets no timer.
-pub(super) async fn pause(run: &mut Run<'_>, lease: &Lease, plan: Plan) -> (RunEnd, BoxError) {
+/// Parks the key for a sleep. This doesn't count as a failed run, even if the timer can't be created.
+pub(super) async fn pause(run: &mut Run<'_>, lease: &Lease, next: NextWake) -> (RunEnd, BoxError) {
     let error = run
-        .keeper
+        .writer
         .open_record()
         .and_then(|own| own.meta.error.clone())
-        .filter(|_| !matches!(plan.reason, WaitReason::Sleep | WaitReason::Signal));
-    let stop = match park(run, lease, plan, error).await {
+        .filter(|_| !matches!(next.reason, WaitReason::Sleep | WaitReason::Signal));
+    let stop = match park(run, lease, next, error).await {
         Ok(until) => RunEnd::Parked(Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED), until.into()),
         Err(why) => {
             RunEnd::Parked(Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE), why.into())
@@ -125,8 +127,8 @@ pub(super) async fn retry_later(
             (WaitReason::Backoff, Outcome::Failed, random::jitter(backoff.min(MAX_BACKOFF)))
         }
     };
-    let plan = Plan::after(run.keeper, reason, delay);
-    match park(run, lease, plan, Some(run.config.text_to_store(error))).await {
+    let next = NextWake::after(run.writer, reason, delay);
+    match park(run, lease, next, Some(run.config.text_to_store(error))).await {
         Ok(until) => Some(RunEnd::Parked(
             Verdict::new(outcome, StatusCode::ACCEPTED),
             format!("{error}; {until}").into(),
@@ -139,11 +141,12 @@ pub(super) async fn retry_later(
     }
 }
 
-/// A run that has lost its key changes nothing. Once the timer exists, the ack doesn't depend on the parking.
+/// Renews the lease first, so that a run which has lost its key changes nothing. Once the timer exists, the event can be
+/// acked even if parking the key fails.
 async fn park(
     run: &mut Run<'_>,
     lease: &Lease,
-    plan: Plan,
+    next: NextWake,
     error: Option<String>,
 ) -> Result<WaitsUntil, String> {
     lease.prove().await.map_err(|why| match why {
@@ -151,7 +154,7 @@ async fn park(
         NotOurs::Unknown(why) => format!("it can't wait, because {why}"),
     })?;
     let parked =
-        schedule(run.keeper, run.event, plan, error, Some(lease)).await.map_err(|error| chain(&error))?;
+        schedule(run.writer, run.event, next, error, Some(lease)).await.map_err(|error| chain(&error))?;
     let until = WaitsUntil(parked.due_us);
     lease.park_afterwards(parked).await;
     Ok(until)

@@ -14,7 +14,7 @@ use pushonce_core::lease::{Continued, Lease, NotOurs};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
-/// The response of the handler. If it stops between two steps because the slice is over or it sleeps, it is dropped.
+/// Runs the handler, but drops it once it stops between two steps because the slice is over or because it sleeps.
 pub(super) async fn until_next_slice(
     handler: impl Future<Output = Result<Response<Bytes>, Unsuccessful>>,
     lease: &Lease,

@@ -14,7 +14,7 @@ use pushonce_core::chain::chain_about;
 use pushonce_core::lease::{NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
-/// How long a run whose lease has expired waits for the store, to learn who has its entity.
+/// How long a run whose lease has expired retries the read that says whether another event has taken its entity.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const OVERTAKEN: &str = "stale: its run lost the entity to another event, and may have overwritten newer state. Check \
@@ -39,7 +39,7 @@ pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, b
     }
 }
 
-/// Lists a run beside which another event of its entity has begun. `None` for any other run.
+/// Lists the event if another event of its entity has begun during this run. `None` for any other run.
 pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxError)> {
     let lease = run.lease?;
     let key = lease.key();
@@ -60,9 +60,9 @@ pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxE
         }
     }
     let listed = list(run, OVERTAKEN).await;
-    // Its key is lost too. A retry would be acked as stale, and nobody would hear of this run.
+    // The run has lost its key too. Store the event anyway, or its retry would be acked as stale and nobody would know.
     if matches!(listed.0, RunEnd::NotGivenUp) && run.config.stores_dead_letters() {
-        let _ = run.keeper.give_up(run.event, Source::Stale, OVERTAKEN).await;
+        let _ = run.writer.give_up(run.event, Source::Stale, OVERTAKEN).await;
     }
     Some(listed)
 }

@@ -10,10 +10,10 @@ use super::handler::{Handler, Unsuccessful, call};
 use super::park::{self, Retry};
 use super::slices::{publish_next_slice, until_next_slice};
 use super::stale::{list_if_overtaken, list_stale};
-use crate::layer::admit::finish::mark_failure;
-use crate::layer::admit::keeper::Keeper;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
+use crate::layer::request::RequestWriter;
+use crate::layer::request::marker::mark_failure;
 use pushonce_core::__private::{Acquired, UnfinishedStep};
 use pushonce_core::lease::{Continued, Lease, Rejected};
 use pushonce_core::outcome::Outcome;
@@ -24,18 +24,18 @@ use pushonce_core::verbs::{Ran, unguarded};
 pub(in crate::layer) async fn run<B: Send + 'static>(
     config: &Config,
     event: &Event,
-    keeper: &mut Keeper,
+    writer: &mut RequestWriter,
     acquired: Option<Acquired>,
     notes: &mut RunNotes,
     (ready, request): (impl Handler<B>, Request<B>),
 ) -> Ran<()> {
-    let heartbeat = event.job.is_none().then(|| Box::pin(keeper.heartbeat()));
+    let heartbeat = event.job.is_none().then(|| Box::pin(writer.heartbeat()));
     let stale = acquired
         .as_ref()
         .and_then(|acquired| Some(Box::new((acquired.stale()?.clone(), acquired.record().has_effects()))));
     let work = async |lease: Option<Lease>| {
-        let (lease, keeper, notes) = (lease.as_ref(), keeper, notes);
-        let run = &mut Run { config, event, keeper, lease };
+        let (lease, writer, notes) = (lease.as_ref(), writer, notes);
+        let run = &mut Run { config, event, writer, lease };
         if let Some(stale) = &stale {
             return Err(notes.stop(Box::pin(list_stale(run, stale)).await));
         }
@@ -65,14 +65,14 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             return Err(notes.stop(listed));
         }
         if let Some(lease) = waiting {
-            if let (Err(Unsuccessful::NotReached), Some(again)) = (&result, park::current_plan(run)) {
+            if let (Err(Unsuccessful::NotReached), Some(again)) = (&result, park::current_wait(run)) {
                 return Err(notes.stop(Box::pin(park::pause(run, lease, again)).await));
             }
             let has_failed = !matches!(result, Ok(_) | Err(Unsuccessful::SliceEnded));
-            match park::plan_sleep(run, lease, has_failed) {
-                Some(Ok(plan)) => {
+            match park::reached_sleep(run, lease, has_failed) {
+                Some(Ok(next)) => {
                     Box::pin(lease.forget_failures()).await;
-                    return Err(notes.stop(Box::pin(park::pause(run, lease, plan)).await));
+                    return Err(notes.stop(Box::pin(park::pause(run, lease, next)).await));
                 }
                 Some(Err(failed)) => result = Err(failed),
                 None => {}
@@ -91,7 +91,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
                     if is_stored { Err(Rejected { source: error }.into()) } else { Ok(()) }
                 }
             },
-            // Gives the key back as it was.
+            // No handler has run, so `Continued` releases the key without counting a failure.
             Err(Unsuccessful::NotRouted(response, why)) => {
                 Err(notes.stop((RunEnd::NotRouted(*response, why), Continued.into())))
             }
@@ -102,7 +102,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
         (Some(acquired), Some(job)) => {
             acquired.run(job, config.legacy.wrap(Box::new(|lease| box_in_place(|| work(Some(lease)))))).await
         }
-        // Boxed, because it is rare and would make every future larger.
+        // An event without a key. This is boxed, because it is rare and would make every delivery's future larger.
         (entity, _) => {
             let ran = Box::pin(async {
                 let work = Box::pin(work(None));
@@ -123,7 +123,8 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
     }
 }
 
-/// Returns the error by which the lease settles the key.
+/// Handles a run without a success: a dead letter, a timer or a marker. Returns the error that decides how the key is
+/// settled.
 async fn stop(run: &mut Run<'_>, mut failed: Unsuccessful, notes: &mut RunNotes) -> BoxError {
     let Run { config, event, lease, .. } = *run;
     if matches!(failed, Unsuccessful::SliceEnded) {
@@ -146,7 +147,7 @@ async fn stop(run: &mut Run<'_>, mut failed: Unsuccessful, notes: &mut RunNotes)
         end = park::retry_later(run, lease, retry, why).await;
     }
     if let (None, Some(lease)) = (&end, lease) {
-        mark_failure(run.keeper, event, lease).await;
+        mark_failure(run.writer, event, lease).await;
     }
     notes.end = end.or(notes.end.take());
     error

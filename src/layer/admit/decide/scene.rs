@@ -78,8 +78,8 @@ pub(super) struct Scene {
     pub(super) request: Option<StoredRequest>,
 }
 
-pub(super) fn key(is_todays: bool) -> Key {
-    ("shop", if is_todays { "new" } else { "old" }).into_key().unwrap()
+pub(super) fn key(is_current: bool) -> Key {
+    ("shop", if is_current { "new" } else { "old" }).into_key().unwrap()
 }
 
 impl Scene {
@@ -115,8 +115,8 @@ impl Scene {
         (empty.read_request(id).await.unwrap(), empty.record(false).await.unwrap())
     }
 
-    pub(super) async fn record(&self, is_todays: bool) -> Option<Stored> {
-        read_key(&self.store, &key(is_todays)).await.unwrap()
+    pub(super) async fn record(&self, is_current: bool) -> Option<Stored> {
+        read_key(&self.store, &key(is_current)).await.unwrap()
     }
 
     async fn read_request(&self, id: &str) -> Option<StoredRequest> {

@@ -23,7 +23,7 @@ struct Case {
     request: StoredRequest,
     stored: Option<Stored>,
     /// The record of today's key, if the rule has changed.
-    todays: Option<Candidate>,
+    current: Option<Candidate>,
 }
 
 impl Case {
@@ -46,7 +46,7 @@ impl Case {
             request.meta.last_arrival_us = Some(arrival.at_us);
         }
         let route = Policy { keeps_requests: true, has_timers: !scene.is_at_most_once, ttl: TTL };
-        Self { route, arrival, request, stored, todays: None }
+        Self { route, arrival, request, stored, current: None }
     }
 
     fn decide(&self, request: Request, keys: Keys, rejection: Option<Rejection>) -> Decision {
@@ -69,15 +69,15 @@ impl Case {
         let bound = |record: Option<&Stored>| {
             self.describe(self.decide(self.open(), Keys::Bound(record.cloned()), None), record)
         };
-        if self.arrival.trigger == Trigger::Sender && self.todays.is_none() {
+        if self.arrival.trigger == Trigger::Sender && self.current.is_none() {
             return bound(self.stored.as_ref());
         }
         let stored = Some(Candidate { key: key(false), record: self.stored.clone(), steps: 1 });
-        let named = |name| if self.todays.is_some() { format!("{name} key: ") } else { String::new() };
-        match self.decide(self.open(), Keys::Unbound { stored, todays: self.todays.clone() }, None) {
-            Decision::Bind { to: Target::Own, .. } => "run under its own key".to_owned(),
+        let named = |name| if self.current.is_some() { format!("{name} key: ") } else { String::new() };
+        match self.decide(self.open(), Keys::Unbound { stored, current: self.current.clone() }, None) {
+            Decision::Bind { to: Target::Restart, .. } => "run under its own key".to_owned(),
             Decision::Bind { to: Target::Stored, .. } => named("old") + &bound(self.stored.as_ref()),
-            Decision::Bind { .. } => named("new") + &bound(self.todays.as_ref().unwrap().record.as_ref()),
+            Decision::Bind { .. } => named("new") + &bound(self.current.as_ref().unwrap().record.as_ref()),
             decision => self.describe(decision, None),
         }
     }
@@ -94,7 +94,7 @@ impl Case {
             },
             Decision::Reopen if has_steps => "resume",
             Decision::Run | Decision::Reopen => "run",
-            Decision::Done { .. } | Decision::Ack(Acked::Done) => "done",
+            Decision::Done { .. } | Decision::Ack(Acked::DoneElsewhere) => "done",
             Decision::Duplicate(Skip::Duplicate { conflict: true, .. }) => "conflict",
             Decision::Duplicate(Skip::Duplicate { receipt: Some(receipt), .. })
                 if receipt.progress == Progress::Started =>
@@ -107,15 +107,21 @@ impl Case {
             Decision::Defer | Decision::WaitBehind(_) => "ack with a timer",
             Decision::Ack(Acked::Waiting(_)) => "keep waiting",
             Decision::Ack(Acked::Discarded) => "discarded",
-            Decision::Refuse(why) if gives_up(self.arrival.trigger, &why) => "ack and list",
-            Decision::Refuse(Rejection::Replay(ReplayRefusal::HistoryGone)) => "needs `--from-start`",
-            Decision::Refuse(Rejection::Replay(ReplayRefusal::Lost)) => "lost",
-            Decision::Refuse(Rejection::Replay(ReplayRefusal::Closed)) => "discarded",
-            Decision::Refuse(why) => match why.verdict().outcome {
-                Outcome::InProgress => "in progress",
-                Outcome::Conflict => "conflict",
-                _ => "nack",
-            },
+            Decision::Refuse(why) => {
+                let text = match &why {
+                    Rejection::Replay(ReplayRefusal::HistoryGone) => "needs `--from-start`",
+                    Rejection::Replay(ReplayRefusal::Lost) => "lost",
+                    Rejection::Replay(ReplayRefusal::Closed) => "discarded",
+                    _ if why.verdict().outcome == Outcome::InProgress => "in progress",
+                    _ if why.verdict().outcome == Outcome::Conflict => "conflict",
+                    _ => "nack",
+                };
+                let paths = Paths { is_done_by_other: false, request: RequestPath::Unknown };
+                match decide_listing(self.arrival.trigger, &why.into(), false, paths) {
+                    Listing::Nothing => text,
+                    _ => "ack and list",
+                }
+            }
             other => panic!("{other:?}"),
         };
         text.to_owned()
@@ -226,6 +232,42 @@ async fn a_stored_event_follows_its_own_history() {
     assert_by_trigger("since A arrived", rows).await;
 }
 
+#[test]
+fn an_event_that_another_path_skips_is_listed() {
+    use RequestPath::{Other, Own, Unknown};
+    let duplicate = |conflict| NotRun::from(Skip::Duplicate { receipt: None, conflict });
+    let wake = Trigger::Wake { timer: Id::from_bits(1) };
+    let rows = [
+        ("a sender's duplicate", Trigger::Sender, duplicate(false), false),
+        ("a sender's conflict that is nacked", Trigger::Sender, duplicate(true), true),
+        ("a sender's event that is acked for a timer", Trigger::Sender, Acked::Deferred.into(), false),
+        ("a wake that can never run", wake, ReplayRefusal::HistoryGone.into(), false),
+        (
+            "a replay that is refused",
+            Trigger::Replay { from_start: false },
+            ReplayRefusal::HistoryGone.into(),
+            false,
+        ),
+    ];
+    let columns = [
+        ("no other path is involved", false, Own { is_pending: true }),
+        ("another path has completed the key", true, Unknown),
+        ("the same, and A is listed or discarded", true, Own { is_pending: false }),
+        ("another path's request has A's id", false, Other),
+    ];
+    let rows = rows.map(|(name, trigger, why, is_nacked)| {
+        let cells = columns.map(|(_, is_done_by_other, request)| {
+            match decide_listing(trigger, &why, is_nacked, Paths { is_done_by_other, request }) {
+                Listing::Nothing => "nothing more".to_owned(),
+                Listing::SkippedForOtherPath => "list as skipped".to_owned(),
+                Listing::DeadLetter => "list as a dead letter".to_owned(),
+            }
+        });
+        (name, cells.to_vec())
+    });
+    assert_on_page("A doesn't run, and is", &columns.map(|(name, ..)| name), &rows);
+}
+
 async fn assert_after_new_rule(trigger: usize) {
     let old: [(_, &[_]); 6] = [
         ("A is running", &[Run("A", Hangs)]),
@@ -241,8 +283,8 @@ async fn assert_after_new_rule(trigger: usize) {
         let mut cells = Vec::new();
         for act in &new {
             let scene = Scene::after(acts.iter().chain(act)).await;
-            let todays = Some(Candidate { key: key(true), record: scene.record(true).await, steps: 1 });
-            cells.push(Case { todays, ..Case::new(&scene, "A", trigger).await }.outcome());
+            let current = Some(Candidate { key: key(true), record: scene.record(true).await, steps: 1 });
+            cells.push(Case { current, ..Case::new(&scene, "A", trigger).await }.outcome());
         }
         rows.push((name, cells));
     }

@@ -2,55 +2,21 @@
 //!
 //! A key's holder and a stored request each have a hash of their path, unless the route has `shared_consumer`.
 
-use http::request::Parts;
-use percent_encoding::percent_decode_str;
-
-use super::keeper::Keeper;
-use crate::inbox::storage::http::{full_uri, path_without_credentials};
+use super::RequestWriter;
 use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::records::{Space, id_of};
 use crate::inbox::storage::request::StoredRequest;
 use crate::inbox::storage::upsert::{Merge, upsert};
-use crate::layer::config::{Config, Mode};
 use crate::layer::read::key::Event;
-use pushonce_core::outcome::Outcome;
 use pushonce_core::store::StoreError;
 
 const SKIPPED: &str = "acked without a run, because a request to another path has used its key. If both must run, give \
     each route a consumer name of its own, or add the path's tenant to the key rule, and send this event again. If they \
     share their keys on purpose, set `shared_consumer` (`shared-consumer` in the proxy). Then discard it";
 
-/// FNV-1a of the path's segments, without credentials. The result is stored, so this must never change.
-pub(super) fn route_of(config: &Config, event: &Event, head: &Parts, has_parameters: bool) -> Option<u32> {
-    // An `Idempotency-Key` has the path in its key.
-    if config.shares_consumer || config.mode == Mode::Api {
-        return None;
-    }
-    let hidden =
-        has_parameters.then(|| path_without_credentials(head, &event.delivery, &config.field_policy));
-    let segments =
-        hidden.as_deref().unwrap_or(full_uri(head).path()).split('/').filter(|segment| !segment.is_empty());
-    let bytes = segments.flat_map(|segment| percent_decode_str(segment).chain([b'/']));
-    Some(bytes.fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
-}
-
-impl Keeper {
-    /// Whether a sender's delivery that is acked with this outcome would otherwise be lost without a trace.
-    pub(in crate::layer) fn is_skipped_for_other_route(&self, outcome: Outcome) -> bool {
-        let stored =
-            self.record.as_ref().and_then(|found| Some((found.route? == self.route?, !found.is_pending())));
-        match (outcome, stored) {
-            _ if self.is_restored => false,
-            // It has the same id as the other route's event, whose timer runs only that.
-            (Outcome::Waiting, Some((is_own, _))) => !is_own,
-            // It is listed already, or was discarded.
-            (_, Some((true, true))) => false,
-            (Outcome::Duplicate | Outcome::Conflict | Outcome::Lost, _) => self.is_done_by_other_route,
-            _ => false,
-        }
-    }
-
-    /// Only with parameters is the path a part of its usual id. Otherwise that may be the other route's event's.
+impl RequestWriter {
+    /// Lists a sender's event. If the path has no parameters, the usual id doesn't include the path, and may belong to the
+    /// other path's event. The event then gets a separate id.
     pub(in crate::layer) async fn list_skipped(&mut self, event: &Event) -> Result<(), StoreError> {
         let id = self.skipped_id(event);
         let Some(at) =
@@ -59,7 +25,7 @@ impl Keeper {
             log(event, None);
             return Ok(());
         };
-        if self.has_parameters() {
+        if self.head.has_parameters {
             return self.list_under_usual_id(event).await;
         }
         let mut request: StoredRequest = self.arrived(event).clone();
@@ -74,7 +40,7 @@ impl Keeper {
     }
 
     /// The same for a wake, whose request is stored already.
-    pub(super) async fn list_skipped_wake(&mut self, event: &Event) -> Result<(), StoreError> {
+    pub(in crate::layer) async fn list_skipped_wake(&mut self, event: &Event) -> Result<(), StoreError> {
         if Space::Requests.read(&self.config.store, &self.skipped_id(event)).await?.is_some() {
             return self.delete_own_request().await;
         }

@@ -10,25 +10,26 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{Method, Uri};
+use percent_encoding::percent_decode_str;
 use sha2::{Digest as _, Sha256};
 
 use crate::delivery::{Delivery, Field, Shape, path_params};
 use crate::document::time;
-use crate::inbox::storage::http::{Format, HttpRequest, full_uri};
+use crate::inbox::storage::http::{Format, HttpRequest, full_uri, path_without_credentials};
 use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::records::id_of;
-use crate::inbox::storage::request::{Binding, ByValue, Flags, Metadata, StoredRequest};
-use crate::inbox::storage::version::StoredVersion;
-use crate::layer::config::Config;
+use crate::inbox::storage::request::{Binding, ByValue, Flags, Metadata, StoredRequest, StoredVersion};
+use crate::layer::config::{Config, Mode};
 use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
 use crate::publish::MAX_VALUE_BYTES;
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
 use crate::sender::Credentials;
-use pushonce_core::__private::{EventTag, UrlTag, event_name, short_digest};
+use pushonce_core::__private::{EventTag, KeyHistory, UrlTag, event_name, short_digest};
 use pushonce_core::key::{Key, join};
+use pushonce_core::store::Stored;
 
-/// What is kept of a request's head while the handler has it.
+/// The parts of the request's head that are needed to store it later, after the handler has consumed the original.
 pub(super) struct Head {
     method: Method,
     uri: Uri,
@@ -39,7 +40,7 @@ pub(super) struct Head {
 
 impl Head {
     pub(super) fn of(config: &Config, delivery: &Delivery, head: &Parts, has_parameters: bool) -> Self {
-        // An envelope has the whole message, so the usual push is spared a copy of its headers.
+        // A wrapped push has the whole message in its body, so its headers usually needn't be copied.
         let has_headers = config.stores_dead_letters()
             && (delivery.shape() != Shape::Wrapped
                 || config.allows_replay
@@ -83,18 +84,32 @@ pub(super) fn tag(delivery: &Delivery, url: UrlTag) -> EventTag {
     }
 }
 
+/// FNV-1a of the path's segments, without credentials. The result is stored, so this must never change.
+pub(super) fn route_of(config: &Config, event: &Event, head: &Parts, has_parameters: bool) -> Option<u32> {
+    // An `Idempotency-Key` has the path in its key.
+    if config.shares_consumer || config.mode == Mode::Api {
+        return None;
+    }
+    let hidden =
+        has_parameters.then(|| path_without_credentials(head, &event.delivery, &config.field_policy));
+    let segments =
+        hidden.as_deref().unwrap_or(full_uri(head).path()).split('/').filter(|segment| !segment.is_empty());
+    let bytes = segments.flat_map(|segment| percent_decode_str(segment).chain([b'/']));
+    Some(bytes.fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
+}
+
 pub(super) fn key_tag(key: &Key) -> String {
     event_name(key.text())
 }
 
 /// Whether a success with another payload makes the route nack this one.
-pub(super) fn needs_own_payload(config: &Config, event: &Event) -> bool {
+pub(in crate::layer) fn needs_own_payload(config: &Config, event: &Event) -> bool {
     config.check == PayloadCheck::Refuse
         || (config.check != PayloadCheck::Off && config.is_keyed_by_id(event.task_id.as_deref()))
 }
 
 /// Whether another event may have the same first id.
-pub(super) fn may_share_id(config: &Config, event: &Event) -> bool {
+pub(in crate::layer) fn may_share_id(config: &Config, event: &Event) -> bool {
     !config.is_keyed_by_id(event.task_id.as_deref()) || config.check != PayloadCheck::Off
 }
 
@@ -160,7 +175,7 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
     request
 }
 
-/// What its ids hash instead of the payload's bytes.
+/// The payload's canonical digest, if the event's ids hash that instead of the payload's bytes.
 fn id_value(request: &StoredRequest) -> Option<&ByValue> {
     request
         .by_value
@@ -184,7 +199,7 @@ fn first_id(delivery: &Delivery, request: &StoredRequest, name: Option<&str>, he
 }
 
 fn second_id(first: &String, request: &StoredRequest, fingerprint: Option<&String>) -> String {
-    // A sender's id stands for the query, which may change between its copies.
+    // The query may change between copies, so it is a part of the id only if the sender gives the event no id.
     let query = request.meta.url.query.as_ref().filter(|_| request.source_message_id.is_none());
     let parts = [Some(first), request.meta.key_tag.as_ref(), fingerprint, query];
     id_of(&parts.into_iter().flatten().cloned().collect::<Vec<_>>())
@@ -208,11 +223,11 @@ pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredReq
 }
 
 /// Whether release 0.1.2 would have given the event another id than `own_id`.
-pub(super) fn may_have_bytewise_id(arrived: &StoredRequest, own_id: &str) -> bool {
+pub(in crate::layer) fn may_have_bytewise_id(arrived: &StoredRequest, own_id: &str) -> bool {
     id_value(arrived).is_some() && (arrived.source_message_id.is_none() || own_id != arrived.id)
 }
 
-/// Names and values. None if they are headers, some of which differ in each retry.
+/// The attributes' names and values. Empty if the attributes are HTTP headers, some of which differ in each retry.
 fn sorted_attributes(delivery: &Delivery, counts: impl Fn(&str) -> bool) -> Vec<String> {
     let are_headers = matches!(delivery.shape(), Shape::Event | Shape::Unwrapped);
     let mut attributes: Vec<_> =
@@ -221,7 +236,7 @@ fn sorted_attributes(delivery: &Delivery, counts: impl Fn(&str) -> bool) -> Vec<
     attributes.into_iter().flat_map(|(name, value)| [name.to_owned(), value.to_owned()]).collect()
 }
 
-/// The headers, attributes and query parameters that today's rule reads. The name of a parameter begins with `?`.
+/// The headers, attributes and query parameters that the current rule reads. The name of a parameter begins with `?`.
 fn key_input_names(config: &Config) -> Vec<String> {
     let fields = config.key.fields().into_iter().filter_map(|field| match field {
         Field::Header(name) => Some(name.to_string()),
@@ -233,7 +248,7 @@ fn key_input_names(config: &Config) -> Vec<String> {
         .collect()
 }
 
-/// A hash of the input with this name. `None` for a tombstone.
+/// A hash of this header, attribute or query parameter. `None` for a tombstone, which has none of them.
 fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     let request = letter.http.as_ref()?;
     let value = match name.strip_prefix('?') {
@@ -243,12 +258,12 @@ fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     Some(event_name(value.unwrap_or_default()))
 }
 
-/// Whether what was found under one of an arrival's ids is the same event. A retry may have another payload, but
-/// after the ttl that is a reused id.
+/// Whether a request that was found under one of an arrived event's ids is that same event. A retry may have another
+/// payload, but after the TTL another payload means that the sender has reused the id.
 pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Duration) -> bool {
     let (theirs, own) = (&found.meta, &arrived.meta);
     if theirs.fingerprint.is_none() {
-        // Release 0.1.1 has stored it, under an id that is made of the key.
+        // Release 0.1.1 has stored this request, under an id that is derived from the key alone.
         let digest = |event: &StoredRequest| event.http.as_ref().map(|http| http.digest.clone());
         return found.source_message_id == arrived.source_message_id
             && (arrived.source_message_id.is_some() || digest(found) == digest(arrived));
@@ -268,21 +283,40 @@ pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Durat
     // With different keys, they are one event only if neither rule can tell them apart.
     let agrees = |one: &StoredRequest, other: &StoredRequest| {
         one.meta.key_inputs.iter().all(|(name, value)| {
-            // A sender may add a field for the new rule.
+            // A sender may have begun to send a field for the new rule, so a field that the other request lacks is no
+            // difference.
             let was_read = other.meta.key_inputs.iter().any(|(read, _)| read == name);
             key_input(other, name).map_or(has_same_query || !name.starts_with('?'), |given| {
                 given == *value || (!was_read && given == event_name(""))
             })
         })
     };
-    // The key of a redriven message also depends on other records, which may have changed since it was stored.
+    // A redriven message may have run under its original's key, so under one rule two of its copies can have different
+    // keys.
     let original = arrived.attributes.get(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
     let has_original_key = original.is_some_and(|(_, text)| found.key.as_deref() == Some(text));
     let may_have_moved =
         arrived.attributes.contains_key(REDRIVEN_FROM) && (has_original_key || found.is_discarded());
     let has_same_rule =
         theirs.rule == own.rule && theirs.key_tag.is_some() && own.key_tag.is_some() && !may_have_moved;
-    // What a closure reads is unknown.
+    // A key rule that is a closure may read anything in the query, so then the queries must be equal.
     let is_comparable = has_same_query || (theirs.rule.is_some() && own.rule.is_some());
     has_same_content && is_comparable && !has_same_rule && agrees(found, arrived) && agrees(arrived, found)
+}
+
+/// Whether a discard holds for a copy that has just arrived. A reset of the key lifts it.
+pub(super) fn discard_stands(
+    tombstone: &StoredRequest,
+    arrived: &StoredRequest,
+    key: Option<&Stored>,
+    ttl: Duration,
+) -> bool {
+    // A sender's id with the same payload is certainly a copy. Anything less counts as new work once the TTL has passed.
+    let is_certain = tombstone.source_message_id.is_some()
+        && (tombstone.meta.fingerprint.is_none() || tombstone.has_same_content(arrived));
+    let age = (arrived.received_at - tombstone.received_at).to_std().unwrap_or_default();
+    let reset = key.and_then(|key| KeyHistory::of(&key.record).last_reset());
+    tombstone.is_discarded()
+        && (is_certain || age < ttl)
+        && reset.is_none_or(|reset| Some(time(reset)) < tombstone.discarded_at)
 }

@@ -1,4 +1,4 @@
-//! Holds today's key of an event that runs under an earlier one, and completes it after a success.
+//! While an event runs under an earlier rule's key, holds its key by the current rule too, so that late copies find it.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use pushonce_core::store::record::{Progress, Verb};
 use pushonce_core::task::{self, outlive_caller};
 use pushonce_core::verbs::{Job, Settings};
 
-/// Dropping it gives the key back.
-pub(in crate::layer) struct Alias {
+/// A claim on the event's key by the current rule. Dropping the alias releases that key.
+pub(super) struct Alias {
     succeeded: oneshot::Sender<()>,
     is_recorded: oneshot::Receiver<bool>,
 }
 
 impl Alias {
-    /// Keeps other events with today's key from running meanwhile. `None` if that key has a result.
-    pub(super) async fn hold(today: &Job, options: ClaimOptions) -> Result<Option<Self>, RunError> {
-        // It must outlast the event's wait for its own key, and its run.
-        let time_limit = today.settings.time_limit.saturating_mul(3);
-        let settings = Settings { wait: Duration::ZERO, verb: Verb::Lock, time_limit, ..today.settings };
+    /// Claims the key, so that no other event runs under it meanwhile. `None` if the key is done or rejected already.
+    pub(super) async fn hold(current: &Job, options: ClaimOptions) -> Result<Option<Self>, RunError> {
+        // The claim must outlast both the event's wait for its stored key and its run.
+        let time_limit = current.settings.time_limit.saturating_mul(3);
+        let settings = Settings { wait: Duration::ZERO, verb: Verb::Lock, time_limit, ..current.settings };
         let job = Job {
-            entry: today.entry.clone(),
+            entry: current.entry.clone(),
             settings,
-            digest: today.digest,
-            note: today.note.clone(),
+            digest: current.digest,
+            note: current.note.clone(),
             entity: None,
         };
         let tracking = options.tracking.map(|tracking| Tracking { route: None, ..tracking });
@@ -39,7 +39,7 @@ impl Alias {
         .await;
         let acquired = match acquired.map_err(RunError::from) {
             Ok(acquired) => acquired,
-            // It has succeeded just now, which the next try finds.
+            // Another run has just succeeded under this key. A retry of this delivery will find that, and be a duplicate.
             Err(RunError::Skipped(Skip::Duplicate { receipt: Some(receipt), conflict: false }))
                 if receipt.progress == Progress::Finished =>
             {
@@ -50,7 +50,7 @@ impl Alias {
         };
         let ((succeeded, result), (recorded, is_recorded)) = (oneshot::channel(), oneshot::channel());
         let hold = async move {
-            // `Continued` leaves the key without a failed run.
+            // If the alias is dropped, `Continued` releases the key without counting a failed run.
             let ran = acquired
                 .run(&job, Box::new(|_| Box::pin(async { result.await.map_err(|_| Continued.into()) })))
                 .await;
@@ -60,7 +60,7 @@ impl Alias {
         Ok(Some(Self { succeeded, is_recorded }))
     }
 
-    /// Makes the event's late copies duplicates. Returns false if the key has no result yet.
+    /// Completes the key, so that the event's late copies are duplicates. Returns false if that was not recorded.
     pub(super) async fn complete(self) -> bool {
         self.succeeded.send(()).is_ok() && self.is_recorded.await.unwrap_or(false)
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::keeper::Keeper;
-use super::schedule::{Plan, Prepared, check_can_wait, create_timer, prepare, warn_of_omitted_headers};
+use super::RequestWriter;
+use super::timer::{NextWake, PreparedTimer, check_can_wait, create_timer, prepare, warn_of_omitted_headers};
 use crate::delivery::Origin;
 use crate::inbox::storage::timer::Place;
 use crate::inbox::storage::wait::WaitReason;
@@ -13,17 +13,20 @@ use pushonce_core::chain::chain;
 use pushonce_core::lease::{Misuse, RunError, Shutdown};
 use pushonce_core::task;
 
-/// How long a sender waits for its timer.
+/// How long the response to a sender waits for the timer to be created.
 const DEFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Log filters depend on it.
+/// Users' log filters depend on this name.
 const TARGET: &str = "pushonce::layer::admit::schedule";
 
 const UNDEFERRED_COMMAND: &str = "a Slack command or button runs before its response, which Slack waits three seconds for: \
     to ack it at once and reply through `response_url`, add `defer_commands` to the sender, or `defer-commands` in the proxy";
 
 /// The timer of an event that is acked before its run. `None` if it runs before its response.
-pub(super) fn prepare_deferral(keeper: &mut Keeper, event: &Event) -> Result<Option<Prepared>, Rejection> {
-    let config = keeper.config.clone();
+pub(in crate::layer) fn prepare_deferral(
+    writer: &mut RequestWriter,
+    event: &Event,
+) -> Result<Option<PreparedTimer>, Rejection> {
+    let config = writer.config.clone();
     let Some(queue) = config.queue().filter(|_| config.is_deferred) else { return Ok(None) };
     match (event.delivery.origin(), &event.job) {
         (Some(Origin::Command), None) => {
@@ -34,44 +37,44 @@ pub(super) fn prepare_deferral(keeper: &mut Keeper, event: &Event) -> Result<Opt
         _ => {}
     }
     queue.check().map_err(|why| RunError::Misuse(Misuse::Setting(why.to_owned())))?;
-    if let Err(why) = check_can_wait(keeper, event) {
-        take_slot(keeper, event, &why)?;
+    if let Err(why) = check_can_wait(writer, event) {
+        take_slot(writer, event, &why)?;
         return Ok(None);
     }
-    warn_of_omitted_headers(keeper, event);
-    Ok(Some(prepare(keeper, Plan::after(keeper, WaitReason::Deferred, Duration::ZERO))))
+    warn_of_omitted_headers(writer, event);
+    Ok(Some(prepare(writer, NextWake::after(writer, WaitReason::Deferred, Duration::ZERO))))
 }
 
-/// Returns false if the event has no timer, and so must run now.
-pub(super) async fn defer(
-    keeper: &mut Keeper,
+/// Creates the timer. Returns false if that has failed, so that the event must run now.
+pub(in crate::layer) async fn defer(
+    writer: &mut RequestWriter,
     event: &Event,
-    prepared: Option<Prepared>,
+    prepared: Option<PreparedTimer>,
 ) -> Result<bool, Rejection> {
     let Some(prepared) = prepared else { return Ok(false) };
-    let config = keeper.config.clone();
+    let config = writer.config.clone();
     let patience = config.sender.as_ref().map_or(Duration::MAX, |sender| sender.patience().answer);
-    let Err(error) = create_timer(keeper, prepared, DEFER_TIMEOUT.min(patience / 2)).await else {
+    let Err(error) = create_timer(writer, prepared, DEFER_TIMEOUT.min(patience / 2)).await else {
         return Ok(true);
     };
-    if let (false, Some(timers)) = (take_slot(keeper, event, &chain(&error))?, config.route_timers()) {
-        // Its request is stored, so it is listed if the process ends first.
+    if let (false, Some(timers)) = (take_slot(writer, event, &chain(&error))?, config.route_timers()) {
+        // Wait for a slot. The request is stored, so the event is listed as a failure if the process ends first.
         tokio::select! {
             biased;
-            slot = timers.slots.acquire(Place { due_us: keeper.now_us(), ..Place::default() }) => {
-                keeper.slot = Some(Box::new(slot));
+            slot = timers.slots.acquire(Place { due_us: writer.now_us(), ..Place::default() }) => {
+                writer.slot = Some(Box::new(slot));
             }
             () = task::stopping() => return Err(RunError::Shutdown(Shutdown { began: false }).into()),
-            never = keeper.heartbeat() => match never {},
+            never = writer.heartbeat() => match never {},
         }
     }
     Ok(false)
 }
 
-/// For an event without a timer. One that would exceed the route's limit is left to its sender's retry. Returns false if
-/// it has no slot, and no retry would come.
-fn take_slot(keeper: &mut Keeper, event: &Event, why: &str) -> Result<bool, Rejection> {
-    let (config, key) = (keeper.config.clone(), event.key().map(ToString::to_string));
+/// Applies `concurrency` to an event that got no timer. If its sender retries, an event beyond the limit is nacked.
+/// Otherwise this returns false, and the event must wait for a slot.
+fn take_slot(writer: &mut RequestWriter, event: &Event, why: &str) -> Result<bool, Rejection> {
+    let (config, key) = (writer.config.clone(), event.key().map(ToString::to_string));
     let Some(timers) = config.route_timers() else { return Ok(true) };
     let is_retried = !matches!(event.delivery.origin(), Some(Origin::Command))
         && config.sender.as_ref().is_none_or(|sender| !sender.patience().retries.is_zero());
@@ -82,6 +85,6 @@ fn take_slot(keeper: &mut Keeper, event: &Event, why: &str) -> Result<bool, Reje
         return Err(Rejection::NotDeferred(why.to_owned()));
     }
     tracing::error!(target: TARGET, event = "not-deferred", key, error = why, "not deferred, so it runs before its response");
-    keeper.slot = slot.flatten().map(Box::new);
+    writer.slot = slot.flatten().map(Box::new);
     Ok(has_room)
 }

@@ -39,7 +39,7 @@ pub(super) fn log_other_source(config: &Config, receipt: &Receipt, event: &Event
              `shared_consumer`"
         );
     }
-    // The id of such an event ends with its source and its name there.
+    // The id of such an event is a joined key, and its last part but one names the queue or job.
     let source = |id| split(id)?.into_iter().nth_back(1);
     let id = delivery.message_id().filter(|_| delivery.shape() == Shape::Event);
     let sources = id.and_then(source).zip(receipt.message.as_deref().and_then(source));

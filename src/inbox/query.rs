@@ -1,0 +1,123 @@
+//! What a listing is asked for, and the events that it has collected so far.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Mutex, PoisonError};
+
+use chrono::{DateTime, Utc};
+
+use super::status::EventStatus;
+use super::summary::Summary;
+use pushonce_core::key::Key;
+use pushonce_core::store::StoreError;
+
+pub(super) const PAGE_SIZE: usize = 500;
+
+/// Which events to list.
+#[doc(hidden)]
+#[expect(missing_debug_implementations)]
+pub struct Query {
+    pub is_wanted: Box<dyn Fn(&Summary) -> bool + Send + Sync>,
+    /// It doesn't count failures.
+    pub limit: usize,
+    /// Whether to look for failures in every record, and not only in the index.
+    pub scans: bool,
+    /// How many records to read for the keys that have neither failed nor a stored request.
+    pub max_records: usize,
+}
+
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Events {
+    /// Failures, then running, waiting and closed events. The next to wake, or else the newest, is the first of each.
+    pub found: Vec<Summary>,
+    /// By consumer and status, including those beyond the limit.
+    pub counts: BTreeMap<(Option<String>, EventStatus), usize>,
+    /// Whether it has stopped before the last record.
+    pub has_unread_keys: bool,
+    pub unreadable: Vec<StoreError>,
+}
+
+/// Keeps the first events of a listing, whose pages come in any order.
+pub(super) struct Collector {
+    query: Query,
+    /// The events so far, and the keys that they cover, so that a scan doesn't list such a key a second time.
+    state: Mutex<(Events, HashSet<Key>)>,
+    /// The running keys that a scan has found. They are added last, because a later page may have their requests.
+    running: Mutex<Vec<Summary>>,
+}
+
+impl Collector {
+    pub(super) fn new(query: Query) -> Self {
+        Self { query, state: Mutex::default(), running: Mutex::default() }
+    }
+
+    /// Call it after all stored requests are added.
+    pub(super) fn add_running_keys(&self) {
+        let running = std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
+        running.into_iter().for_each(|event| self.add_unlisted(event));
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let (events, _) = &*self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        events.found.iter().filter(|event| event.failure.is_none()).count() >= self.query.limit
+    }
+
+    pub(super) fn take(&self) -> Events {
+        let mut events = std::mem::take(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner).0);
+        keep_first(&mut events.found, self.query.limit);
+        events
+    }
+
+    pub(super) fn add_running(&self, keys: Vec<Summary>) {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
+    }
+
+    /// Adds an event, unless it is a bare key whose stored request is listed already.
+    pub(super) fn add_unlisted(&self, event: Summary) {
+        let is_listed = |key| self.state.lock().unwrap_or_else(PoisonError::into_inner).1.contains(key);
+        if event.id.is_some() || !event.key.as_ref().is_some_and(is_listed) {
+            self.add(event);
+        }
+    }
+
+    pub(super) fn add(&self, event: Summary) {
+        let (events, keys) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_failure = event.failure.is_some();
+        let is_open = event.is_open || is_failure;
+        let is_wanted = (self.query.is_wanted)(&event);
+        keys.extend(
+            event
+                .key
+                .clone()
+                .filter(|_| (self.query.scans || self.query.max_records > 0) && (is_open || is_wanted)),
+        );
+        if is_wanted {
+            *events.counts.entry((event.consumer.clone(), event.status)).or_default() += 1;
+            events.found.push(event);
+        }
+        if !is_failure && events.found.len() / 2 > self.query.limit.max(PAGE_SIZE) {
+            keep_first(&mut events.found, self.query.limit);
+        }
+    }
+}
+
+fn keep_first(found: &mut Vec<Summary>, limit: usize) {
+    fn place(event: &Summary) -> impl Ord + '_ {
+        let rank = event.status.clamp(EventStatus::Failing, EventStatus::Stale);
+        let due: Option<DateTime<Utc>> = event.wait.filter(|_| event.failure.is_none()).map(|(_, due)| due);
+        (event.failure.is_none().then_some(rank), due, Reverse(event.last_at), &event.key, &event.id)
+    }
+    found.sort_by(|one, other| place(one).cmp(&place(other)));
+    found.truncate(found.partition_point(|event| event.failure.is_some()).saturating_add(limit));
+}
+
+/// Where to look for the events of a key. Its record names neither those that have never claimed it, nor those of its
+/// earlier work.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Depth {
+    Named,
+    /// Also in the first page of stored requests, and in all of them if the key is neither done nor names an open one.
+    Search,
+}

@@ -1,0 +1,234 @@
+//! Applies a plan. This is the only place that writes after a delivery's key is settled.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+
+use tracing::Instrument as _;
+
+use super::ending::Ending;
+use super::plan::{Plan, Write, plan};
+use super::replaced::end_replaced;
+use super::snapshot::{Request, Snapshot};
+use crate::follow::End;
+use crate::inbox::close::{delete_done, discard_stale, sweep};
+use crate::inbox::state::{Rerun, rerun};
+use crate::inbox::storage::letter::{DeadLetterState, Source};
+use crate::inbox::storage::marker::Marker;
+use crate::inbox::storage::records::{RequestRecord, Space};
+use crate::inbox::storage::request::{ClosedAs, StoredRequest};
+use crate::layer::read::key::Event;
+use crate::layer::request::marker::{UPDATE_TIMEOUT, marker_of, warn_outdated};
+use crate::layer::request::{KnownMarker, RequestWriter};
+use crate::layer::task_tracking;
+use pushonce_core::__private::{DEAD_LETTER_TTL, Mailbox, PayloadHint};
+use pushonce_core::key::hidden;
+use pushonce_core::lease::Lease;
+use pushonce_core::store::{BoxError, StoreError, Stored};
+use pushonce_core::task;
+use pushonce_core::time::within;
+
+const NEVER_RAN: &str = "a listed event is deleted without a run, because another with its key has succeeded. If it \
+    should count, send it again under another key";
+
+/// A delivery whose result is known.
+pub(in crate::layer) struct Ended {
+    pub(in crate::layer) ending: Ending,
+    pub(in crate::layer) found: Snapshot,
+    pub(in crate::layer) writer: RequestWriter,
+    pub(in crate::layer) event: Arc<Event>,
+    /// The delivery's error, as it may be stored.
+    pub(in crate::layer) error: Option<String>,
+    /// The final result for the event's task, and whether the key has recorded that result.
+    pub(in crate::layer) task_end: Option<(End, bool)>,
+}
+
+/// Fails only if the task could not be updated. A failed write to the inbox is logged, and leaves the response as it is.
+pub(in crate::layer) async fn apply(
+    plan: Plan,
+    mut ended: Ended,
+    lease: Option<&Lease>,
+) -> Result<(), BoxError> {
+    let (config, event, task_end) =
+        (ended.writer.config().clone(), ended.event.clone(), ended.task_end.take());
+    let is_recorded = task_end.as_ref().is_some_and(|(_, is_recorded)| *is_recorded);
+    let update_task = async || match (&config.follow, &event.task_id, task_end) {
+        (Some(follow), Some(id), Some((end, _))) => {
+            task_tracking::record_end(follow, id, end, is_recorded).await
+        }
+        _ => Ok(()),
+    };
+    let (first, last) =
+        if plan.updates_task_first { (update_task().await, None) } else { (Ok(()), Some(update_task)) };
+    // After a failed update, a wake is nacked unless that would repeat the work. Its retry needs the stored request.
+    if plan.inbox.is_empty() || (first.is_err() && is_recorded) {
+        drop(ended);
+    } else {
+        // No sender waits for a replay or a wake, and the operator's next command depends on these writes.
+        let limit = if ended.writer.is_restored() { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
+        let executor = Executor {
+            ended,
+            completed: lease.and_then(Lease::take_completed),
+            latest: None,
+            is_deleted: false,
+        };
+        drop(within(limit, pin!(task::spawn(Box::pin(executor.run(plan.inbox)).in_current_span()))).await);
+    }
+    if let Some((lease, id)) =
+        lease.zip(lease.and_then(Lease::replaced_request)).filter(|_| plan.ends_replaced)
+    {
+        Box::pin(end_replaced(&config, &event, id, lease.is_tie())).await;
+    }
+    match last.filter(|_| plan.updates_task_last) {
+        Some(update_task) => update_task().await,
+        None => first,
+    }
+}
+
+struct Executor {
+    ended: Ended,
+    /// The key's record, if the run knows what its completion has written.
+    completed: Option<Box<Stored>>,
+    /// The request as it was read after a lost swap.
+    latest: Option<RequestRecord>,
+    is_deleted: bool,
+}
+
+enum Next {
+    Continue,
+    /// The write has not taken effect, and the rest depends on it.
+    Stop,
+    PlanAgain(Request),
+}
+
+impl Executor {
+    async fn run(mut self, writes: Vec<Write>) {
+        let mut writes = VecDeque::from(writes);
+        while let Some(write) = writes.pop_front() {
+            match self.write(write).await {
+                Ok(Next::Continue) => {}
+                Ok(Next::Stop) => return,
+                Ok(Next::PlanAgain(request)) => {
+                    // The alias and the signals come first in every plan, so both are done by now.
+                    let found =
+                        Snapshot { request, has_alias: false, has_signals: false, ..self.ended.found };
+                    writes = plan(self.ended.ending, &found).inbox.into();
+                }
+                Err(error) => {
+                    warn_outdated(self.ended.event.key(), &error);
+                    writes.retain(|later| *later == Write::MarkIncomplete && write != Write::SweepSignals);
+                }
+            }
+        }
+    }
+
+    async fn write(&mut self, write: Write) -> Result<Next, StoreError> {
+        let Ended { ending, writer, event, error, .. } = &mut self.ended;
+        let (config, event) = (writer.config().clone(), &**event);
+        let (store, ttl) = (&config.store, config.settings.ttl);
+        let proceed_if = |is_done| if is_done { Next::Continue } else { Next::Stop };
+        match (write, event.key(), self.latest.as_ref().or(writer.record())) {
+            (Write::CompleteAlias, ..) => return Ok(proceed_if(writer.complete_alias().await)),
+            (Write::SweepSignals, Some(key), _) => {
+                return Mailbox::of(store, key)?.sweep().await.map(proceed_if);
+            }
+            (Write::SweepLeftoverSignals, _, Some(own)) => {
+                if let Some(key) = own.work_key() {
+                    Mailbox::of(store, &key)?.sweep().await?;
+                }
+            }
+            (Write::CloseSignals, Some(key), _) => drop(Mailbox::of(store, key)?.close().await?),
+            (Write::FindRequest, ..) => {
+                writer.find_earlier(event, None).await?;
+                return Ok(Next::PlanAgain(writer.record().map_or(Request::Absent, |_| Request::of(writer))));
+            }
+            (Write::DeleteRequest | Write::TryDeleteRequest, _, Some(own)) => {
+                if !delete(own, *ending).await? && write == Write::DeleteRequest {
+                    self.latest = RequestRecord::read(own.at.clone()).await?;
+                    return Ok(Next::PlanAgain(Request::after_lost_swap(self.latest.as_ref(), event)));
+                }
+            }
+            (Write::DeleteRequestIfDone, _, Some(own)) => self.is_deleted = sweep(own).await?,
+            (Write::DiscardRequest, _, Some(own)) => drop(discard_stale(own).await?),
+            (Write::NoteIdle, ..) if !self.is_deleted => writer.note_idle().await?,
+            (Write::NoteFailure { has_run }, ..) => {
+                writer.note_failure(event, error.as_deref(), has_run).await?
+            }
+            (Write::NoteSlice, ..) => writer.note_slice().await?,
+            (Write::DeleteSiblings, ..) => {
+                let completed = self.completed.as_deref().filter(|_| *ending == Ending::Succeeded);
+                delete_siblings(writer, event, completed).await?;
+            }
+            (Write::DeleteKnownMarker, Some(key), _) => {
+                if let KnownMarker::At(version) = writer.marker() {
+                    Marker::of_key(key).delete_version(store, version).await?;
+                }
+            }
+            (Write::FindAndDeleteMarker, Some(key), _) => {
+                // Release 0.1.1 stores a dead letter under the marker's id. The marker then goes with that dead letter.
+                let marker = Marker::of_key(key);
+                match Space::Letters.read(store, &marker.id).await? {
+                    Some(older) if older.state != DeadLetterState::Discarded => drop(sweep(&older).await?),
+                    _ => marker.delete(store).await?,
+                }
+            }
+            (Write::WriteMarker, Some(key), _) => {
+                let _permit = store.admit().await?;
+                let ttl = if *ending == Ending::DeadLettered { ttl.max(DEAD_LETTER_TTL) } else { ttl };
+                marker_of(key, event).write(store, ttl).await?;
+            }
+            (Write::MarkIncomplete, Some(key), _) => marker_of(key, event).write(store, ttl).await?,
+            _ => {}
+        }
+        Ok(Next::Continue)
+    }
+}
+
+/// Returns false if the request has changed since it was read.
+async fn delete(own: &RequestRecord, ending: Ending) -> Result<bool, StoreError> {
+    if ending != Ending::Stale {
+        return delete_done(own).await;
+    }
+    // A deletion may leave a tombstone, which would otherwise be shown as a success.
+    let mut stale = own.clone();
+    stale.request.closed_as = Some(ClosedAs::Stale);
+    delete_done(&stale).await
+}
+
+async fn delete_siblings(
+    writer: &RequestWriter,
+    event: &Event,
+    completed: Option<&Stored>,
+) -> Result<(), StoreError> {
+    for id in writer.siblings().iter().filter(|id| writer.record().is_none_or(|own| own.id != **id)) {
+        let Some(sibling) = Space::Requests.read(&writer.config().store, id).await? else { continue };
+        // The run completes the key, an operator resets the key, and the sibling arrives again. So the run's own record
+        // decides only about an arrival before the completion. For a later arrival, `sweep` reads the key again.
+        let is_covered = completed.is_some_and(|key| {
+            sibling.is_open()
+                && sibling.work_key().as_ref() == event.key()
+                && sibling.arrivals()[1] <= key.record.written
+                && rerun(Some(key), &sibling) == Rerun::Done
+        });
+        if if is_covered { delete_done(&sibling).await.map(|_| true)? } else { sweep(&sibling).await? } {
+            compare_payloads(writer, event, &sibling);
+        }
+    }
+    Ok(())
+}
+
+/// Warns if the event's success has closed one with another payload, which may never come again.
+fn compare_payloads(writer: &RequestWriter, event: &Event, closed: &StoredRequest) {
+    let (Some(key), own) = (event.key(), writer.arrived(event)) else { return };
+    let is_other =
+        closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own);
+    let is_silenced = writer.config().explicit.check && !writer.config().compares_payloads();
+    // A rejected event is often followed by its correction, so only the reverse is worth a warning.
+    if is_other && closed.is_open() && closed.source == Source::Duplicate {
+        let (id, closed_message_id) =
+            (closed.id.as_str(), closed.source_message_id.as_deref().map(|id| hidden([key], id)));
+        tracing::warn!(target: "pushonce::layer::keeper", event = "behind-dead-letter", %key, id, closed_message_id, "{NEVER_RAN}");
+    } else if is_other && closed.is_pending() && !is_silenced {
+        PayloadHint::warn(key, &writer.config().payload_warned_at);
+    }
+}

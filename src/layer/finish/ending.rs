@@ -1,0 +1,98 @@
+//! `Ending`: how a delivery has ended, as far as its stored request is concerned.
+
+use crate::layer::config::Config;
+use crate::layer::read::key::Event;
+use crate::layer::rejection::{Acked, NotRun, Rejection};
+use crate::layer::run::end::RunEnd;
+use pushonce_core::lease::{AfterCommit, RunError, Skip};
+use pushonce_core::outcome::Outcome;
+use pushonce_core::store::record::Progress;
+use pushonce_core::verbs::{Ran, Uncertain};
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(in crate::layer) enum Ending {
+    /// The handler has succeeded, or the event's task no longer wants the work.
+    Succeeded,
+    /// The key is done although a step is not, and no replay can finish that step.
+    Incomplete,
+    /// The run has failed, and its sender or its timer will retry.
+    Failed,
+    /// The run has stored or published the event as a dead letter.
+    DeadLettered,
+    /// The run has published the rest of its work as the next slice.
+    Continued,
+    /// Admission or the run has already stored all there is to know, such as a timer.
+    Settled,
+    /// No run, because the key has succeeded before.
+    Duplicate,
+    /// No run, because one of the stored request's keys has succeeded for this event.
+    AlreadyDone,
+    /// No run, because the entity has begun a newer version.
+    Stale,
+    /// The same for a replay without `supersede`. The operator can still override that with `--allow-stale`.
+    StaleReplay,
+    /// No run, because another run holds the key, or an at-most-once run has lost it.
+    Blocked,
+    /// No run, because of an error such as a missing key or a store outage.
+    Rejected,
+}
+
+impl Ending {
+    /// `end` is what the run has decided. A failure to settle the key, in `ran`, overrules that.
+    pub(in crate::layer) fn of_run(event: &Event, ran: &Ran<()>, end: Option<&RunEnd>) -> Self {
+        let error = match &ran.result {
+            Ok(()) => None,
+            Err(RunError::Work(error)) => Some(error),
+            Err(_) => return Self::Failed,
+        };
+        match (error, end) {
+            (Some(_), Some(RunEnd::Incomplete { .. })) if event.delivery.is_replay() => Self::DeadLettered,
+            (Some(error), _) if error.is::<AfterCommit>() => Self::Incomplete,
+            (_, Some(RunEnd::Incomplete { is_stored: true, .. })) => Self::DeadLettered,
+            (_, Some(RunEnd::Incomplete { .. })) => Self::Incomplete,
+            (None, _) => Self::Succeeded,
+            (_, Some(RunEnd::GivenUp | RunEnd::Stale))
+                if !matches!(ran.uncertain, Some(Uncertain::FencedOut)) =>
+            {
+                Self::DeadLettered
+            }
+            (_, Some(RunEnd::Continued)) => Self::Continued,
+            (_, Some(RunEnd::Parked(verdict, _))) if verdict.status.is_success() => Self::Settled,
+            _ => Self::Failed,
+        }
+    }
+
+    pub(in crate::layer) fn without_run(config: &Config, event: &Event, why: &NotRun) -> Self {
+        let why = match why {
+            NotRun::Acked(Acked::Done { .. }) => return Self::AlreadyDone,
+            NotRun::Acked(Acked::DoneElsewhere) => return Self::Duplicate,
+            NotRun::Acked(_) | NotRun::OtherPath(_) => return Self::Settled,
+            NotRun::Rejected(why) => why,
+        };
+        match why {
+            Rejection::Unwanted { .. } => Self::Succeeded,
+            Rejection::Stale { .. } => match why.verdict().outcome == Outcome::Stale {
+                is_stale if event.delivery.is_replay() && !(is_stale && config.supersedes) => {
+                    Self::StaleReplay
+                }
+                true => Self::Stale,
+                false => Self::Rejected,
+            },
+            Rejection::Run(RunError::Skipped(skip)) => match skip {
+                Skip::InProgress { .. } => Self::Blocked,
+                _ if event.is_nacked_conflict(config, skip) => Self::Rejected,
+                Skip::Duplicate { receipt, .. } => match receipt.as_ref().map(|receipt| receipt.progress) {
+                    Some(Progress::Started) => Self::Blocked,
+                    Some(Progress::Rejected) => Self::Settled,
+                    Some(Progress::Finished) | None => Self::Duplicate,
+                },
+            },
+            _ => Self::Rejected,
+        }
+    }
+
+    /// Whether the delivery's error is worth showing to an operator.
+    pub(in crate::layer) fn has_error(self) -> bool {
+        matches!(self, Self::Failed | Self::Rejected | Self::StaleReplay)
+    }
+}

@@ -1,0 +1,173 @@
+//! Which writes end a delivery, and in which order, as a pure function: no store, no clock, no waiting.
+//!
+//! `endings.md` is generated from it. A crash can come between any two writes, so their order matters.
+
+use super::ending::Ending;
+use super::snapshot::{KeyState, MarkerState, Replaces, Request, Snapshot, Trigger};
+
+/// The writes, in the order of these fields.
+#[derive(Debug, PartialEq)]
+pub(in crate::layer) struct Plan {
+    /// A wake updates its task first. If that fails, the stored request must stay, or the timer's retry would find
+    /// nothing to do and never update the task.
+    pub(super) updates_task_first: bool,
+    /// The first of these that fails ends the list.
+    pub(super) inbox: Vec<Write>,
+    /// Closes or wakes the older event that this one has replaced under `supersede`.
+    pub(super) ends_replaced: bool,
+    pub(super) updates_task_last: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Write {
+    /// Completes the key by the current rule. Until then, only the stored request leads a late copy to the success.
+    CompleteAlias,
+    /// Removes the values of the key's signals. Until then, only the stored request leads a listing to them.
+    SweepSignals,
+    /// The same under the key that the request names, for a success of an earlier delivery.
+    SweepLeftoverSignals,
+    /// Removes those values, and makes later signals `late`.
+    CloseSignals,
+    /// Looks for a request that an earlier failure has stored, and plans again.
+    FindRequest,
+    /// If the request has changed meanwhile, reads it and plans again.
+    DeleteRequest,
+    /// If the request has changed meanwhile, leaves it to the next delivery or listing.
+    TryDeleteRequest,
+    /// Reads the key, and deletes the request only if the key's success counts for the request's last arrival.
+    DeleteRequestIfDone,
+    /// Replaces a dead letter with a tombstone that acks its late copies.
+    DiscardRequest,
+    /// Notes in the request that no delivery is handling it, unless the previous write has deleted it.
+    NoteIdle,
+    /// Notes the error in the request, and creates the request if it isn't stored.
+    NoteFailure {
+        has_run: bool,
+    },
+    /// Notes in the request that its next slice is on its way.
+    NoteSlice,
+    /// Deletes the requests of the key's other events that this success counts for.
+    DeleteSiblings,
+    /// Deletes the marker by the version that the key's record has, without a read.
+    DeleteKnownMarker,
+    FindAndDeleteMarker,
+    WriteMarker,
+    /// Writes the marker even if an earlier write has failed, because nothing else lists the unfinished step.
+    MarkIncomplete,
+}
+
+impl Plan {
+    pub(in crate::layer) fn is_empty(&self) -> bool {
+        self.inbox.is_empty() && !(self.updates_task_first || self.ends_replaced || self.updates_task_last)
+    }
+}
+
+pub(in crate::layer) fn plan(ending: Ending, found: &Snapshot) -> Plan {
+    let is_wake = found.trigger == Trigger::Wake;
+    Plan {
+        updates_task_first: found.has_task && is_wake,
+        inbox: if needs_inbox(ending, found) { plan_inbox(ending, found) } else { Vec::new() },
+        ends_replaced: match found.replaces {
+            Replaces::Nothing => false,
+            Replaces::Older => found.supersedes,
+            // Two tied events that both sleep would wake each other forever.
+            Replaces::Tie => found.supersedes && !is_wake,
+        },
+        updates_task_last: found.has_task && !is_wake,
+    }
+}
+
+/// A first success or a duplicate without a stored request must cost no further round trip.
+fn needs_inbox(ending: Ending, found: &Snapshot) -> bool {
+    let has_lease = matches!(found.key, KeyState::FirstRun | KeyState::Retried);
+    let may_be_listed = found.key == KeyState::None && found.has_max_failures;
+    let is_needed = match ending {
+        _ if found.request != Request::NotStored => true,
+        Ending::Succeeded => found.key == KeyState::Retried || found.has_siblings || may_be_listed,
+        Ending::Failed => (has_lease && found.marker != MarkerState::Written) || may_be_listed,
+        Ending::Incomplete | Ending::DeadLettered => has_lease,
+        Ending::Stale | Ending::StaleReplay | Ending::Blocked | Ending::Rejected => may_be_listed,
+        Ending::Continued | Ending::Settled | Ending::Duplicate | Ending::AlreadyDone => false,
+    };
+    is_needed && !found.is_disabled
+}
+
+fn plan_inbox(ending: Ending, found: &Snapshot) -> Vec<Write> {
+    let is_open = matches!(found.request, Request::Open { .. });
+    let has_key = found.key != KeyState::None;
+    let can_note = is_open || !has_key;
+    match ending {
+        Ending::Succeeded | Ending::Incomplete => plan_success(ending, found),
+        Ending::Stale => plan_stale(found),
+        Ending::Duplicate | Ending::AlreadyDone => plan_duplicate(ending, found),
+        Ending::Continued if is_open => vec![Write::NoteSlice],
+        Ending::Failed if can_note => vec![Write::NoteFailure { has_run: found.key != KeyState::NotRun }],
+        Ending::Failed | Ending::DeadLettered if found.request == Request::NotStored => {
+            vec![Write::WriteMarker]
+        }
+        Ending::StaleReplay if can_note => vec![Write::NoteFailure { has_run: false }],
+        // A replay or a wake that could not run says nothing about the event, and must not hide its last error.
+        Ending::Blocked | Ending::Rejected if can_note && found.trigger == Trigger::Sender => {
+            vec![Write::NoteFailure { has_run: false }]
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn plan_success(ending: Ending, found: &Snapshot) -> Vec<Write> {
+    let (has_key, mut writes) = (found.key != KeyState::None, Vec::new());
+    writes.extend(found.has_alias.then_some(Write::CompleteAlias));
+    writes.extend((found.has_signals && has_key).then_some(Write::SweepSignals));
+    writes.extend(match found.request {
+        Request::NotStored if !has_key => return [writes, vec![Write::FindRequest]].concat(),
+        Request::Open { .. } => Some(Write::DeleteRequest),
+        // The request doesn't name the key that has succeeded, so no listing could tell later that it is done.
+        Request::Changed { is_open: true, names_key: false, .. } => Some(Write::TryDeleteRequest),
+        // The change may be a new arrival after a reset of the key, and that must stay.
+        Request::Changed { .. } => Some(Write::DeleteRequestIfDone),
+        Request::NotStored | Request::Absent | Request::Closed => None,
+    });
+    writes.extend(found.has_siblings.then_some(Write::DeleteSiblings));
+    let has_failed = found.key == KeyState::Retried && ending == Ending::Succeeded;
+    if has_key && (has_failed || found.trigger != Trigger::Sender) {
+        writes.extend(match found.marker {
+            MarkerState::None => None,
+            MarkerState::Versioned => Some(Write::DeleteKnownMarker),
+            MarkerState::Unknown | MarkerState::Written => Some(Write::FindAndDeleteMarker),
+        });
+    }
+    writes.extend((ending == Ending::Incomplete && has_key).then_some(Write::MarkIncomplete));
+    writes
+}
+
+fn plan_stale(found: &Snapshot) -> Vec<Write> {
+    match found.request {
+        Request::NotStored => vec![Write::FindRequest],
+        Request::Open { is_dead_letter, has_awaited_signal, .. } => {
+            let signals = (has_awaited_signal && found.key != KeyState::None).then_some(Write::CloseSignals);
+            // A dead letter waits for an operator. Under `supersede`, the operator's replay is what closes it.
+            let discard =
+                (found.supersedes && found.trigger != Trigger::Sender).then_some(Write::DiscardRequest);
+            signals
+                .into_iter()
+                .chain(if is_dead_letter { discard } else { Some(Write::DeleteRequest) })
+                .collect()
+        }
+        Request::Changed { is_open: true, is_dead_letter: false, .. } => vec![Write::TryDeleteRequest],
+        Request::Changed { .. } | Request::Absent | Request::Closed => Vec::new(),
+    }
+}
+
+fn plan_duplicate(ending: Ending, found: &Snapshot) -> Vec<Write> {
+    let is_done = ending == Ending::AlreadyDone;
+    let mut writes = Vec::from_iter((is_done && found.has_alias).then_some(Write::CompleteAlias));
+    writes.extend_from_slice(match found.request {
+        Request::Open { is_new: true, .. } => &[Write::TryDeleteRequest],
+        // The run that has succeeded may have crashed before it removed its signals.
+        Request::Open { .. } if is_done => &[Write::SweepLeftoverSignals, Write::TryDeleteRequest],
+        // The request may have arrived too long before that success to count as done.
+        Request::Open { .. } => &[Write::DeleteRequestIfDone, Write::NoteIdle],
+        _ => &[],
+    });
+    writes
+}

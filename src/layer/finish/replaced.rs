@@ -1,0 +1,60 @@
+//! Under `supersede`, ends the stored event that a newer one has replaced.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::inbox::close::{discard_stale, read_work_key};
+use crate::inbox::state::{EventState, assess};
+use crate::inbox::storage::letter::Source;
+use crate::inbox::storage::records::{RequestRecord, Space};
+use crate::layer::config::Config;
+use crate::layer::read::key::Event;
+use crate::timer::hasten::hasten;
+use pushonce_core::key::Key;
+
+/// How long a response waits for this.
+const END_TIMEOUT: Duration = Duration::from_secs(1);
+/// Log filters depend on it.
+const TARGET: &str = "pushonce::layer::admit::entity";
+
+/// Closes the stored event that a newer one has replaced. If this fails, its timer, its retry or a replay does that.
+pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_tie: bool) {
+    let end = async {
+        // Routes that share a scope share their entities, and another entity's event may have taken the id.
+        let is_own = |found: &RequestRecord| {
+            found.consumer.as_deref() == Some(config.consumer.as_str())
+                && found
+                    .version
+                    .as_ref()
+                    .is_none_or(|own| Some(&*own.entity) == event.entity().map(Key::text))
+        };
+        let Some(request) = Space::Requests.read(&config.store, id).await?.filter(is_own) else {
+            return Ok(());
+        };
+        let key = read_work_key(&request).await?;
+        let parked =
+            key.as_ref().and_then(|key| key.record.parked()).filter(|own| own.waiter == request.waiter());
+        if let Some((parked, queue)) = parked.zip(config.queue()).filter(|_| request.is_pending()) {
+            return hasten(&request, parked.timer, queue, |_| false, END_TIMEOUT).await;
+        }
+        // What a handler has rejected needs a person, and only a run completes a task.
+        let has_failed = match assess(key.as_ref(), Some(&request)).state {
+            EventState::Failing => key.is_some_and(|key| key.may_run_for().is_none()),
+            state => state == EventState::DeadLettered && request.source == Source::Failures,
+        };
+        // After a tie, the failed event may be the later one.
+        if has_failed && !is_tie && config.follow.is_none() {
+            let _ = discard_stale(&request).await?;
+            tracing::info!(target: TARGET,
+                event = "stale",
+                id,
+                "a failed event is closed, because a newer one has replaced it"
+            );
+        }
+        Ok(())
+    };
+    if !matches!(timeout(END_TIMEOUT, end).await, Ok(Ok(()))) {
+        tracing::info!(target: TARGET, id, "a replaced event stays listed until its timer, its retry or a replay closes it");
+    }
+}

@@ -1,0 +1,141 @@
+//! `Snapshot`: what a delivery knows at its end, without another call to the store.
+
+use crate::inbox::storage::records::RequestRecord;
+use crate::layer::read::key::Event;
+use crate::layer::request::{KnownMarker, RequestWriter};
+use pushonce_core::lease::{History, Lease};
+
+#[derive(Debug, Clone, Copy)]
+pub(in crate::layer) struct Snapshot {
+    pub(super) trigger: Trigger,
+    pub(super) key: KeyState,
+    pub(super) request: Request,
+    pub(super) marker: MarkerState,
+    /// Whether the delivery also holds its key by the current rule, while it runs under that of an earlier rule.
+    pub(super) has_alias: bool,
+    /// Whether the key's mailbox may still have the value of a signal.
+    pub(super) has_signals: bool,
+    /// Whether the key names stored requests, which may belong to other events.
+    pub(super) has_siblings: bool,
+    /// Whether the event belongs to a task of `follow`.
+    pub(super) has_task: bool,
+    pub(super) replaces: Replaces,
+    pub(super) supersedes: bool,
+    /// `max_failures` also lists the failures of events without a key.
+    pub(super) has_max_failures: bool,
+    /// `PUSHONCE_DISABLED`.
+    pub(super) is_disabled: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Trigger {
+    Sender,
+    Replay,
+    Wake,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum KeyState {
+    /// The event has no key.
+    None,
+    /// No handler has begun under the key in this delivery.
+    NotRun,
+    FirstRun,
+    /// An earlier run under the key has failed or crashed.
+    Retried,
+}
+
+/// The event's stored request.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Request {
+    /// This delivery has neither stored one nor found one.
+    NotStored,
+    /// The executor has looked for one, and there is none.
+    Absent,
+    /// Only its tombstone is left.
+    Closed,
+    /// It `is_new` if this delivery has created it.
+    Open { is_dead_letter: bool, is_new: bool, has_awaited_signal: bool },
+    /// Another delivery or an operator has changed it, so a deletion has lost its swap. This is what was read afterwards.
+    Changed { is_open: bool, is_dead_letter: bool, names_key: bool },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum MarkerState {
+    Unknown,
+    None,
+    /// The key's record has the marker's version.
+    Versioned,
+    /// This delivery has written the marker, before it released the key.
+    Written,
+}
+
+/// The stored event of the same entity that this run has replaced under `newest`.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Replaces {
+    Nothing,
+    Older,
+    /// Both have the same version.
+    Tie,
+}
+
+impl Snapshot {
+    pub(in crate::layer) fn of(writer: &RequestWriter, event: &Event, lease: Option<&Lease>) -> Self {
+        let (config, request) = (writer.config(), Request::of(writer));
+        Self {
+            trigger: match writer.is_restored() {
+                true if event.is_wake() => Trigger::Wake,
+                true => Trigger::Replay,
+                false => Trigger::Sender,
+            },
+            key: match lease.map(Lease::history) {
+                _ if event.job.is_none() => KeyState::None,
+                None => KeyState::NotRun,
+                Some(History::Fresh) => KeyState::FirstRun,
+                Some(_) => KeyState::Retried,
+            },
+            request,
+            marker: match writer.marker() {
+                KnownMarker::Unknown => MarkerState::Unknown,
+                KnownMarker::None => MarkerState::None,
+                KnownMarker::At(_) => MarkerState::Versioned,
+                KnownMarker::Written => MarkerState::Written,
+            },
+            has_alias: writer.has_alias(),
+            has_signals: lease.is_some_and(Lease::has_signals)
+                || matches!(request, Request::Open { has_awaited_signal: true, .. }),
+            has_siblings: !writer.siblings().is_empty(),
+            has_task: event.task_id.is_some(),
+            replaces: match lease.filter(|lease| lease.replaced_request().is_some()) {
+                None => Replaces::Nothing,
+                Some(lease) if lease.is_tie() => Replaces::Tie,
+                Some(_) => Replaces::Older,
+            },
+            supersedes: config.supersedes,
+            has_max_failures: config.max_failures.is_some(),
+            is_disabled: config.is_disabled,
+        }
+    }
+}
+
+impl Request {
+    pub(super) fn of(writer: &RequestWriter) -> Self {
+        match writer.record() {
+            None => Self::NotStored,
+            Some(own) if own.is_open() => Self::Open {
+                is_dead_letter: own.is_given_up(),
+                is_new: writer.is_new(),
+                has_awaited_signal: own.signal.is_some(),
+            },
+            Some(_) => Self::Closed,
+        }
+    }
+
+    pub(super) fn after_lost_swap(latest: Option<&RequestRecord>, event: &Event) -> Self {
+        latest.map_or(Self::Absent, |latest| Self::Changed {
+            is_open: latest.is_open(),
+            is_dead_letter: latest.is_given_up(),
+            names_key: event.job.is_some() && latest.work_key().as_ref() == event.key(),
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! Looks for an event's stored request under each other id that the event may have.
+
+use futures_util::future::try_join_all;
+
+use super::{RequestWriter, identity};
+use crate::inbox::close::read_work_key;
+use crate::inbox::storage::marker::Marker;
+use crate::inbox::storage::records::{RequestRecord, Space, id_of_key};
+use crate::inbox::storage::request::StoredRequest;
+use crate::layer::read::key::Event;
+use pushonce_core::__private::{DEAD_LETTER_TTL, KeyHistory};
+use pushonce_core::lease::Status;
+use pushonce_core::store::record::State;
+use pushonce_core::store::{StoreError, Stored};
+
+/// What earlier deliveries of an event have left.
+pub(in crate::layer) enum Earlier {
+    /// Nothing but the request that the writer has now, if any.
+    Current,
+    Discarded,
+    /// The event has succeeded under the key of an earlier rule.
+    Done,
+}
+
+impl RequestWriter {
+    /// Continues with the request that it finds, and deletes any that this delivery has stored. `key` is the record of the
+    /// event's key.
+    pub(in crate::layer) async fn find_earlier(
+        &mut self,
+        event: &Event,
+        key: Option<&Stored>,
+    ) -> Result<Earlier, StoreError> {
+        // The copy that creates a request searches before it runs. Until a run has begun, it may not have searched yet.
+        if self.record().is_some_and(|own| !self.is_new && (own.has_run() || self.is_restored)) {
+            return Ok(Earlier::Current);
+        }
+        let (arrived, named) = (self.arrived(event), key.and_then(named_requests));
+        // If the key lists its requests, the ids of older releases are read only if they are in that list.
+        let is_named = |id: &String| named.as_ref().is_none_or(|named| named.contains(id));
+        let may_be_bytewise = identity::may_have_bytewise_id(arrived, &self.id(event));
+        let older = self.bytewise_ids(event).into_iter().filter(|id| may_be_bytewise || is_named(id));
+        let ids = identity::ids(arrived).into_iter().chain(older).map(|id| (Space::Requests, id));
+        let letter = event.key().map(id_of_key).filter(is_named).map(|id| (Space::Letters, id));
+        let others = self.read_same_event(arrived, ids.chain(letter).collect()).await?;
+
+        let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
+            Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),
+            // A route that keeps requests has already met any tombstone of a success when it stored this copy.
+            _ if self.record.is_none()
+                && key.is_some_and(|key| Status::of(key).is_free())
+                && is_done_elsewhere(&others).await? =>
+            {
+                return Ok(Earlier::Done);
+            }
+            _ => return Ok(Earlier::Current),
+        };
+        let mut is_open = earlier.is_open();
+        if is_open && earlier.is_in(Space::Letters) {
+            Marker::of_letter(&earlier.id).write(&self.config.store, DEAD_LETTER_TTL).await?;
+        }
+        self.is_new = false;
+        if let Some(own) = self.record.replace(Box::new(earlier)) {
+            is_open = is_open && self.store_arrival(event, None, None).await?;
+            own.delete().await?;
+        }
+        Ok(if is_open { Earlier::Current } else { Earlier::Discarded })
+    }
+
+    /// Deletes the request and returns true if it is a late copy of an event that was discarded under another id.
+    pub(in crate::layer) async fn delete_if_discarded_copy(&self, event: &Event) -> Result<bool, StoreError> {
+        let Some(own) = self.open_record().filter(|own| !own.has_run()) else { return Ok(false) };
+        let ids = identity::ids(own).into_iter().chain(self.bytewise_ids(event));
+        for found in self.read_same_event(own, ids.map(|id| (Space::Requests, id)).collect()).await? {
+            if self.discard_stands(&found, event).await? {
+                return own.delete().await.map(|_| true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn bytewise_ids(&self, event: &Event) -> Vec<String> {
+        identity::bytewise_ids(&event.delivery, &self.head, self.arrived(event))
+    }
+
+    /// Reads these ids, except that of the writer's own record, and keeps the records of the same event as `request`.
+    async fn read_same_event(
+        &self,
+        request: &StoredRequest,
+        mut places: Vec<(Space, String)>,
+    ) -> Result<Vec<RequestRecord>, StoreError> {
+        places.retain(|(_, id)| self.record().is_none_or(|own| own.id != *id));
+        let found = try_join_all(places.iter().map(|(space, id)| space.read(&self.config.store, id))).await?;
+        let ttl = self.config.settings.ttl;
+        Ok(found.into_iter().flatten().filter(|found| identity::is_same(found, request, ttl)).collect())
+    }
+}
+
+/// The ids of the stored requests that a key lists, if its work is unfinished and within its TTL.
+pub(in crate::layer) fn named_requests(key: &Stored) -> Option<Vec<String>> {
+    let is_current = key.record.state != State::Done && !key.is_past_ttl();
+    Some(KeyHistory::of(&key.record).into_requests()).filter(|named| is_current && !named.is_empty())
+}
+
+/// Whether the event has succeeded under the key of an earlier rule, within that key's TTL.
+async fn is_done_elsewhere(others: &[RequestRecord]) -> Result<bool, StoreError> {
+    let Some(tombstone) = others.iter().find(|found| found.is_done() && found.needs_redirect()) else {
+        return Ok(false);
+    };
+    Ok(read_work_key(tombstone).await?.is_some_and(|key| key.has_succeeded() && !key.is_past_ttl()))
+}

@@ -1,0 +1,53 @@
+//! The marker that lists a failed key which has no stored request.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tracing::Instrument as _;
+
+use super::{KnownMarker, RequestWriter};
+use crate::inbox::storage::marker::Marker;
+use crate::layer::read::key::Event;
+use pushonce_core::chain::chain;
+use pushonce_core::key::{Key, hidden};
+use pushonce_core::lease::Lease;
+use pushonce_core::store::StoreError;
+use pushonce_core::task;
+use pushonce_core::time::within;
+
+/// How long a response waits for a write to the inbox. Cloud Run may throttle the CPU after the response.
+pub(in crate::layer) const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Writes the marker of a failed run before its key is released, so that the key can name the marker's version. The
+/// retry then deletes it without a read.
+pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &Event, lease: &Lease) {
+    if writer.record.is_some() || lease.is_handed_over() {
+        return;
+    }
+    writer.marker = KnownMarker::Written;
+    let (config, lease, marker) = (writer.config.clone(), lease.clone(), marker_of(lease.key(), event));
+    let write = async move {
+        let written = async {
+            // The marker only speeds up a listing, so an overloaded store doesn't get this write.
+            let _permit = config.store.admit().await?;
+            marker.write_versioned(&config.store, config.settings.ttl).await
+        };
+        match written.await {
+            Ok(version) => lease.note_marker(version),
+            Err(error) => warn_outdated(Some(lease.key()), &error),
+        }
+    };
+    drop(within(UPDATE_TIMEOUT, pin!(task::spawn(write.in_current_span()))).await);
+}
+
+pub(in crate::layer) fn marker_of(key: &Key, event: &Event) -> Marker {
+    Marker::of_key(key).for_event(event.delivery.note().message.as_deref())
+}
+
+pub(in crate::layer) fn warn_outdated(key: Option<&Key>, error: &StoreError) {
+    tracing::warn!(
+        target: "pushonce::layer::keeper",
+        error = hidden(key, &chain(error)),
+        "the failure index or a kept request is out of date: `pushonce failures --scan` doesn't depend on it"
+    );
+}

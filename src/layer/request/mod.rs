@@ -1,0 +1,221 @@
+//! The stored request of one delivery: its id, its writes, its alias and its timer.
+//!
+//! Only this folder changes a [`RequestWriter`]. Admission, the run and the end of a delivery call its methods.
+
+pub(super) mod alias;
+pub(super) mod defer;
+pub(super) mod identity;
+pub(super) mod lookup;
+pub(super) mod marker;
+mod skipped;
+pub(super) mod timer;
+mod write;
+
+use std::sync::{Arc, OnceLock};
+
+use http::request::Parts;
+
+use self::alias::Alias;
+use self::identity::Head;
+use super::config::Config;
+use super::read::key::Event;
+use super::read::replay::Restored;
+use crate::inbox::storage::http::full_uri;
+use crate::inbox::storage::records::RequestRecord;
+use crate::inbox::storage::request::StoredRequest;
+use crate::timer::slots::Slot;
+use crate::timer::wake::Token;
+use pushonce_core::__private::{ClaimOptions, EventTag, KeyHistory, UrlTag};
+use pushonce_core::lease::RunError;
+use pushonce_core::store::{Record, StoreError, Version};
+use pushonce_core::time::micros;
+use pushonce_core::verbs::Job;
+
+/// What a delivery knows about its key's marker, which lists a failed key that has no stored request.
+#[derive(Debug, PartialEq)]
+pub(super) enum KnownMarker {
+    Unknown,
+    /// The key has none, because stored requests list its failures.
+    None,
+    /// An earlier run has left the marker with this version.
+    At(Box<Version>),
+    /// This delivery has written the marker.
+    Written,
+}
+
+/// Stores the request of one delivery, and keeps it up to date.
+pub(super) struct RequestWriter {
+    config: Arc<Config>,
+    head: Head,
+    /// When the delivery arrived, in microseconds since the Unix epoch. Zero on a route without replays, which reads the
+    /// clock only if it stores a request.
+    arrival: u64,
+    arrived: OnceLock<Box<StoredRequest>>,
+    /// The event's stored request or tombstone, once this delivery has found or written it.
+    record: Option<Box<RequestRecord>>,
+    /// Whether this delivery has created `record`.
+    is_new: bool,
+    /// Whether a replay or a timer has started this delivery, and not the event's sender.
+    is_restored: bool,
+    wake: Option<Box<Token>>,
+    /// Counts toward the route's `concurrency` while a deferred event that got no timer runs before its response.
+    slot: Option<Box<Slot>>,
+    /// The route's new path after `replay --path`. Later timers of the event must call that path.
+    moved_to: Option<Box<str>>,
+    /// The ids of the stored requests that the key's record names.
+    siblings: Vec<String>,
+    marker: KnownMarker,
+    /// A hash of the request's path. `None` if several paths share keys on purpose.
+    route: Option<u32>,
+    alias: Option<Box<Alias>>,
+}
+
+impl RequestWriter {
+    pub(super) fn new(config: &Arc<Config>, event: &Event, head: &Parts, has_parameters: bool) -> Self {
+        Self {
+            head: Head::of(config, &event.delivery, head, has_parameters),
+            arrival: if config.allows_replay { micros(config.store.clock().wall()) } else { 0 },
+            config: config.clone(),
+            arrived: OnceLock::new(),
+            record: None,
+            is_new: false,
+            is_restored: event.delivery.is_restored(),
+            wake: None,
+            slot: None,
+            moved_to: None,
+            siblings: Vec::new(),
+            marker: KnownMarker::Unknown,
+            route: identity::route_of(config, event, head, has_parameters),
+            alias: None,
+        }
+    }
+
+    /// Continues with the stored request that a replay or a wake has loaded.
+    pub(super) async fn restore(&mut self, restored: Restored, head: &Parts) -> Result<(), StoreError> {
+        let Restored { record, overrides, wake } = restored;
+        self.wake = wake.map(Box::new);
+        if overrides.has_moved {
+            // Without a path, its success also completes the key's other events, which arrived on the old path.
+            (self.moved_to, self.route) = (Some(full_uri(head).path().into()), None);
+        }
+        if self.is_wake() && !overrides.skips_wait {
+            timer::wait_out_skew(self, &record).await;
+        }
+        // Replays of an event without a key take turns under a lock, so the previous one may have finished the event.
+        let record = match record.key.is_none() && !self.is_wake() {
+            true => RequestRecord::read(record.at).await?,
+            false => Some(record),
+        };
+        self.record = record.filter(|record| !record.is_done()).map(Box::new);
+        Ok(())
+    }
+
+    /// Notes the marker and the stored requests that a claimed key names, so that a success can delete them.
+    pub(super) fn note_claim(&mut self, key: &Record) {
+        if let Some(version) = key.marker() {
+            self.marker = KnownMarker::At(Box::new(version));
+        }
+        if key.may_have_requests() {
+            self.siblings = KeyHistory::of(key).into_requests();
+        }
+    }
+
+    pub(super) fn note_no_marker(&mut self) {
+        self.marker = KnownMarker::None;
+    }
+
+    /// Claims `current`, the key by the current rule, for an event that runs under the key of an earlier rule.
+    pub(super) async fn hold_alias(&mut self, current: &Job, options: ClaimOptions) -> Result<(), RunError> {
+        self.alias = Alias::hold(current, options).await?.map(Box::new);
+        Ok(())
+    }
+
+    /// Returns false if the alias is not recorded as done.
+    pub(super) async fn complete_alias(&mut self) -> bool {
+        let Some(alias) = self.alias.take() else { return true };
+        alias.complete().await
+    }
+
+    pub(super) fn has_alias(&self) -> bool {
+        self.alias.is_some()
+    }
+
+    pub(super) fn config(&self) -> &Arc<Config> {
+        &self.config
+    }
+
+    pub(super) fn record(&self) -> Option<&RequestRecord> {
+        self.record.as_deref()
+    }
+
+    pub(super) fn open_record(&self) -> Option<&RequestRecord> {
+        self.record().filter(|record| record.is_open())
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        self.is_new
+    }
+
+    pub(super) fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+
+    pub(super) fn wake(&self) -> Option<&Token> {
+        self.wake.as_deref()
+    }
+
+    pub(super) fn is_wake(&self) -> bool {
+        self.wake.is_some()
+    }
+
+    pub(super) fn siblings(&self) -> &[String] {
+        &self.siblings
+    }
+
+    pub(super) fn marker(&self) -> &KnownMarker {
+        &self.marker
+    }
+
+    pub(super) fn route(&self) -> Option<u32> {
+        self.route
+    }
+
+    pub(super) fn now_us(&self) -> u64 {
+        micros(self.config.store.clock().wall())
+    }
+
+    pub(super) fn arrival(&self) -> u64 {
+        if self.arrival == 0 { self.now_us() } else { self.arrival }
+    }
+
+    /// The request as this delivery would first store it.
+    pub(super) fn arrived(&self, event: &Event) -> &StoredRequest {
+        self.arrived.get_or_init(|| {
+            let request = identity::build(&self.config, event, &self.head, self.arrival());
+            Box::new(StoredRequest { route: self.route, ..request })
+        })
+    }
+
+    /// The id of the event's stored request. Before that is stored, it is the id that the request will try first.
+    pub(super) fn id(&self, event: &Event) -> String {
+        self.record().map_or_else(|| self.arrived(event).id.clone(), |record| record.id.clone())
+    }
+
+    /// How a key's record identifies the event. A replay has the tag of its stored request, whichever URL it is sent to.
+    pub(super) fn tag(&self, event: &Event) -> EventTag {
+        let url = match self.record().filter(|_| self.is_restored) {
+            Some(record) => record.meta.url.clone(),
+            None if self.head.has_url_tag() => self.arrived(event).meta.url.clone(),
+            None => UrlTag::default(),
+        };
+        let tag = identity::tag(&event.delivery, url);
+        // An event without an id is named after its payload. The stored name is the same in every formatting.
+        let name = match self.record() {
+            _ if event.delivery.note().message.is_some() => None,
+            Some(record) => record.name(),
+            None if self.config.compares_payloads() => self.arrived(event).name(),
+            None => None,
+        };
+        EventTag { name: name.unwrap_or(tag.name), ..tag }
+    }
+}
