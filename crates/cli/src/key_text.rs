@@ -6,7 +6,7 @@ use pushonce_core::key::{SEPARATOR, join, parse_parts, split};
 
 use crate::BoxError;
 use crate::output::escape;
-use crate::target::first_recorded;
+use crate::store::retry;
 
 /// `orders:acme | po-123` for the stored `orders:4.acme|6.po-123`.
 pub(crate) fn display(consumer: &str, text: &str) -> String {
@@ -42,6 +42,17 @@ pub(crate) fn readings(consumer: &Consumer, text: &str) -> Vec<Key> {
         }
     }
     texts.into_iter().filter_map(|text| Key::new(consumer.clone(), text).ok()).collect()
+}
+
+/// The first of these readings that has a record, or else the last, which is the most interpreted.
+pub(crate) async fn first_recorded(store: &Store, mut readings: Vec<Key>) -> Result<Option<Key>, BoxError> {
+    let last = readings.pop();
+    for key in readings {
+        if retry(async || store.read(&key).await).await?.is_some() {
+            return Ok(Some(key));
+        }
+    }
+    Ok(last)
 }
 
 /// The entity that `CONSUMER:ENTITY` names.

@@ -16,7 +16,6 @@ mod check;
 mod check_report;
 mod compat;
 mod console;
-mod dead_letters;
 mod doctor;
 mod duration;
 mod event_row;
@@ -25,7 +24,6 @@ mod filter;
 mod headers;
 mod help;
 mod key_text;
-mod keys;
 mod list;
 mod local;
 mod lookup;
@@ -35,6 +33,7 @@ mod progress;
 mod proxy;
 mod purge;
 mod push;
+mod redrive;
 mod replay;
 mod rows;
 mod scan;
@@ -47,7 +46,6 @@ mod target;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod waiting;
 
 use std::error::Error;
 use std::io::{self, Write as _};
@@ -92,18 +90,18 @@ enum Command {
     Console(console::Console),
     Check(check::Check),
     Schema(schema::Schema),
-    Redrive(dead_letters::Redrive),
+    Redrive(redrive::Redrive),
     Tasks(tasks::Tasks),
     Purge(purge::Purge),
     #[cfg(unix)]
     #[command(hide = true)]
     Keeper(proxy::run::keeper::Keeper),
     #[command(hide = true)]
-    Keys(keys::Keys),
+    Keys(compat::keys::Keys),
     #[command(hide = true)]
-    DeadLetters(dead_letters::DeadLetters),
+    DeadLetters(compat::dead_letters::DeadLetters),
     #[command(hide = true)]
-    Waiting(waiting::Waiting),
+    Waiting(compat::waiting::Waiting),
     #[command(hide = true)]
     Uncertain(compat::uncertain::Uncertain),
 }

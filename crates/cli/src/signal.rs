@@ -8,10 +8,10 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::event_row::awaited_signal;
-use crate::key_text::{display, full_readings};
+use crate::key_text::{display, first_recorded, full_readings};
 use crate::output::{escape, render};
 use crate::store::StoreArgs;
-use crate::target::{self, Target, first_recorded};
+use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
 /// Sends a signal to the handler of a key

@@ -9,7 +9,7 @@ use pushonce_core::__private::MAX_CONSUMERS;
 
 use crate::event_row::name_of;
 use crate::filter::Filter;
-use crate::key_text::{display, full_readings, spell_out};
+use crate::key_text::{display, first_recorded, full_readings, spell_out};
 use crate::lookup::{Hits, Lookup, has_completed};
 use crate::output::{escape, refuse};
 use crate::scan::{Scan, parse_key};
@@ -30,6 +30,14 @@ pub(crate) enum Target {
 }
 
 impl Target {
+    /// The event with this request id, or else the key that the text spells. It searches nothing.
+    pub(crate) async fn named(store: &Store, text: &str) -> Result<Option<Self>, BoxError> {
+        Ok(match Inbox::new(store).event(text.trim()).await? {
+            Some(event) => Some(Self::Event(Box::new(event))),
+            None => first_recorded(store, full_readings(text)).await?.map(Self::Key),
+        })
+    }
+
     /// Fails if the text stands for several things, so resolve all targets before changing one.
     pub(crate) async fn resolve(args: &StoreArgs, store: &Store, text: &str) -> Result<Self, BoxError> {
         let (inbox, unknown) = (Inbox::new(store), |why: &str| Self::Unknown(escape(text), why.to_owned()));
@@ -198,15 +206,4 @@ pub(crate) async fn reject_lookalike(store: &Store, key: &Key, typed: &str) -> R
         }
     }
     Ok(())
-}
-
-/// The first of these readings that has a record, or else the last, which is the most interpreted.
-pub(crate) async fn first_recorded(store: &Store, mut readings: Vec<Key>) -> Result<Option<Key>, BoxError> {
-    let last = readings.pop();
-    for key in readings {
-        if retry(async || store.read(&key).await).await?.is_some() {
-            return Ok(Some(key));
-        }
-    }
-    Ok(last)
 }

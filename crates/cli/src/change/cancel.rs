@@ -8,9 +8,9 @@ use pushonce::inbox::{Cancelled, Depth, EventStatus, Inbox, KeyEvents, Summary};
 use pushonce::{Key, Store};
 
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, own_status, print_all, step_names};
-use crate::key_text::full_readings;
+use crate::key_text::{first_recorded, full_readings};
 use crate::store::StoreArgs;
-use crate::target::{Target, first_recorded, reject_lookalike};
+use crate::target::{Target, reject_lookalike};
 use crate::{BoxError, Output};
 
 /// Stops the work of a key for good, including its sender's retries

@@ -1,7 +1,10 @@
 //! Deprecated flags and subcommands of commit 81f5436. They are hidden from the help.
 
 pub(crate) mod check;
+pub(crate) mod dead_letters;
+pub(crate) mod keys;
 pub(crate) mod uncertain;
+pub(crate) mod waiting;
 
 use std::io::{self, Write as _};
 

@@ -61,7 +61,7 @@ impl Front for Dispatcher {
 
 impl Dispatcher {
     pub(super) fn new(routes: &[Route], parts: &Parts, unrouted: Unrouted) -> Result<Self, BoxError> {
-        let paths = PathTable::of(routes)?;
+        let paths = super::route::path_table(routes)?;
         let build = |route: &Route| {
             route.endpoint(parts).map_err(|error| format!("the route {}: {error}", route.path()))
         };

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use pushonce::sender::Sender;
 
-use super::path::{Match, PathTable};
+use super::path::Match;
 use super::route::Route;
+use super::route::path_table;
 use super::settings::Settings;
 use crate::BoxError;
 
@@ -26,7 +27,7 @@ pub(crate) fn sender_by_name(name: &str, secret_from: Option<&str>) -> Result<Op
 /// `None` for Pub/Sub.
 pub(crate) fn sender_of_route(file: &Path, path: &str) -> Result<Option<NamedSender>, BoxError> {
     let Settings { routes } = Settings::read(Some(file), Route::default())?;
-    match PathTable::of(&routes)?.find(path) {
+    match path_table(&routes)?.find(path) {
         Match::Route(index) => named(&routes[index]),
         Match::Alias | Match::Unrouted => {
             Err(format!("{} has no route for the URL's path", file.display()).into())

@@ -6,7 +6,6 @@ use percent_encoding::percent_encode_byte;
 use unicode_normalization::UnicodeNormalization as _;
 
 use super::aliases::{fold, has_dot_segment, is_plain, readings};
-use super::route::Route;
 
 /// The router panics at 26.
 const MAX_PARAMETERS: usize = 16;
@@ -26,14 +25,8 @@ pub(super) struct PathTable {
 }
 
 impl PathTable {
-    pub(super) fn of(routes: &[Route]) -> Result<Self, String> {
-        let patterns =
-            routes.iter().enumerate().flat_map(|(index, route)| route.paths().map(move |path| (index, path)));
-        Self::new(&patterns.collect::<Vec<_>>())
-    }
-
     /// Each pattern has the index of its route.
-    fn new(patterns: &[(usize, &str)]) -> Result<Self, String> {
+    pub(super) fn new(patterns: &[(usize, &str)]) -> Result<Self, String> {
         let mut table = Self::default();
         for &(index, pattern) in patterns {
             let conflict = || format!("the path {pattern} conflicts with the pattern of another route");

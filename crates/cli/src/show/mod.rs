@@ -23,7 +23,7 @@ use crate::output::{line, refuse};
 use crate::rows::print_rows;
 use crate::scan::Scan;
 use crate::store::StoreArgs;
-use crate::target::{self, NO_REQUEST, Target, describe_unknown_consumer, first_recorded, is_request_id};
+use crate::target::{self, NO_REQUEST, Target, describe_unknown_consumer, is_request_id};
 use crate::{BoxError, Output};
 
 const MAX_SIMILAR: usize = 100;
@@ -99,10 +99,9 @@ impl Show {
 
     /// The page of a whole key or of a request's id.
     async fn read_named(&self, store: &Store) -> Result<Option<Page>, BoxError> {
-        let target = match Inbox::new(store).event(self.target.trim()).await? {
-            _ if self.entity => Some(Target::Key(entity_named(store, &self.target).await?)),
-            Some(event) => Some(Target::Event(Box::new(event))),
-            None => first_recorded(store, full_readings(&self.target)).await?.map(Target::Key),
+        let target = match self.entity {
+            true => Some(Target::Key(entity_named(store, &self.target).await?)),
+            false => Target::named(store, &self.target).await?,
         };
         let Some(target) = target else { return Ok(None) };
         Page::read(store, target, self.extras, Depth::Search).await

@@ -250,6 +250,12 @@ impl Parts {
     }
 }
 
+pub(super) fn path_table(routes: &[Route]) -> Result<path::PathTable, String> {
+    let patterns =
+        routes.iter().enumerate().flat_map(|(index, route)| route.paths().map(move |path| (index, path)));
+    path::PathTable::new(&patterns.collect::<Vec<_>>())
+}
+
 impl Route {
     pub(super) fn shares_consumer(&self) -> bool {
         self.shared_consumer

@@ -1,5 +1,6 @@
 //! The running messages and their open steps.
 
+mod error;
 mod execute;
 mod protocol;
 mod publish;

@@ -11,7 +11,7 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use pushonce::{Key, Lease, StepError};
+use pushonce::{Lease, StepError};
 use pushonce_core::__private::VALUE_LIMIT;
 use pushonce_core::lease::PermanentFailure;
 use pushonce_core::random;
@@ -20,19 +20,14 @@ use serde_json::json;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
+use super::error::{ErrorResponse, RUN_ENDED, reject, reject_failed, reject_late};
 use super::execute::{Report, execute};
 use super::run_protocol::{act_or_report, read_data};
 use super::signals::signal_without_run;
 use super::value::StepValue;
 use super::waiting::{reject_if_waiting, sleep, wait_for};
 use super::{OpenStep, Running, Runs, lock};
-use crate::BoxError;
 use crate::output::chain;
-
-const RUN_ENDED: &str = "this run has ended, so it has no more steps";
-
-/// Why a request of the service is rejected, as plain text.
-pub(super) type ErrorResponse = (StatusCode, String);
 
 impl Runs {
     pub(in crate::proxy) fn router(&self) -> Router {
@@ -211,36 +206,4 @@ async fn abort(
         None => {}
     }
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// Logs the error, because the service only knows that its handler fails.
-pub(super) fn reject_failed(run: &Running, name: &str, error: &BoxError) -> ErrorResponse {
-    if run.ended.is_cancelled() && !error.is::<StepError>() {
-        return reject_late(run.key(), Some(name));
-    }
-    tracing::warn!(parent: &run.span, step = name, error = chain(&**error), "a step failed");
-    let status = match error.downcast_ref() {
-        Some(StepError::Store { .. }) => StatusCode::SERVICE_UNAVAILABLE,
-        Some(StepError::TooLarge { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
-        Some(StepError::Unwritable { .. } | StepError::Failed { .. }) => {
-            return reject(StatusCode::CONFLICT, &chain(&**error));
-        }
-        _ => StatusCode::CONFLICT,
-    };
-    reject(status, &error.to_string())
-}
-
-pub(super) fn reject_late(key: Option<&Key>, step: Option<&str>) -> ErrorResponse {
-    tracing::error!(
-        event = "late-step",
-        key = key.map(ToString::to_string),
-        step,
-        "a step was rejected, because its run has ended: finish all steps before the response and the time limit, \
-         not in a background task"
-    );
-    reject(StatusCode::GONE, RUN_ENDED)
-}
-
-pub(super) fn reject(status: StatusCode, why: &str) -> ErrorResponse {
-    (status, format!("{why}\n"))
 }

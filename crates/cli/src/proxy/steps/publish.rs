@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::Running;
-use super::protocol::{ErrorResponse, reject};
+use super::error::{ErrorResponse, reject};
 use crate::output::chain;
 
 /// The topics of a route, by their names in `publish`.

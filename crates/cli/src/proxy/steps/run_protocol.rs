@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
-use super::protocol::{ErrorResponse, reject};
+use super::error::{ErrorResponse, reject};
 use super::publish::publish;
 use super::signals::signal_or_cancel;
 use super::waiting::{ask_for_retry, to_duration};

@@ -19,7 +19,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tracing::Instrument as _;
 
-use super::protocol::{ErrorResponse, reject, reject_failed, reject_late};
+use super::error::{ErrorResponse, reject, reject_failed, reject_late};
 use super::waiting::reject_if_waiting;
 use super::{Running, Runs, lock};
 use crate::change::cancel;

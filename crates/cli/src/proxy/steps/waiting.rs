@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tracing::Instrument as _;
 
-use super::protocol::{ErrorResponse, reject, reject_failed, reject_late};
+use super::error::{ErrorResponse, reject, reject_failed, reject_late};
 use super::{Running, lock};
 
 #[derive(Deserialize)]

@@ -13,12 +13,12 @@ use pushonce::{IntoKey as _, Key, Store};
 use serde_json::json;
 
 use crate::change::{cancel, erase, reset};
-use crate::key_text::{entity_named, full_readings, readings};
+use crate::key_text::{entity_named, first_recorded, full_readings, readings};
 use crate::output::{escape, line, render};
 use crate::rows::Limit;
 use crate::show::page::{Extras, Page};
 use crate::store::StoreArgs;
-use crate::target::{Target, describe_unknown_consumer, first_recorded, reject_lookalike};
+use crate::target::{Target, describe_unknown_consumer, reject_lookalike};
 use crate::{BoxError, Output, purge};
 
 /// Deprecated: use show, list, reset, cancel, erase and purge

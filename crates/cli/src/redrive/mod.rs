@@ -1,4 +1,6 @@
-//! The options and the loop of `pushonce redrive`.
+//! `pushonce redrive`.
+
+mod report;
 
 use std::io::{self, Write as _};
 use std::ops::ControlFlow;
@@ -10,14 +12,39 @@ use pushonce::Store;
 use pushonce::publish::Publisher;
 use pushonce::store::Page;
 use pushonce_submit::Tasks;
-use pushonce_submit::dead_letter::{DeadLetterState, DeadLetters, Source};
+use pushonce_submit::dead_letter::{DeadLetterEntry, DeadLetterState, DeadLetters, Source};
 
-use super::is_from_subscription;
-use super::redrive_report::{RedriveReport, is_fatal};
+use self::report::{RedriveReport, is_fatal};
 use crate::output::{escape, line, unless_closed};
 use crate::progress;
 use crate::store::{StoreArgs, retry};
 use crate::{BoxError, Output};
+
+/// Publishes dead letters to a topic again, each once
+///
+/// It is for messages that came through a dead-letter topic, which `replay` can't run. It first resets a rejected key,
+/// and skips messages that were redriven before. It stops at an error that would affect the rest too, such as a missing
+/// topic.
+#[derive(Debug, Args)]
+#[command(after_long_help = REDRIVE_HELP)]
+pub(crate) struct Redrive {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[command(flatten)]
+    options: Options,
+}
+
+const REDRIVE_HELP: &str = "\
+With --json it prints one object per line: id, outcome (published, before, would-publish, refused, failed), and if known
+message_id, topic, at, consumer, key, task, bytes, error.
+
+Exit codes: 0 success; 1 one was refused; 2 an error.";
+
+impl Redrive {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        Box::pin(self.options.run(&self.store, self.store.open()?)).await
+    }
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -52,7 +79,7 @@ struct Run {
 }
 
 impl Options {
-    pub(super) async fn run(&self, args: &StoreArgs, store: Store) -> Result<Output, BoxError> {
+    pub(crate) async fn run(&self, args: &StoreArgs, store: Store) -> Result<Output, BoxError> {
         let total = (!self.all).then_some(self.ids.len());
         let mut run = Run {
             letters: DeadLetters::new(store.clone()),
@@ -124,6 +151,12 @@ impl Run {
             _ => Ok(flow),
         }
     }
+}
+
+/// Whether the dead letter is from this subscription: `projects/p/subscriptions/s`, or `s`.
+pub(crate) fn is_from_subscription(entry: &DeadLetterEntry, name: &str) -> bool {
+    let full = entry.subscription.as_deref().unwrap_or_default();
+    full == name || full.rsplit('/').next() == Some(name)
 }
 
 /// A topic by its full name.

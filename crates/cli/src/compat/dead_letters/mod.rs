@@ -1,7 +1,5 @@
-//! `pushonce redrive`, and the hidden `dead-letters` commands of release 0.1.2, with their JSON and exit codes.
+//! `pushonce dead-letters`: the hidden commands of release 0.1.2, as adapters with their JSON and exit codes.
 
-mod redrive;
-mod redrive_report;
 mod show;
 
 use clap::{Args, Subcommand};
@@ -14,39 +12,14 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::change::discard::{discard, into_events};
-use crate::key_text::{display, full_readings};
+use crate::key_text::display;
 use crate::output::{escape, format_time, line, render};
+use crate::redrive::{self, is_from_subscription};
 use crate::rows::{Limit, Listed, Row, list};
 use crate::show::request::LetterReport;
 use crate::store::StoreArgs;
-use crate::target::{Target, first_recorded};
+use crate::target::Target;
 use crate::{BoxError, Output};
-
-/// Publishes dead letters to a topic again, each once
-///
-/// It is for messages that came through a dead-letter topic, which `replay` can't run. It first resets a rejected key,
-/// and skips messages that were redriven before. It stops at an error that would affect the rest too, such as a missing
-/// topic.
-#[derive(Debug, Args)]
-#[command(after_long_help = REDRIVE_HELP)]
-pub(crate) struct Redrive {
-    #[command(flatten)]
-    store: StoreArgs,
-    #[command(flatten)]
-    options: redrive::Options,
-}
-
-const REDRIVE_HELP: &str = "\
-With --json it prints one object per line: id, outcome (published, before, would-publish, refused, failed), and if known
-message_id, topic, at, consumer, key, task, bytes, error.
-
-Exit codes: 0 success; 1 one was refused; 2 an error.";
-
-impl Redrive {
-    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
-        Box::pin(self.options.run(&self.store, self.store.open()?)).await
-    }
-}
 
 /// Deprecated: use list, show, redrive and discard
 #[derive(Debug, Args)]
@@ -168,10 +141,7 @@ impl Row for LetterRow {
 async fn discard_all(store: &Store, texts: &[String], json: bool) -> Result<Output, BoxError> {
     let (inbox, mut results) = (Inbox::new(store), Vec::new());
     for text in texts {
-        let target = match inbox.event(text).await? {
-            Some(event) => Some(Target::Event(Box::new(event))),
-            None => first_recorded(store, full_readings(text)).await?.map(Target::Key),
-        };
+        let target = Target::named(store, text).await?;
         let missing = json!({ "id": text, "discarded": false, "state": null });
         results.extend(target.is_none().then(|| (missing.clone(), unknown(text))));
         for event in into_events(store, Vec::from_iter(target)).await? {
@@ -228,12 +198,6 @@ impl List {
         self.state.as_ref().is_none_or(|state| *state == entry.state.to_string())
             && self.subscription.as_ref().is_none_or(|name| is_from_subscription(entry, name))
     }
-}
-
-/// Whether the dead letter is from this subscription: `projects/p/subscriptions/s`, or `s`.
-fn is_from_subscription(entry: &DeadLetterEntry, name: &str) -> bool {
-    let full = entry.subscription.as_deref().unwrap_or_default();
-    full == name || full.rsplit('/').next() == Some(name)
 }
 
 fn unknown(id: &str) -> String {
