@@ -21,6 +21,7 @@
 #![warn(clippy::disallowed_methods)]
 
 mod client;
+mod commit_traits;
 mod compat;
 mod config;
 mod connection;

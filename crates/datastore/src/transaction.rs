@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::client::on_version;
+use super::commit_traits::commit_traits;
 use super::{Datastore, entity, pb};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{CommitError, Lease, StepError, WorkError};
@@ -38,77 +39,11 @@ impl Commits<pb::CommitRequest> for Datastore {
     }
 }
 
-/// Adds `lease.commit(request)`, which commits a handler's mutations together with its key, and
-/// `lease.run_step_in_transaction(..)`, which does the same for one step. Both send the request through the store's client.
-pub trait CommitExt {
-    /// Adds the completion of the key to the request, and commits it. The side effects in it and their record are
-    /// committed together, or not at all.
-    ///
-    /// **It ends the work.** No step or sleep can follow it, and an error after it is not retried. If more follows, use
-    /// [`run_step_in_transaction`](Self::run_step_in_transaction). It doesn't work under `mutex` or `at_most_once`.
-    ///
+commit_traits! {
+    Datastore,
+    pb::CommitRequest,
     /// The request must be `TRANSACTIONAL`, and for the store's project and database. If the commit fails, roll back a
     /// transaction that you began, or its locks stay until it expires.
-    ///
-    /// # Errors
-    /// [`CommitError`]: return it, or any error.
-    fn commit(&self, request: pb::CommitRequest) -> impl Future<Output = Result<(), CommitError>> + Send;
-
-    /// Like [`Lease::run_step`], for a step that writes to the store's database. `work` returns its commit request and the
-    /// step's value. Both are committed together, so a crash never repeats the side effect in the database.
-    ///
-    /// # Errors
-    /// As [`Lease::run_step`]. Return it, and don't repeat the work.
-    #[doc(alias("commit_step", "outbox"))]
-    fn run_step_in_transaction<T, E, W>(
-        &self,
-        name: impl Into<String> + Send,
-        work: impl FnOnce(String) -> W + Send,
-    ) -> impl Future<Output = Result<T, StepError>> + Send
-    where
-        T: Serialize + DeserializeOwned + Send + Sync,
-        E: WorkError,
-        W: Future<Output = Result<(pb::CommitRequest, T), E>> + Send,
-    {
-        let name = name.into();
-        #[expect(deprecated, reason = "implementers have only that")]
-        let step = self.commit_step(name.clone(), async |id| work(id).await.map_err(E::into_boxed));
-        step.map_err(|error| StepError::typed(name, error))
-    }
-
-    /// [`run_step_in_transaction`](Self::run_step_in_transaction) with a boxed error.
-    #[doc(hidden)]
-    #[deprecated(
-        note = "use `run_step_in_transaction`, whose error `?` also converts into `anyhow::Error` and your own type"
-    )]
-    fn commit_step<T, E, W>(
-        &self,
-        name: impl Into<String> + Send,
-        work: impl FnOnce(String) -> W + Send,
-    ) -> impl Future<Output = Result<T, BoxError>> + Send
-    where
-        T: Serialize + DeserializeOwned + Send + Sync,
-        E: Into<BoxError>,
-        W: Future<Output = Result<(pb::CommitRequest, T), E>> + Send;
-}
-
-impl CommitExt for Lease {
-    async fn commit(&self, request: pb::CommitRequest) -> Result<(), CommitError> {
-        self.commit_to::<Datastore, _>(request).await
-    }
-
-    async fn commit_step<T, E, W>(
-        &self,
-        name: impl Into<String> + Send,
-        work: impl FnOnce(String) -> W + Send,
-    ) -> Result<T, BoxError>
-    where
-        T: Serialize + DeserializeOwned + Send + Sync,
-        E: Into<BoxError>,
-        W: Future<Output = Result<(pb::CommitRequest, T), E>> + Send,
-    {
-        self.commit_step_to::<Datastore, _, _, _, _>(name, work).await
-    }
 }
 
 impl Datastore {
@@ -133,40 +68,5 @@ impl Datastore {
         let update = Operation::Update(self.space.entity(key, next)?);
         request.mutations.push(on_version(entity::base(seen)?, update));
         Ok(())
-    }
-}
-
-/// Adds `lease.try_commit_step(..)`.
-#[doc(hidden)]
-pub trait TryCommitExt {
-    /// [`CommitExt::commit_step`] for work that fails with the handler's own error type, as in [`Lease::try_step`].
-    ///
-    /// # Errors
-    /// The error of `work`, unchanged, or a converted [`StepError`].
-    #[doc(hidden)]
-    #[deprecated(note = "use `CommitExt::run_step_in_transaction`")]
-    fn try_commit_step<T, E, W>(
-        &self,
-        name: impl Into<String> + Send,
-        work: impl FnOnce(String) -> W + Send,
-    ) -> impl Future<Output = Result<T, E>> + Send
-    where
-        T: Serialize + DeserializeOwned + Send + Sync,
-        E: From<StepError>,
-        W: Future<Output = Result<(pb::CommitRequest, T), E>> + Send;
-}
-
-impl TryCommitExt for Lease {
-    async fn try_commit_step<T, E, W>(
-        &self,
-        name: impl Into<String> + Send,
-        work: impl FnOnce(String) -> W + Send,
-    ) -> Result<T, E>
-    where
-        T: Serialize + DeserializeOwned + Send + Sync,
-        E: From<StepError>,
-        W: Future<Output = Result<(pb::CommitRequest, T), E>> + Send,
-    {
-        self.try_commit_step_to::<Datastore, _, _, _, _>(name, work).await
     }
 }
