@@ -14,10 +14,12 @@ MERMAID := target/tools/mermaid-$(MERMAID_VERSION).js
 # Where functional/tool installs what is missing.
 export PATH := $(CURDIR)/target/tools/bin:$(PATH)
 
-.PHONY: help quick test test-long packages test-packages test-install pass-through side-by-side api features functional fuzz fuzz-short soak simulate model faults storm storm-short storm-submissions trips bench instructions mutants compare compare-steps overload recover week pictures book demo console terraform lint deps msrv deny image manifests clean
+.PHONY: help demo quick test functional lint book test-long test-packages test-install side-by-side api crates deps instructions terraform image storm fuzz soak mutants benchmarks console packages pictures clean
+
+LIST = @awk -F ':.*\#\# ' '/^\#\#@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*\#\# / { printf "  make %-14s %s\n", $$1, $$2 }'
 
 help:
-	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
+	$(LIST) Makefile
 
 # One feature set for all tests, so that everything is compiled once.
 TESTS := $(CARGO) test --workspace --all-features
@@ -46,10 +48,10 @@ test: ## installs what is missing, runs the tests with their servers, and prints
 	export PUSHONCE_TEST_REPORT=$(REPORT) PUSHONCE_BIND=127.0.0.1 $(SCRATCH); status=0; \
 	functional/with-servers functional/suite || status=$$?; functional/summary || status=1; exit $$status
 
-functional: ## runs the tests with servers whose names contain TEST: make functional TEST=name
-	functional/with-servers $(TESTS) --test stores --test services -- $(if $(PUSHONCE_TEST_LONG),,--skip=::the_newest_) $(TEST)
+functional: ## runs the functional tests whose names contain TEST, with their servers: make functional TEST=name
+	functional/with-servers $(TESTS) --test stores --test services --test proofs -- --nocapture $(if $(PUSHONCE_TEST_LONG),,--skip=::the_newest_) $(TEST)
 
-lint: ## checks format, lock files, clippy, rustdoc, scripts and workflows; a warning is a failure
+lint: ## checks format, lock files, clippy, rustdoc, scripts, workflows and manifests; a warning is a failure
 	$(CARGO) fmt --all --check
 	for own in fuzz steps; do \
 		$(CARGO) fmt --check --manifest-path functional/$$own/Cargo.toml || exit 1; \
@@ -60,6 +62,7 @@ lint: ## checks format, lock files, clippy, rustdoc, scripts and workflows; a wa
 	$(CARGO) clippy --workspace --bench compare --bench overload --bench by_hand --test side_by_side --test projects --all-features -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --all-features
 	.ci/lint-scripts
+	functional/image/lint
 
 # With the whole tree, so that each link of a page works.
 book: $(MDBOOK) $(MERMAID) ## builds the docs as a site with search: target/book/site/index.html
@@ -90,6 +93,7 @@ test-install: ## builds and runs the quick start and the service of `pushonce ne
 	functional/install/check
 
 side-by-side: ## runs each release and this build on one store
+	functional/compat/side-by-side 20d8865
 	functional/compat/side-by-side 49ea012
 	functional/compat/side-by-side bbd02d8
 	functional/compat/side-by-side 0473ef0
@@ -97,22 +101,18 @@ side-by-side: ## runs each release and this build on one store
 api: ## checks that the public Rust API has lost nothing
 	functional/compat/rust-api
 
-features: ## compiles each feature of each crate by itself
+crates: ## compiles each crate with the Rust version that it declares, and each feature by itself
+	.ci/check_crates.py msrv
 	.ci/check_crates.py features
 
-msrv: ## compiles each crate with the Rust version that it declares
-	.ci/check_crates.py msrv
-
-deps: ## checks that the default build has no driver and SQLite no TLS, and that the demo stays small
+# `cargo deny check advisories` needs the network, so it is not part of this.
+deps: ## checks licences and bans, that the default build has no driver and SQLite no TLS, and that the demo stays small
 	@count() { $(CARGO) tree --package pushonce --prefix none --format '{p}' "$$@" | awk '{ print $$1 }' | sort -u; }; \
 	none() { if grep -xE "$$1"; then echo "these crates don't belong in $$2" >&2; exit 1; fi; }; \
 	count --edges normal,build | none '$(DRIVERS)' "the default build" || exit 1; \
 	count --edges normal,build --features sqlite | none '$(TLS)' "a build with SQLite" || exit 1; \
 	crates=$$(count --edges normal,build,dev | wc -l); \
 	echo "the demo has $$crates crates (at most $(DEMO_CRATES))"; ((crates <= $(DEMO_CRATES)))
-
-# `cargo deny check advisories` needs the network, so it is not part of this.
-deny: ## checks bans, licences and sources
 	deny=$$(functional/tool cargo-deny) && "$$deny" check --hide-inclusion-graph bans licenses sources
 
 instructions: ## counts the instructions that the layer adds to a message, and fails above a limit
@@ -134,41 +134,19 @@ image: ## builds the images, runs them, checks them, and prints their size and s
 	$(MAKE) packages
 	functional/image/clients
 
-manifests: ## lints the Dockerfile, cloudbuild.yaml and functional/compose.yaml
-	functional/image/lint
-
 ##@ Search for bugs
 
-simulate: ## runs the seeded simulation and the ledger test only
-	PUSHONCE_TEST_LONG=1 $(TESTS) --test proofs -- --nocapture simulation:: ledger::
-
-model: ## checks the model of the protocol in every order, and prints the counterexample of each planted fault
-	$(TESTS) --test proofs -- --nocapture --test-threads=1 model::
-
-# WRITE=1 updates functional/tests/stores/faults/matrix/faults.md.
-faults: ## makes each fault at each call of each step on each store, and prints the fault matrix
-	PUSHONCE_FAULTS_WRITE=$(WRITE) RUST_TEST_THREADS=$${RUST_TEST_THREADS:-9} $(TESTS) --test stores -- --nocapture faults::matrix::
-
 # PUSHONCE_STORM_MESSAGES sets the number of messages, and PUSHONCE_STORM_ON the stores. PUSHONCE_STORM_SEED repeats the
-# kills and stops of an earlier run.
-storm: ## kills and stops four processes behind the Pub/Sub emulator while 10,000 messages come, on each store
+# kills and stops of an earlier run. PUSHONCE_ROUNDS sets how often each step of a submission is killed.
+storm: ## kills four processes behind the Pub/Sub emulator while 10,000 messages come, and then submissions, on each store
 	PUSHONCE_STORM_MESSAGES=$${PUSHONCE_STORM_MESSAGES:-10000} \
 	PUSHONCE_STORM_ON="$${PUSHONCE_STORM_ON:-datastore-emulator firestore-emulator redis postgres s3 transaction firestore-commit}" \
 	functional/with-servers timeout 3600 $(TESTS) --test services -- --nocapture storm::
-
-storm-short: ## the same with 2,000 messages on Datastore; part of make test
-	functional/with-servers timeout 1200 $(TESTS) --test services -- --nocapture storm::
-
-# PUSHONCE_ROUNDS sets the number of rounds. `make test` runs 3.
-storm-submissions: ## kills submissions and workers at each step, 200 rounds for each step and store, and prints a table
 	PUSHONCE_ROUNDS=$${PUSHONCE_ROUNDS:-200} functional/with-servers $(TESTS) --test services -- --nocapture submit_crashes::
 
 # PUSHONCE_FUZZ_SECONDS sets the time for each target. `make test` tries random changes of the seeds instead.
 fuzz: ## fuzzes each target with libFuzzer, 10 minutes each
 	functional/fuzz/run $${PUSHONCE_FUZZ_SECONDS:-600}
-
-fuzz-short: ## the same, 10 seconds each
-	functional/fuzz/run $${PUSHONCE_FUZZ_SECONDS:-10}
 
 # PUSHONCE_SOAK_SECONDS sets the time. SQLite's file is in /dev/shm if possible, because a disk would limit the load.
 soak: ## loads SQLite and Redis for 30 minutes, checks that memory and open files stay flat, and plots them
@@ -183,53 +161,12 @@ mutants: $(CARGO_MUTANTS) ## breaks the core in one place at a time, which the t
 $(CURDIR)/target/tools/bin/cargo-mutants:
 	$(CARGO) install cargo-mutants --locked --root $(CURDIR)/target/tools
 
-##@ Measure
-
-# Takes a quarter of an hour when everything is built. The servers sync to the disk of TMPDIR. PUSHONCE_SCALE=0.01 only
-# checks that it runs, and 2 doubles the turns. PARTS="latency features throughput postgres" selects parts.
-compare: target/compare/venv/.made ## runs pushonce beside what people use today, and writes docs/benchmarks.md
-	$(CARGO) build --release --package pushonce-cli
-	$(CARGO) bench --package functional --bench compare --no-run
-	functional/with-servers $(CARGO) bench --package functional --bench compare -- $(PARTS)
-
-target/compare/venv/.made: functional/benches/compare/peer/requirements.txt
-	rm -rf target/compare/venv
-	python3 -m venv target/compare/venv
-	target/compare/venv/bin/pip install --quiet --disable-pip-version-check --requirement $<
-	touch $@
-
-compare-steps: ## runs steps, sleeps and signals beside DBOS, and writes the benchmark pages
-	$(CARGO) build --release --package pushonce-cli
-	$(CARGO) build --locked --release --manifest-path functional/steps/Cargo.toml --target-dir target/steps
-	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers target/steps/release/steps
-
-# The servers' data is in /dev/shm if possible, because the time of a disk would hide all other times.
-bench: ## runs the benchmarks, with the servers
-	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers $(CARGO) bench --package functional
-
-trips: ## counts the round trips to each store on the wire, and fails above the target
-	functional/with-servers $(TESTS) --test stores -- --nocapture --test-threads=1 every_store_meets_its_target
-
-# Takes six minutes when everything is built. PARTS="stall capacity loopback" selects parts, and
-# BASELINE=COMMIT also runs that commit.
-overload: ## stalls and throttles each store under load, fails below a target, and writes docs/more-benchmarks.md
-	$(CARGO) bench --package functional --bench overload --no-run
-	baseline=$(if $(BASELINE),$$(functional/benches/overload/build-baseline $(BASELINE))) && \
-	PUSHONCE_BASELINE=$$baseline $(SCRATCH) functional/with-servers $(CARGO) bench --package functional --bench overload -- $(PARTS)
-
-pass-through: ## compares the proxy's pass-through with nginx, and measures its memory
-	$(CARGO) build --release --package pushonce-cli
-	functional/benches/pass_through/run
-
-# Takes about 22 minutes, because the Python package holds a key for 15 and the next redelivery comes later.
-recover: target/compare/venv/.made ## compares pushonce with others after crashes and faults, and writes docs/more-benchmarks.md
-	PUSHONCE_RECOVER=long functional/with-servers $(TESTS) --test services -- --nocapture recover::
-
-# Takes a quarter of an hour, and needs 20 GB of free disk.
-week: ## measures PostgreSQL and SQLite among ten million keys, on the disk of TMPDIR
-	functional/with-servers $(CARGO) bench --package functional --bench stores -- --week
-
 ##@ Other
+
+benchmarks: ## lists the benchmarks
+	$(LIST) functional/benches/benchmarks.mk
+
+include functional/benches/benchmarks.mk
 
 console: ## opens the console on a sample shop, whose failures can be replayed
 	$(CARGO) run --package pushonce-cli -- console --demo | while IFS= read -r line; do echo "$$line"; \

@@ -13,7 +13,7 @@
 #   docker compose -f functional/compose.yaml --profile orders up --build --wait orders
 #   docker compose -f functional/compose.yaml exec network curl -i 127.0.0.1:8080/ -d '{"message":{"messageId":"1","data":"e30="}}'
 #
-# Checked by `make manifests` against the schema; no engine has run it where this is tested. `version` is for
+# Checked by `make lint` against the schema; no engine has run it where this is tested. `version` is for
 # docker-compose 1.29; newer ones say that they ignore it.
 
 version: "2.4"

@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-long, test-packages, test-install, side-by-side, features, msrv, fuzz-short]
+        target: [test-long, test-packages, test-install, side-by-side, crates, fuzz]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -27,6 +27,8 @@ jobs:
           fetch-depth: 0 # The compatibility checks read earlier releases.
       - uses: ./.github/actions/setup
       - run: make ${{ matrix.target }}
+        env:
+          PUSHONCE_FUZZ_SECONDS: 10
 
   image:
     runs-on: ubuntu-24.04

@@ -1,4 +1,4 @@
-//! Each crate declares the Rust version that its default features need. `make msrv` builds with those compilers.
+//! Each crate declares the Rust version that its default features need. `make crates` builds with those compilers.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,0 +1,44 @@
+# The benchmarks. The Makefile includes this file, and `make benchmarks` lists it.
+
+.PHONY: compare compare-steps bench overload pass-through recover week
+
+# Takes a quarter of an hour when everything is built. The servers sync to the disk of TMPDIR. PUSHONCE_SCALE=0.01 only
+# checks that it runs, and 2 doubles the turns. PARTS="latency features throughput postgres" selects parts.
+compare: target/compare/venv/.made ## runs pushonce beside what people use today, and writes docs/benchmarks.md
+	$(CARGO) build --release --package pushonce-cli
+	$(CARGO) bench --package functional --bench compare --no-run
+	functional/with-servers $(CARGO) bench --package functional --bench compare -- $(PARTS)
+
+target/compare/venv/.made: functional/benches/compare/peer/requirements.txt
+	rm -rf target/compare/venv
+	python3 -m venv target/compare/venv
+	target/compare/venv/bin/pip install --quiet --disable-pip-version-check --requirement $<
+	touch $@
+
+compare-steps: ## runs steps, sleeps and signals beside DBOS, and writes the benchmark pages
+	$(CARGO) build --release --package pushonce-cli
+	$(CARGO) build --locked --release --manifest-path functional/steps/Cargo.toml --target-dir target/steps
+	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers target/steps/release/steps
+
+# The servers' data is in /dev/shm if possible, because the time of a disk would hide all other times.
+bench: ## runs the benchmarks, with the servers
+	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers $(CARGO) bench --package functional
+
+# Takes six minutes when everything is built. PARTS="stall capacity loopback" selects parts, and
+# BASELINE=COMMIT also runs that commit.
+overload: ## stalls and throttles each store under load, fails below a target, and writes docs/more-benchmarks.md
+	$(CARGO) bench --package functional --bench overload --no-run
+	baseline=$(if $(BASELINE),$$(functional/benches/overload/build-baseline $(BASELINE))) && \
+	PUSHONCE_BASELINE=$$baseline $(SCRATCH) functional/with-servers $(CARGO) bench --package functional --bench overload -- $(PARTS)
+
+pass-through: ## compares the proxy's pass-through with nginx, and measures its memory
+	$(CARGO) build --release --package pushonce-cli
+	functional/benches/pass_through/run
+
+# Takes about 22 minutes, because the Python package holds a key for 15 and the next redelivery comes later.
+recover: target/compare/venv/.made ## compares pushonce with others after crashes and faults, and writes docs/more-benchmarks.md
+	PUSHONCE_RECOVER=long functional/with-servers $(TESTS) --test services -- --nocapture recover::
+
+# Takes a quarter of an hour, and needs 20 GB of free disk.
+week: ## measures PostgreSQL and SQLite among ten million keys, on the disk of TMPDIR
+	functional/with-servers $(CARGO) bench --package functional --bench stores -- --week
