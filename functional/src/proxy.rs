@@ -59,6 +59,8 @@ struct Wire {
     speech: Speech,
     trips: AtomicUsize,
     connections: AtomicUsize,
+    /// The marker to count in responses, and its count.
+    counted: Mutex<Option<(String, usize)>>,
     fault: Mutex<Option<(Fault, String)>>,
     way: watch::Sender<Way>,
     go_on: Notify,
@@ -78,6 +80,7 @@ impl Proxy {
             speech,
             trips: AtomicUsize::new(0),
             connections: AtomicUsize::new(0),
+            counted: Mutex::new(None),
             fault: Mutex::new(None),
             way: watch::Sender::new(Way::Open),
             go_on: Notify::new(),
@@ -102,6 +105,17 @@ impl Proxy {
     /// How many connections clients have opened.
     pub fn connections(&self) -> usize {
         self.wire.connections.load(Ordering::SeqCst)
+    }
+
+    /// Starts to count this marker in responses. Exact only for [`Speech::Streams`], whose frames are read whole.
+    pub fn count_in_answers(&self, marker: impl Into<String>) {
+        *self.wire.counted.lock().unwrap_or_else(PoisonError::into_inner) = Some((marker.into(), 0));
+    }
+
+    /// How often responses had that marker since the last call.
+    pub fn take_counted(&self) -> usize {
+        let mut counted = self.wire.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        counted.as_mut().map_or(0, |(_, count)| std::mem::take(count))
     }
 
     /// Drops the connection of the next request with this marker before the server gets it.
@@ -284,6 +298,9 @@ async fn answers(
     loop {
         let piece = Piece::read(&mut from, wire.speech).await?;
         connection.asked.store(false, Ordering::SeqCst);
+        if let Some((marker, count)) = &mut *wire.counted.lock().unwrap_or_else(PoisonError::into_inner) {
+            *count += piece.bytes.windows(marker.len()).filter(|some| *some == marker.as_bytes()).count();
+        }
         let begins = wire.speech == Speech::Turns || piece.kind == HEADERS;
         if begins && piece.stream == connection.doomed.load(Ordering::SeqCst) {
             if !connection.kept.swap(false, Ordering::SeqCst) {

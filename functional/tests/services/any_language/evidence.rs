@@ -3,25 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use axum::Router;
 use axum::response::{IntoResponse as _, Redirect};
 use bytes::Bytes;
-use functional::client;
-use functional::site::Site;
 use http::Request;
+use serde_json::json;
 
-use super::replay::call_step;
-use super::{LIMIT, PASS_THROUGH, Pair, get, header, outcome, request, status};
-use crate::command::fixture::Asked;
-
-fn order(body: &str) -> Request<Bytes> {
-    request("POST", "/", &[], body)
-}
-
-async fn report(run: &Request<Bytes>, body: &str) {
-    let url: http::Uri = header(run, "pushonce-steps").parse().unwrap();
-    let sent = client::send(client::local(url.port_u16().unwrap()), request("POST", url.path(), &[], body));
-    assert_eq!(sent.await.unwrap().status(), 204);
-}
+use super::{ORDERS, PASS_THROUGH, Pair, call, call_steps, get, header, outcome, post, request, status};
+use crate::command::fixture::{Asked, assert_fields};
 
 /// Its mail step fails until it is fixed, and it returns 200 in any case.
 async fn shop(asked: &Asked, options: &str, reported: Option<&'static str>) -> (Pair, Arc<AtomicBool>) {
@@ -30,33 +19,28 @@ async fn shop(asked: &Asked, options: &str, reported: Option<&'static str>) -> (
     let service = move |run: Request<Bytes>| {
         let is_fixed = fixed.load(Ordering::SeqCst);
         async move {
-            assert_eq!(call_step(&run, "POST", "mail", "").await, 201);
+            assert_eq!(call(&run, "POST", "mail", "").await, Some(201));
             let (method, body) = if is_fixed { ("PUT", "1") } else { ("DELETE", "no such template") };
-            assert_eq!(call_step(&run, method, "mail", body).await, 204);
+            assert_eq!(call(&run, method, "mail", body).await, Some(204));
             if let Some(body) = reported {
-                report(&run, body).await;
+                assert_eq!(call_steps(&run, "POST", "", body).await.unwrap().0, 204);
             }
             status(200)
         }
     };
     let routes = format!("[[route]]\nconsumer = 'orders'\nkey = '/id'\n{options}");
-    let variables = [("PUSHONCE_ROUTES", &*routes), ("PUSHONCE_STORE", &asked.variables[0].1)];
-    (Pair::start(&variables, service).await, is_fixed)
+    (Pair::start(&asked.env(&[("PUSHONCE_ROUTES", &routes)]), service).await, is_fixed)
 }
 
 #[tokio::test]
 async fn only_a_replay_that_names_an_incomplete_run_finishes_it() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let (pair, is_fixed) = shop(&asked, "allow-replay = true", None).await;
-    assert_eq!(outcome(&pair.send(order(r#"{"id":"po-1"}"#)).await), (200, "ran"));
+    assert_eq!(outcome(&pair.send(post("/", &json!({ "id": "po-1" }))).await), (200, "ran"));
     let listed = &asked.lines(&["failures"]).await[0];
-    assert_eq!(
-        [&listed["kind"], &listed["step"], &listed["pattern"]],
-        ["incomplete", "mail", "no such template"]
-    );
+    assert_fields(listed, &json!({ "kind": "incomplete", "step": "mail", "pattern": "no such template" }));
     is_fixed.store(true, Ordering::SeqCst);
-    let url = pair.proxy.url("");
+    let url = pair.url();
     let all = asked.run(&["replay", "--all", "--url", &url, "--json"]).await;
     assert!(all.code == 0 && all.out.is_empty() && all.err.contains("1 more are incomplete"), "{}", all.err);
     assert_eq!(asked.lines(&["replay", "orders:po-1", "--url", &url]).await[0]["outcome"], "succeeded");
@@ -65,19 +49,15 @@ async fn only_a_replay_that_names_an_incomplete_run_finishes_it() {
 
 #[tokio::test]
 async fn what_the_service_reports_decides_with_and_without_a_key() {
-    let site = Site::sqlite().await;
-    for (index, (options, reported, expected)) in [
-        ("strict = true", None, 500),
-        ("strict = true", Some(r#"{"step":"mail","accepted":true}"#), 200),
-        ("", Some(r#"{"error":"KeyError"}"#), 500),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        let (pair, _) =
-            shop(&Asked::of(&site), &format!("allow-unguarded = true\n{options}"), reported).await;
-        for body in [format!(r#"{{"id":{index}}}"#), "{}".to_owned()] {
-            assert_eq!(pair.send(order(&body)).await.status(), expected, "{options} {reported:?} {body}");
+    let asked = Asked::sqlite().await;
+    for (id, options, reported, expected) in [
+        (0, "strict = true", None, 500),
+        (1, "strict = true", Some(r#"{"step":"mail","accepted":true}"#), 200),
+        (2, "", Some(r#"{"error":"KeyError"}"#), 500),
+    ] {
+        let (pair, _) = shop(&asked, &format!("allow-unguarded = true\n{options}"), reported).await;
+        for body in [json!({ "id": id }), json!({})] {
+            assert_eq!(pair.send(post("/", &body)).await.status(), expected, "{options} {reported:?} {body}");
         }
     }
 }
@@ -85,7 +65,7 @@ async fn what_the_service_reports_decides_with_and_without_a_key() {
 #[tokio::test]
 async fn a_cloud_event_gets_the_headers_as_extensions_and_a_late_step_is_logged_with_its_key() {
     let routes = ("PUSHONCE_ROUTES", "[[route]]\nconsumer = 'orders'\nkey = '/id'");
-    let pair = Pair::start(&[routes], async |_| status(200)).await;
+    let pair = Pair::responding(200, &[routes]).await;
     let event = [
         ("ce-id", "1"),
         ("ce-source", "s"),
@@ -97,27 +77,17 @@ async fn a_cloud_event_gets_the_headers_as_extensions_and_a_late_step_is_logged_
     let run = &pair.seen()[0];
     assert_eq!(header(run, "ce-pushonceeffectid"), header(run, "pushonce-effect-id"));
     assert!(!run.headers().contains_key("ce-pushoncereplay"));
-    assert_eq!(call_step(run, "POST", "mail", "").await, 410);
-    pair.proxy.process.await_log(LIMIT, "late-step").await;
-    assert!(
-        pair.proxy
-            .process
-            .log()
-            .lines()
-            .any(|line| line.contains("late-step") && line.contains("orders:po-1"))
-    );
+    assert_eq!(call(run, "POST", "mail", "").await, Some(410));
+    pair.await_log("late-step").await;
+    let log = pair.proxy.process.log();
+    assert!(log.lines().any(|line| line.contains("late-step") && line.contains("orders:po-1")), "{log}");
 }
 
 #[tokio::test]
 async fn only_a_redirect_to_the_services_own_port_is_made_relative() {
-    let listener = tokio::net::TcpListener::bind(client::local(0)).await.unwrap();
-    let port = listener.local_addr().unwrap().port();
     let redirect = async |uri: http::Uri| Redirect::temporary(uri.query().unwrap_or("/")).into_response();
-    let service =
-        tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(redirect)).await });
-    let to = format!("http://127.0.0.1:{port}");
-    let variables = [super::ORDERS, PASS_THROUGH, ("PUSHONCE_TO", &*to)];
-    let pair = Pair::with_router(&variables, axum::Router::new()).await;
+    let pair = Pair::with_router(&[ORDERS, PASS_THROUGH], Router::new().fallback(redirect)).await;
+    let port = pair.service.address.port();
     for (target, expected) in [
         (format!("http://localhost:{port}/account?a=1"), Some("/account?a=1")),
         (format!("https://127.0.0.1:{port}//example.com"), Some("/example.com")),
@@ -127,5 +97,4 @@ async fn only_a_redirect_to_the_services_own_port_is_made_relative() {
         let response = pair.send(get(&format!("/login?{target}"))).await;
         assert_eq!(response.headers()["location"], expected.unwrap_or(&target));
     }
-    service.abort();
 }

@@ -7,13 +7,11 @@ use std::time::Duration;
 use functional::client;
 use functional::process::{Instance, Process, free_port, plain};
 use functional::supplier::{Effect, Supplier};
-use http::Request;
 use pushonce_testing::Push;
 use serde_json::json;
 
-use super::{outcome, send};
+use super::{LIMIT, outcome, push_to, send, start_proxy};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// Short, so that a crashed message soon runs again.
 const LEASE: &str = "lease = '2s'\n";
 
@@ -52,7 +50,7 @@ impl Example {
     /// Delivers the order until it is acked, as Pub/Sub does.
     async fn deliver(&self, order: &Push) {
         let acked = async {
-            while !send(&self.proxy, request(order)).await.status().is_success() {
+            while !send(&self.proxy, push_to("/orders", order)).await.status().is_success() {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         };
@@ -64,7 +62,7 @@ impl Example {
         let before = self.vendor.effects().len();
         self.vendor.answer(200, 1);
         self.vendor.hold();
-        let push = client::send_in_background(client::local(self.proxy.port), request(order));
+        let push = client::send_in_background(client::local(self.proxy.port), push_to("/orders", order));
         self.vendor.await_effects(LIMIT, |effects| effects.len() == before + 2).await;
         push
     }
@@ -87,18 +85,11 @@ fn service(language: &str, interpreter: &Path, vendor: &Supplier, port: u16) -> 
 async fn proxy(language: &str, port: u16, store: &str) -> Instance {
     let routes = std::fs::read_to_string(folder(language).join("routes.toml")).unwrap() + LEASE;
     let to = format!("http://127.0.0.1:{port}");
-    let variables = [("PUSHONCE_TO", &*to), ("PUSHONCE_STORE", store), ("PUSHONCE_ROUTES", &routes)];
-    Instance::start("pushonce proxy", "the proxy", &variables).await
+    start_proxy(&to, &[("PUSHONCE_STORE", store), ("PUSHONCE_ROUTES", &routes)]).await
 }
 
 fn order(id: &str) -> Push {
     Push::json(&json!({ "id": id, "cents": 1999 }))
-}
-
-fn request(order: &Push) -> Request<bytes::Bytes> {
-    let mut request = order.request();
-    *request.uri_mut() = "/orders".parse().unwrap();
-    request
 }
 
 /// How often the vendor was asked for this, and for how many different effects.
@@ -116,7 +107,7 @@ async fn charges_and_mails_once(language: &'static str) {
     let mut example = Example::start(language).await;
     for push in [order("po-1"), order("po-1")] {
         example.deliver(&push).await;
-        assert_eq!(outcome(&send(&example.proxy, request(&push)).await), (204, "duplicate"));
+        assert_eq!(outcome(&send(&example.proxy, push_to("/orders", &push)).await), (204, "duplicate"));
     }
 
     // A request that the vendor holds ends with the service.

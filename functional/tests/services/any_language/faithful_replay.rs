@@ -2,13 +2,12 @@
 
 use axum::response::Response;
 use bytes::Bytes;
-use functional::site::Site;
 use http::Request;
 use pushonce_testing::own::hmac::signed;
 use serde_json::{Value, json};
 
 use super::{Pair, header, outcome, request, status};
-use crate::command::fixture::Asked;
+use crate::command::fixture::{Asked, assert_fields};
 
 const ORDERS: &str = "[[route]]\npath = '/orders'\nconsumer = 'orders'\nkey = '/id'\nkeep-requests = true";
 const ORDER: &str = r#"{"id":"po-1"}"#;
@@ -18,18 +17,16 @@ async fn fail_unless_replayed(run: Request<Bytes>) -> Response {
 }
 
 async fn start(asked: &Asked, routes: &str, more: &[(&str, &str)]) -> Pair {
-    let variables = [("PUSHONCE_ROUTES", routes), ("PUSHONCE_STORE", &asked.variables[0].1)];
-    Pair::start(&[&variables, more].concat(), fail_unless_replayed).await
+    Pair::start(&asked.env(&[&[("PUSHONCE_ROUTES", routes)], more].concat()), fail_unless_replayed).await
 }
 
 async fn replay(asked: &Asked, pair: &Pair, more: &[&str]) -> Vec<Value> {
-    asked.lines(&[&["replay", "--all", "--url", &pair.proxy.url("")], more].concat()).await
+    asked.replay(&pair.url(), &[&["--all"], more].concat()).await
 }
 
 #[tokio::test]
 async fn omitted_fields_are_named_and_the_operator_can_supply_them() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let routes = format!("{ORDERS}\nstore-fields = ['query:pageToken']\nomit-fields = ['header:x-customer']");
     let pair = start(&asked, &routes, &[]).await;
     let headers = [("x-customer", "ada"), ("x-session-id", "hidden"), ("x-shop", "north")];
@@ -43,10 +40,7 @@ async fn omitted_fields_are_named_and_the_operator_can_supply_them() {
     let supplied =
         ["--set-header", "X-Session-Id: new", "--set-query", "api_key=a&b", "--header", "x-gate: 1"];
     let replayed = &replay(&asked, &pair, &supplied).await[0];
-    assert_eq!(
-        json!([replayed["outcome"], replayed["omitted"]]),
-        json!(["succeeded", ["header:x-customer"]])
-    );
+    assert_fields(replayed, &json!({ "outcome": "succeeded", "omitted": ["header:x-customer"] }));
     let run = &pair.seen()[1];
     assert_eq!(run.uri().query(), Some("pageToken=2&api_key=a%26b"));
     let names = ["x-customer", "x-session-id", "x-shop", "x-gate"];
@@ -56,8 +50,7 @@ async fn omitted_fields_are_named_and_the_operator_can_supply_them() {
 
 #[tokio::test]
 async fn events_reach_a_moved_route_in_the_order_of_their_arrival() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let old = start(&asked, ORDERS, &[]).await;
     let bodies = ["c", "a", "d", "b"].map(|id| json!({ "id": id }).to_string());
     for body in &bodies {
@@ -72,8 +65,7 @@ async fn events_reach_a_moved_route_in_the_order_of_their_arrival() {
 
 #[tokio::test]
 async fn a_replay_is_signed_with_the_secret_that_its_event_came_with() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let routes = "[[route]]\npath = '/github'\nconsumer = 'deploys'\nsender = 'github'\n\
                   secret-from = ['FIRST', 'SECOND']\nkeep-requests = true\noriginal-body = true";
     let secrets = [("FIRST", "the first secret"), ("SECOND", "the second secret")];

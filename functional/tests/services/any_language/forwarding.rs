@@ -8,29 +8,21 @@ use axum::extract::ConnectInfo;
 use axum::response::Response;
 use bytes::Bytes;
 use functional::client;
-use functional::process::{Instance, free_port};
 use http::{Method, Request, StatusCode};
 use pushonce_testing::Push;
 use serde_json::json;
-use tokio::task::JoinHandle;
 
-use super::{ORDERS, Pair, get, header, outcome, status};
+use super::{ORDERS, Pair, get, header, outcome, post, push_to, request, start_proxy, status};
+use crate::command::local_server::Server;
 
 fn order(id: &str) -> Push {
     Push::json(&json!({ "id": id }))
 }
 
-/// A push to this path.
-fn to(path: &str, push: &Push) -> Request<Bytes> {
-    let mut request = push.request();
-    *request.uri_mut() = path.parse().unwrap();
-    request
-}
-
 #[tokio::test]
 async fn the_service_gets_the_request_as_it_was_sent() {
-    let pair = Pair::start(&[ORDERS], async |_| status(200)).await;
-    let mut request = to("/orders?from=eu", &order("po-1"));
+    let pair = Pair::responding(200, &[ORDERS]).await;
+    let mut request = push_to("/orders?from=eu", &order("po-1"));
     let sent = request.body().clone();
     for (name, value) in [
         ("host", "orders.example.com"),
@@ -63,10 +55,10 @@ async fn the_service_gets_the_request_as_it_was_sent() {
 async fn a_second_run_has_the_same_effect_id() {
     let service = async |request| status(if header(&request, "pushonce-attempt") == "1" { 500 } else { 201 });
     let pair = Pair::start(&[ORDERS], service).await;
-    assert_eq!(outcome(&pair.send(to("/orders", &order("po-1"))).await), (500, "failed"));
+    assert_eq!(outcome(&pair.send(push_to("/orders", &order("po-1"))).await), (500, "failed"));
     // The path may end with a slash.
-    assert_eq!(outcome(&pair.send(to("/orders/", &order("po-1"))).await), (200, "ran"));
-    assert_eq!(outcome(&pair.send(to("/orders", &order("po-1"))).await), (204, "duplicate"));
+    assert_eq!(outcome(&pair.send(push_to("/orders/", &order("po-1"))).await), (200, "ran"));
+    assert_eq!(outcome(&pair.send(push_to("/orders", &order("po-1"))).await), (204, "duplicate"));
     let [first, second] = &pair.seen()[..] else { panic!("two runs") };
     assert_eq!(header(first, "pushonce-effect-id"), header(second, "pushonce-effect-id"));
     assert_eq!((header(second, "pushonce-history"), header(second, "pushonce-attempt")), ("failed", "2"));
@@ -79,7 +71,7 @@ async fn only_reading_goes_around_the_guards() {
     let pair = Pair::start(&[ORDERS], async |_| Response::new(Body::from("a page"))).await;
     // A handler that doesn't look at the method must not take it for a message.
     for path in ["/about", "/orders/x"] {
-        let mut get = to(path, &order("po-1"));
+        let mut get = push_to(path, &order("po-1"));
         *get.method_mut() = Method::GET;
         let answer = pair.send(get).await;
         assert_eq!((answer.status().as_u16(), &answer.body()[..]), (200, &b"a page"[..]));
@@ -94,7 +86,7 @@ async fn only_reading_goes_around_the_guards() {
         (Method::PUT, "/orders"),
         (Method::PATCH, "/orders"),
     ] {
-        let mut request = to(path, &order("po-1"));
+        let mut request = push_to(path, &order("po-1"));
         *request.method_mut() = method;
         let answer = pair.send(request).await;
         assert_eq!(answer.status(), 404, "{path}");
@@ -107,8 +99,8 @@ async fn only_reading_goes_around_the_guards() {
 async fn an_unsigned_webhook_does_not_reach_the_service() {
     let routes = "[[route]]\npath = '/stripe'\nconsumer = 'paid'\nsender = 'stripe'\nsecret-from = 'STRIPE'";
     let variables = [("PUSHONCE_ROUTES", routes), ("STRIPE", "whsec_1")];
-    let pair = Pair::start(&variables, async |_| status(200)).await;
-    let request = Request::post("/stripe").body(Bytes::from_static(br#"{"id":"evt_1"}"#)).unwrap();
+    let pair = Pair::responding(200, &variables).await;
+    let request = post("/stripe", &json!({ "id": "evt_1" }));
     assert_eq!(outcome(&pair.send(request).await), (401, "unauthorized"));
     assert!(pair.seen().is_empty());
 }
@@ -117,13 +109,9 @@ async fn an_unsigned_webhook_does_not_reach_the_service() {
 async fn a_client_gets_the_first_answer_again() {
     let variables =
         [("PUSHONCE_ROUTES", "[[route]]\nconsumer = 'pay'\nsender = 'idempotency-key:x-account'")];
-    let pair =
-        Pair::start(&variables, async |_| Response::builder().status(201).body(Body::from("7")).unwrap())
-            .await;
-    let pay = |account: &str| {
-        let request = Request::post("/").header("idempotency-key", "k").header("x-account", account);
-        request.body(Bytes::from_static(b"{}")).unwrap()
-    };
+    let service = async |_| Response::builder().status(201).body(Body::from("7")).unwrap();
+    let pair = Pair::start(&variables, service).await;
+    let pay = |account| request("POST", "/", &[("idempotency-key", "k"), ("x-account", account)], "{}");
     for (account, replayed) in [("a", false), ("a", true), ("b", false)] {
         let answer = pair.send(pay(account)).await;
         assert_eq!((answer.status().as_u16(), &answer.body()[..]), (201, &b"7"[..]));
@@ -142,45 +130,36 @@ async fn a_client_may_repeat_a_request_that_failed() {
     assert_eq!(outcome(&pair.send(pay()).await), (201, "duplicate"));
 }
 
-/// A service on this port, until it is aborted.
-async fn serve(port: u16) -> JoinHandle<()> {
-    let listener = tokio::net::TcpListener::bind(client::local(port)).await.unwrap();
-    let app = axum::Router::new().fallback(async || "done");
-    tokio::spawn(async move { axum::serve(listener, app).await.unwrap() })
+/// A proxy whose service has just ended.
+async fn without_service(route: (&str, &str)) -> Pair {
+    let mut pair = Pair::responding(200, &[route]).await;
+    pair.service.stop().await;
+    pair
 }
 
-/// A proxy whose service has just ended, and the port of that service.
-async fn without_service(route: (&str, &str)) -> (Instance, u16) {
-    let port = free_port();
-    let service = serve(port).await;
-    let to = format!("http://127.0.0.1:{port}");
-    let variables = [("PUSHONCE_TO", &*to), ("PUSHONCE_STORE", "memory:"), route];
-    let proxy = Instance::start("pushonce proxy", "the proxy", &variables).await;
-    service.abort();
-    let _ = service.await;
-    (proxy, port)
+async fn restart_service(pair: &mut Pair) {
+    let router = axum::Router::new().fallback(async || "done");
+    pair.service = Server::on_port(pair.service.address.port(), router).await;
 }
 
 #[tokio::test]
 async fn a_message_waits_while_the_service_restarts() {
-    let (proxy, port) = without_service(ORDERS).await;
-    let push = client::send_in_background(client::local(proxy.port), to("/orders", &order("po-1")));
+    let mut pair = without_service(ORDERS).await;
+    let push = pair.send_in_background(push_to("/orders", &order("po-1")));
     // The outage.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let service = serve(port).await;
+    restart_service(&mut pair).await;
     assert_eq!(outcome(&push.answer().await.unwrap()), (200, "ran"));
-    service.abort();
 }
 
 #[tokio::test]
 async fn a_message_that_finds_no_service_is_not_marked() {
     let route = "[[route]]\nconsumer = 'mail'\nat-most-once = true";
-    let (proxy, port) = without_service(("PUSHONCE_ROUTES", route)).await;
+    let mut pair = without_service(("PUSHONCE_ROUTES", route)).await;
     let push = order("po-1");
-    assert_eq!(super::send(&proxy, push.request()).await.status(), 503);
-    let service = serve(port).await;
-    assert_eq!(outcome(&super::send(&proxy, push.request()).await), (200, "ran"));
-    service.abort();
+    assert_eq!(pair.send(push.request()).await.status(), 503);
+    restart_service(&mut pair).await;
+    assert_eq!(outcome(&pair.send(push.request()).await), (200, "ran"));
 }
 
 #[tokio::test]
@@ -192,8 +171,7 @@ async fn a_connection_is_not_reused_after_a_server_error() {
     };
     let app = axum::Router::new().fallback(peer).into_make_service_with_connect_info::<SocketAddr>();
     tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
-    let variables = [("PUSHONCE_TO", &*url), ("PUSHONCE_STORE", "memory:"), ORDERS];
-    let proxy = Instance::start("pushonce proxy", "the proxy", &variables).await;
+    let proxy = start_proxy(&url, &[ORDERS]).await;
     let (first, second) = (super::send(&proxy, get("/a")).await, super::send(&proxy, get("/b")).await);
     assert_eq!([first.status(), second.status()], [500; 2]);
     assert_ne!(first.body(), second.body());
@@ -202,7 +180,7 @@ async fn a_connection_is_not_reused_after_a_server_error() {
 #[tokio::test]
 async fn a_job_by_get_is_refused() {
     let route = "[[route]]\nconsumer = 'nightly'\nsender = 'cloud-scheduler'";
-    let pair = Pair::start(&[("PUSHONCE_ROUTES", route)], async |_| status(200)).await;
-    assert_eq!(pair.send(Request::get("/").body(Bytes::new()).unwrap()).await.status(), 405);
+    let pair = Pair::responding(200, &[("PUSHONCE_ROUTES", route)]).await;
+    assert_eq!(pair.send(get("/")).await.status(), 405);
     assert!(pair.seen().is_empty());
 }

@@ -1,10 +1,10 @@
 //! Path patterns, and the other methods and spellings of a guarded path.
 
-use super::{LIMIT, ORDERS, PASS_THROUGH, Pair, get, header, order_request, outcome, request, status};
+use super::{ORDERS, PASS_THROUGH, Pair, get, header, order_request, outcome, request};
 
 async fn start(options: &str) -> Pair {
     let routes = format!("[[route]]\nconsumer = 'orders'\n{options}");
-    Pair::start(&[("PUSHONCE_ROUTES", &routes), PASS_THROUGH], async |_| status(200)).await
+    Pair::responding(200, &[("PUSHONCE_ROUTES", &routes), PASS_THROUGH]).await
 }
 
 #[tokio::test]
@@ -25,7 +25,7 @@ async fn a_path_parameter_keeps_tenants_apart() {
 #[tokio::test]
 async fn a_parameter_outside_the_key_is_a_warning() {
     let pair = start("path = '/files/{*rest}'\nkey = '/id'").await;
-    pair.proxy.process.await_log(LIMIT, "requests that differ only in {rest} are duplicates").await;
+    pair.await_log("requests that differ only in {rest} are duplicates").await;
     assert_eq!(outcome(&pair.send(order_request("POST", "/files/a/b")).await), (200, "ran"));
     assert_eq!(outcome(&pair.send(order_request("POST", "/files/c")).await), (204, "duplicate"));
 }
@@ -35,7 +35,7 @@ async fn no_other_method_or_spelling_reaches_the_service() {
     let spellings =
         ["/Orders", "/%6frders", "//orders", "/orders//", "/./orders", "/x/%2e%2e/orders", "/orders;a"];
     for variables in [&[ORDERS][..], &[ORDERS, PASS_THROUGH], &[ORDERS, ("PUSHONCE_ROUTES_ONLY", "1")]] {
-        let pair = Pair::start(variables, async |_| status(200)).await;
+        let pair = Pair::responding(200, variables).await;
         for method in ["GET", "HEAD", "OPTIONS", "PUT", "PATCH", "DELETE", "TRACE", "post", "POST"] {
             let exact =
                 ["/orders", "/orders/", "http://shop.test/orders"].into_iter().filter(|_| method != "POST");

@@ -16,11 +16,10 @@ async fn probe(pair: &Pair) -> [u16; 3] {
 
 #[tokio::test]
 async fn the_default_check_only_connects() {
-    let mut pair = Pair::start(&[ORDERS], async |_| status(500)).await;
+    let mut pair = Pair::responding(500, &[ORDERS]).await;
     assert_eq!(probe(&pair).await, [200; 3]);
     assert!(pair.seen().is_empty(), "{:?}", pair.seen());
-    pair.service.abort();
-    let _ = (&mut pair.service).await;
+    pair.service.stop().await;
     assert_eq!(probe(&pair).await, [503, 503, 200]);
 }
 
@@ -30,11 +29,8 @@ async fn with_a_health_path_the_service_decides() {
         let verdict = Arc::new(AtomicU16::new(200));
         let current = verdict.clone();
         let service = move |request: Request<Bytes>| {
-            std::future::ready(status(if request.uri() == path {
-                current.load(Ordering::SeqCst)
-            } else {
-                200
-            }))
+            let code = if request.uri() == path { current.load(Ordering::SeqCst) } else { 200 };
+            std::future::ready(status(code))
         };
         let variables = [ORDERS, ("PUSHONCE_HEALTH_PATH", path), ("PUSHONCE_PASS_THROUGH", pass_through)];
         let pair = Pair::start(&variables, service).await;
@@ -50,6 +46,6 @@ async fn with_a_health_path_the_service_decides() {
 async fn pass_through_shows_the_health_page_of_the_service() {
     let pair = Pair::start(&[ORDERS, PASS_THROUGH], async |_| "all green".into_response()).await;
     assert_eq!(pair.send(get("/health")).await.body(), "all green");
-    let pair = Pair::start(&[ORDERS, PASS_THROUGH], async |_| status(404)).await;
+    let pair = Pair::responding(404, &[ORDERS, PASS_THROUGH]).await;
     assert_eq!(probe(&pair).await, [200; 3]);
 }

@@ -36,11 +36,13 @@ use axum::Router;
 use axum::response::Response;
 use bytes::Bytes;
 use functional::client;
-use functional::process::Instance;
+use functional::process::{Instance, free_port};
 use http::{Request, StatusCode};
 use http_body_util::BodyExt as _;
-use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+use pushonce_testing::Push;
+use serde_json::Value;
+
+use crate::command::local_server::Server;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ORDERS: (&str, &str) =
@@ -48,11 +50,11 @@ const ORDERS: (&str, &str) =
 const PASS_THROUGH: (&str, &str) = ("PUSHONCE_PASS_THROUGH", "1");
 
 /// An HTTP service in the test's own process, and the proxy in front of it.
-struct Pair {
+pub(crate) struct Pair {
     proxy: Instance,
     /// The requests that the service got.
     seen: Arc<Mutex<Vec<Request<Bytes>>>>,
-    service: JoinHandle<()>,
+    service: Server,
 }
 
 impl Pair {
@@ -80,37 +82,51 @@ impl Pair {
         pair
     }
 
-    /// The service's requests are neither buffered nor recorded.
-    async fn with_router(variables: &[(&str, &str)], router: Router) -> Self {
-        // Once the service is down, no other server must get its port.
-        let listener = TcpListener::bind(client::local(functional::process::free_port())).await.unwrap();
-        let to = format!("http://{}", listener.local_addr().unwrap());
-        let service = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-        let variables = [&[("PUSHONCE_TO", &*to), ("PUSHONCE_STORE", "memory:")], variables].concat();
-        let proxy = Instance::start("pushonce proxy", "the proxy", &variables).await;
-        Self { proxy, seen: Arc::default(), service }
+    /// The service responds to every request with this status.
+    async fn responding(code: u16, variables: &[(&str, &str)]) -> Self {
+        Self::start(variables, move |_| async move { status(code) }).await
     }
 
-    async fn send(&self, request: Request<Bytes>) -> http::Response<Bytes> {
+    /// The service's requests are neither buffered nor recorded.
+    pub(crate) async fn with_router(variables: &[(&str, &str)], router: Router) -> Self {
+        // Once the service is down, no other server must get its port.
+        let service = Server::on_port(free_port(), router).await;
+        Self { proxy: start_proxy(&service.url(), variables).await, seen: Arc::default(), service }
+    }
+
+    pub(crate) async fn send(&self, request: Request<Bytes>) -> http::Response<Bytes> {
         send(&self.proxy, request).await
+    }
+
+    fn send_in_background(&self, request: Request<Bytes>) -> client::InFlight {
+        client::send_in_background(client::local(self.proxy.port), request)
     }
 
     fn seen(&self) -> Vec<Request<Bytes>> {
         self.seen.lock().unwrap().clone()
     }
+
+    /// The proxy's base URL.
+    fn url(&self) -> String {
+        self.proxy.url("")
+    }
+
+    async fn await_log(&self, text: &str) {
+        self.proxy.process.await_log(LIMIT, text).await;
+    }
 }
 
-impl Drop for Pair {
-    fn drop(&mut self) {
-        self.service.abort();
-    }
+/// A proxy in front of the service at `to`. Its store is in memory, unless `variables` name another.
+async fn start_proxy(to: &str, variables: &[(&str, &str)]) -> Instance {
+    let variables = [&[("PUSHONCE_TO", to), ("PUSHONCE_STORE", "memory:")], variables].concat();
+    Instance::start("pushonce proxy", "the proxy", &variables).await
 }
 
 async fn send(to: &Instance, request: Request<Bytes>) -> http::Response<Bytes> {
     client::send(client::local(to.port), request).await.expect("an answer")
 }
 
-fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Request<Bytes> {
+pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Request<Bytes> {
     let request = Request::builder().method(method).uri(path);
     let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
     request.body(body.to_owned().into()).unwrap()
@@ -120,9 +136,34 @@ fn get(path: &str) -> Request<Bytes> {
     request("GET", path, &[], "")
 }
 
+/// A POST of this JSON, without a content type.
+fn post(path: &str, body: &Value) -> Request<Bytes> {
+    request("POST", path, &[], &body.to_string())
+}
+
+/// A push to this path.
+fn push_to(path: &str, push: &Push) -> Request<Bytes> {
+    let mut request = push.request();
+    *request.uri_mut() = path.parse().unwrap();
+    request
+}
+
 /// The same order each time, as plain JSON.
 fn order_request(method: &str, path: &str) -> Request<Bytes> {
     request(method, path, &[("content-type", "application/json")], r#"{"id":"po-1"}"#)
+}
+
+/// Calls the step protocol as the service does during `run`. `rest` follows the run's URL. `None` if the proxy is gone.
+async fn call_steps(run: &Request<Bytes>, method: &str, rest: &str, body: &str) -> Option<(u16, String)> {
+    let url: http::Uri = format!("{}{rest}", header(run, "pushonce-steps")).parse().unwrap();
+    let call = request(method, url.path_and_query().unwrap().as_str(), &[], body);
+    let response = client::send(url.authority().unwrap().as_str().parse().unwrap(), call).await.ok()?;
+    Some((response.status().as_u16(), String::from_utf8(response.body().to_vec()).unwrap()))
+}
+
+/// The status of a call for one step, or `None` if the proxy is gone.
+async fn call(run: &Request<Bytes>, method: &str, step: &str, body: &str) -> Option<u16> {
+    Some(call_steps(run, method, &format!("/{step}"), body).await?.0)
 }
 
 async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {

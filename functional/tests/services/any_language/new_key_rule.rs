@@ -2,10 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use functional::site::Site;
-
-use super::replay::call_step;
-use super::{Pair, outcome, request, status};
+use super::{Pair, call, outcome, request, status};
 use crate::command::fixture::Asked;
 
 const BY_PATH: &str = "['path:tenant', '/id']";
@@ -17,8 +14,15 @@ struct Shop {
 }
 
 impl Shop {
-    fn new(site: &Site) -> Self {
-        Self { asked: Asked::of(site), charges: Arc::default() }
+    async fn new() -> Self {
+        Self { asked: Asked::sqlite().await, charges: Arc::default() }
+    }
+
+    /// Fails the events of the tenants `a` and `b`, with these message ids, under the old key. Returns the old proxy.
+    async fn fail_both(&self, a: &str, b: &str) -> Pair {
+        let old = self.deploy("'/id'", 500).await;
+        assert_eq!([send(&old, "/a", a, &[]).await, send(&old, "/b", b, &[]).await], [500; 2]);
+        old
     }
 
     async fn deploy(&self, key: &str, code: u16) -> Pair {
@@ -29,20 +33,18 @@ impl Shop {
         let service = move |run: http::Request<bytes::Bytes>| {
             let charges = charges.clone();
             async move {
-                if call_step(&run, "POST", "charge", "").await == 201 {
+                if call(&run, "POST", "charge", "").await.unwrap() == 201 {
                     charges.lock().unwrap().push(run.uri().path().to_owned());
-                    assert_eq!(call_step(&run, "PUT", "charge", "1").await, 204);
+                    assert_eq!(call(&run, "PUT", "charge", "1").await, Some(204));
                 }
                 status(code)
             }
         };
-        let variables = [("PUSHONCE_ROUTES", &*routes), ("PUSHONCE_STORE", &self.asked.variables[0].1)];
-        Pair::start(&variables, service).await
+        Pair::start(&self.asked.env(&[("PUSHONCE_ROUTES", &routes)]), service).await
     }
 
     async fn replay_all(&self, pair: &Pair) {
-        let url = pair.proxy.url("");
-        self.asked.lines(&["replay", "--all", "--from-start", "--concurrency", "1", "--url", &url]).await;
+        self.asked.replay(&pair.url(), &["--all", "--from-start", "--concurrency", "1"]).await;
     }
 }
 
@@ -56,10 +58,8 @@ async fn send(pair: &Pair, path: &str, id: &str, more: &[(&str, &str)]) -> u16 {
 
 #[tokio::test]
 async fn a_retry_does_not_take_the_steps_of_another_tenant() {
-    let site = Site::sqlite().await;
-    let shop = Shop::new(&site);
-    let old = shop.deploy("'/id'", 500).await;
-    assert_eq!([send(&old, "/a", "1", &[]).await, send(&old, "/b", "2", &[]).await], [500; 2]);
+    let shop = Shop::new().await;
+    let _old = shop.fail_both("1", "2").await;
     let new = shop.deploy(BY_PATH, 200).await;
     assert_eq!([send(&new, "/b", "2", &[]).await, send(&new, "/a", "1", &[]).await], [200; 2]);
     assert_eq!(*shop.charges.lock().unwrap(), ["/a", "/b"]);
@@ -67,18 +67,15 @@ async fn a_retry_does_not_take_the_steps_of_another_tenant() {
 
 #[tokio::test]
 async fn a_success_does_not_end_the_event_of_another_tenant_with_the_same_id() {
-    let site = Site::sqlite().await;
-    let shop = Shop::new(&site);
-    let old = shop.deploy("'/id'", 500).await;
-    assert_eq!([send(&old, "/a", "1", &[]).await, send(&old, "/b", "1", &[]).await], [500; 2]);
+    let shop = Shop::new().await;
+    let _old = shop.fail_both("1", "1").await;
     shop.replay_all(&shop.deploy(BY_PATH, 200).await).await;
     assert_eq!(*shop.charges.lock().unwrap(), ["/a", "/b"]);
 }
 
 #[tokio::test]
 async fn a_retry_that_brings_the_new_header_finds_its_steps() {
-    let site = Site::sqlite().await;
-    let shop = Shop::new(&site);
+    let shop = Shop::new().await;
     assert_eq!(send(&shop.deploy("'/id'", 500).await, "/a", "1", &[]).await, 500);
     let new = shop.deploy("['header:x-tenant', '/id']", 200).await;
     assert_eq!(send(&new, "/a", "1", &[("x-tenant", "a")]).await, 200);
@@ -88,10 +85,8 @@ async fn a_retry_that_brings_the_new_header_finds_its_steps() {
 
 #[tokio::test]
 async fn the_steps_stay_with_their_tenant_if_another_with_the_same_id_runs_first() {
-    let site = Site::sqlite().await;
-    let shop = Shop::new(&site);
-    let old = shop.deploy("'/id'", 500).await;
-    assert_eq!([send(&old, "/a", "1", &[]).await, send(&old, "/b", "1", &[]).await], [500; 2]);
+    let shop = Shop::new().await;
+    let _old = shop.fail_both("1", "1").await;
     let new = shop.deploy(BY_PATH, 200).await;
     assert_eq!([send(&new, "/b", "1", &[]).await, send(&new, "/a", "1", &[]).await], [200; 2]);
     assert_eq!(*shop.charges.lock().unwrap(), ["/a", "/b"]);

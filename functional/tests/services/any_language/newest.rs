@@ -15,14 +15,10 @@ async fn a_late_cloudevent_is_stale_until_the_operator_overrides_or_resets(site:
     let asked = Asked::of(site);
     let routes = "[[route]]\nconsumer = 'users'\nserialize = 'attribute:subject'\nnewest = 'event-time'\nkeep-requests = true";
     let service = async |run| {
-        status(if header(&run, "ce-id") == "a" && header(&run, "pushonce-replay").is_empty() {
-            500
-        } else {
-            200
-        })
+        let fails = header(&run, "ce-id") == "a" && header(&run, "pushonce-replay").is_empty();
+        status(if fails { 500 } else { 200 })
     };
-    let store = asked.variables.iter().map(|(name, value)| (*name, value.as_str()));
-    let pair = Pair::start(&store.chain([("PUSHONCE_ROUTES", routes)]).collect::<Vec<_>>(), service).await;
+    let pair = Pair::start(&asked.env(&[("PUSHONCE_ROUTES", routes)]), service).await;
     let send = async |id, time| {
         let event = [
             ("ce-specversion", "1.0"),
@@ -40,45 +36,34 @@ async fn a_late_cloudevent_is_stale_until_the_operator_overrides_or_resets(site:
     let seen = pair.seen();
     assert_eq!(seen.iter().map(|run| header(run, "pushonce-tie")).collect::<Vec<_>>(), ["", "", "true"]);
 
-    let url = pair.proxy.url("");
+    let url = pair.url();
     let refused = asked.run(&["replay", "--all", "--url", &url]).await;
     assert!(refused.out.contains("--allow-stale") && pair.seen().len() == 3, "{}", refused.out);
-    assert_eq!(
-        asked.lines(&["replay", "--all", "--allow-stale", "--url", &url]).await[0]["outcome"],
-        "succeeded"
-    );
+    assert_eq!(asked.replay(&url, &["--all", "--allow-stale"]).await[0]["outcome"], "succeeded");
 
-    assert!(
-        asked
-            .run(&["keys", "get", "--entity", "users", "users/1"])
-            .await
-            .out
-            .contains("2024-01-01T00:00:01Z")
-    );
+    let entity = asked.run(&["keys", "get", "--entity", "users", "users/1"]).await.out;
+    assert!(entity.contains("2024-01-01T00:00:01Z"), "{entity}");
     assert!(asked.run(&["keys", "reset", "--entity", "users:users/1"]).await.out.contains("has no version"));
     assert_eq!(send("d", "2024-01-01T00:00:00.9Z").await, "ran");
 }
 
 #[tokio::test]
 async fn a_stale_event_whose_handler_may_have_survived_the_proxy_is_listed() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let routes = "[[route]]\nconsumer = 'c'\nkey = '/id'\nserialize = '/user'\nnewest = '/id'\nlease = 3";
-    let variables = [("PUSHONCE_ROUTES", routes), ("PUSHONCE_STORE", &asked.variables[0].1)];
+    let variables = asked.env(&[("PUSHONCE_ROUTES", routes)]);
     let event = |id: u8| request("POST", "/", &[], &format!(r#"{{"id":{id},"user":"ada"}}"#));
     let mut crashing = Pair::start(&variables, |_| std::future::pending()).await;
-    let _sent =
-        functional::client::send_in_background(functional::client::local(crashing.proxy.port), event(1));
+    let _sent = crashing.send_in_background(event(1));
     super::wait_until("the service has the event", async || !crashing.seen().is_empty()).await;
     crashing.proxy.process.kill_9().await;
-    let pair = Pair::start(&variables, async |_| status(200)).await;
+    let pair = Pair::responding(200, &variables).await;
     for (id, expected) in [(2, "ran"), (1, "dead-lettered"), (0, "stale")] {
         assert_eq!(outcome(&pair.send(event(id)).await).1, expected);
     }
-    pair.proxy.process.await_log(super::LIMIT, "(entity pushonce-serialize:1.c|3.ada)").await;
-    assert!(
-        asked.run(&["keys", "get", "--entity", "pushonce-serialize:1.c|3.ada"]).await.out.contains("version")
-    );
+    pair.await_log("(entity pushonce-serialize:1.c|3.ada)").await;
+    let entity = asked.run(&["keys", "get", "--entity", "pushonce-serialize:1.c|3.ada"]).await.out;
+    assert!(entity.contains("version"), "{entity}");
 }
 
 #[tokio::test]
@@ -88,12 +73,8 @@ async fn a_stale_event_whose_server_has_timed_out_is_listed() {
     let pair = Pair::start(&[("PUSHONCE_ROUTES", routes)], service).await;
     for (failure, retry) in [("500", "stale"), ("504", "dead-lettered")] {
         for (version, returned, expected) in [(1, failure, "failed"), (2, "200", "ran"), (1, "200", retry)] {
-            let event = request(
-                "POST",
-                "/",
-                &[("x-status", returned)],
-                &format!(r#"{{"user":{failure},"v":{version}}}"#),
-            );
+            let body = format!(r#"{{"user":{failure},"v":{version}}}"#);
+            let event = request("POST", "/", &[("x-status", returned)], &body);
             assert_eq!(outcome(&pair.send(event).await).1, expected, "{failure}");
         }
     }

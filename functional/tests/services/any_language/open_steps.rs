@@ -2,8 +2,8 @@
 
 use pushonce_testing::Push;
 
+use super::outcome;
 use super::steered::{DISCONNECT, Steered};
-use super::{LIMIT, outcome};
 
 /// Longer than any test may take.
 const LONG_GRACE: (&str, &str) =
@@ -14,14 +14,14 @@ async fn an_open_step_holds_the_key_until_it_ends() {
     let mut service = Steered::start(&[LONG_GRACE]).await;
     for ending in [500, 200, DISCONNECT] {
         let push = Push::json(&ending);
-        let (mut run, response) = service.deliver(&push).await;
+        let mut run = service.deliver(&push).await;
         assert_eq!(run.ask("POST", "charge", "").await.0, 201);
         run.respond(ending);
         assert_eq!(outcome(&service.pair.send(push.request()).await).1, "in-progress", "{ending}");
         assert_eq!(run.ask("PUT", "charge", "7").await.0, 204, "{ending}");
-        assert_eq!(outcome(&response.answer().await.unwrap()).1, "failed", "{ending}");
+        assert_eq!(outcome(&run.response().await).1, "failed", "{ending}");
 
-        let (retry, _response) = service.deliver(&push).await;
+        let retry = service.deliver(&push).await;
         assert_eq!(retry.ask("POST", "charge", "").await, (200, "7".to_owned()), "{ending}");
     }
 }
@@ -31,12 +31,11 @@ async fn the_grace_and_the_time_limit_bound_the_hold() {
     for bound in ["step-grace = '1s'", "step-grace = '10m'\ntime-limit = '5s'"] {
         let routes = format!("[[route]]\nconsumer = 'orders'\n{bound}");
         let (mut service, push) = (Steered::start(&[("PUSHONCE_ROUTES", &routes)]).await, Push::json(&1));
-        let (mut run, response) = service.deliver(&push).await;
+        let mut run = service.deliver(&push).await;
         assert_eq!(run.ask("POST", "charge", "").await.0, 201);
-        run.respond(500);
-        assert_eq!(outcome(&response.answer().await.unwrap()).1, "failed", "{bound}");
-        service.pair.proxy.process.await_log(LIMIT, "a step did not end, so a retry may repeat it").await;
-        let (retry, _response) = service.deliver(&push).await;
+        assert_eq!(outcome(&run.finish(500).await).1, "failed", "{bound}");
+        service.pair.await_log("a step did not end, so a retry may repeat it").await;
+        let retry = service.deliver(&push).await;
         assert_eq!(retry.ask("POST", "charge", "").await.0, 201, "{bound}");
     }
 }
@@ -44,22 +43,19 @@ async fn the_grace_and_the_time_limit_bound_the_hold() {
 #[tokio::test]
 async fn a_dead_service_holds_no_key() {
     let mut service = Steered::start(&[LONG_GRACE]).await;
-    let (mut run, response) = service.deliver(&Push::json(&1)).await;
+    let mut run = service.deliver(&Push::json(&1)).await;
     assert_eq!(run.ask("POST", "charge", "").await.0, 201);
-    service.pair.service.abort();
-    run.respond(DISCONNECT);
-    assert_eq!(outcome(&response.answer().await.unwrap()).1, "failed");
+    service.pair.service.task.abort();
+    assert_eq!(outcome(&run.finish(DISCONNECT).await).1, "failed");
 }
 
 #[tokio::test]
 async fn a_step_after_the_response_is_logged_as_an_error() {
     let mut service = Steered::start(&[]).await;
-    let (mut run, response) = service.deliver(&Push::json(&1)).await;
-    run.respond(200);
-    assert_eq!(outcome(&response.answer().await.unwrap()), (200, "ran"));
+    let mut run = service.deliver(&Push::json(&1)).await;
+    assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
     assert_eq!(run.ask("POST", "send-receipt", "").await.0, 410);
-    let process = &service.pair.proxy.process;
-    process.await_log(LIMIT, "not in a background task").await;
-    let log = process.log();
+    service.pair.await_log("not in a background task").await;
+    let log = service.pair.proxy.process.log();
     assert!(log.lines().any(|line| line.contains("ERROR") && line.contains("send-receipt")), "{log}");
 }

@@ -5,13 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use axum::response::Response;
 use bytes::Bytes;
-use functional::site::Site;
 use http::Request;
 use serde_json::{Value, json};
 
-use super::timers::call;
-use super::{Pair, header, outcome, request, status, wait_until};
-use crate::command::fixture::Asked;
+use super::{Pair, call, header, outcome, request, status, wait_until};
+use crate::command::fixture::{Asked, assert_fields, column};
 
 const RUNBOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/runbook.md");
 const ROUTES: &str = "\
@@ -63,7 +61,7 @@ impl Shop {
         let (shop, store) = (self.clone(), asked.variables[0].1.clone());
         let variables = [("PUSHONCE_STORE", &*store), ("PUSHONCE_ROUTES", ROUTES)];
         let pair = Pair::start(&variables, move |run| shop.clone().handle(run)).await;
-        asked.variables.push(("PUSHONCE_SERVICE_URL", pair.proxy.url("")));
+        asked.variables.push(("PUSHONCE_SERVICE_URL", pair.url()));
         pair
     }
 
@@ -78,25 +76,21 @@ fn event(path: &str, id: &str, body: &Value) -> Request<Bytes> {
     request("POST", path, &[("x-id", id), ("content-type", "application/json")], &body.to_string())
 }
 
-async fn start() -> (Site, Asked, Shop, Pair) {
-    let (site, shop) = (Site::sqlite().await, Shop::default());
-    let mut asked = Asked::of(&site);
+async fn start() -> (Asked, Shop, Pair) {
+    let (mut asked, shop) = (Asked::sqlite().await, Shop::default());
     let pair = shop.deploy(&mut asked).await;
-    (site, asked, shop, pair)
+    (asked, shop, pair)
 }
 
 /// The exit code, and each line of JSON.
 async fn run(asked: &Asked, line: &str) -> (i32, Vec<Value>) {
     let ran = asked.run(&line.split(' ').chain(["--json"]).collect::<Vec<_>>()).await;
-    (ran.code, ran.out.lines().map(|line| serde_json::from_str(line).expect(line)).collect())
+    (ran.code, ran.json_lines())
 }
 
 async fn status_of(asked: &Asked, target: &str) -> Value {
-    run(asked, &format!("show {target}"))
-        .await
-        .1
-        .first()
-        .map_or(Value::Null, |page| page["event_status"].clone())
+    let (_, pages) = run(asked, &format!("show {target}")).await;
+    pages.first().map_or(Value::Null, |page| page["event_status"].clone())
 }
 
 /// Runs the command after its dry run, which must change nothing and predict it. Returns its one report.
@@ -130,19 +124,16 @@ fn normalize(output: &str) -> Vec<String> {
 /// `PUSHONCE_WRITE_DOCS=1` puts the real output into the page.
 #[tokio::test]
 async fn the_runbook_shows_a_real_incident() {
-    let (_site, mut asked, shop, mut pair) = start().await;
+    let (mut asked, shop, mut pair) = start().await;
     for (id, body) in
         [("evt_1", json!({})), ("evt_2", json!({})), ("evt_3", json!({ "error": "the customer is deleted" }))]
     {
         assert_eq!(outcome(&pair.send(event("/payments", id, &body)).await), (500, "failed"));
     }
-    let hung = tokio::spawn(functional::client::send(
-        functional::client::local(pair.proxy.port),
-        event("/payments", "evt_4", &json!({ "hangs": true })),
-    ));
+    let hung = pair.send_in_background(event("/payments", "evt_4", &json!({ "hangs": true })));
     wait_until("the last charge", async || shop.charges().len() == 4).await;
     pair.proxy.process.kill_9().await;
-    hung.await.unwrap().unwrap_err();
+    hung.answer().await.unwrap_err();
     wait_until("the crash is listed", async || status_of(&asked, "evt_4").await == "stuck").await;
     shop.is_fixed.store(true, SeqCst);
     let _pair = shop.deploy(&mut asked).await;
@@ -172,7 +163,7 @@ async fn the_runbook_shows_a_real_incident() {
 
 #[tokio::test]
 async fn each_command_calls_an_event_the_same_and_each_status_is_a_filter() {
-    let (_site, asked, shop, pair) = start().await;
+    let (asked, shop, pair) = start().await;
     for (path, id) in [
         ("/payments", "failing"),
         ("/orders", "dead-lettered"),
@@ -191,21 +182,18 @@ async fn each_command_calls_an_event_the_same_and_each_status_is_a_filter() {
         assert_eq!(status_of(&asked, name).await, name);
         assert_eq!(run(&asked, &format!("keys find {name}")).await.1[0]["event_status"], name);
         let (_, listed) = run(&asked, &format!("list --status {name}")).await;
-        assert_eq!(listed.iter().map(|row| &row["key"]).collect::<Vec<_>>(), [name]);
+        assert_eq!(column(&listed, "key"), [name]);
         assert!(!run(&asked, &format!("keys list --state {name}")).await.1.is_empty(), "{name}");
     }
     let (_, open) = run(&asked, "list").await;
-    assert_eq!(
-        open.iter().map(|row| &row["key"]).collect::<Vec<_>>(),
-        ["dead-lettered", "failing", "waiting"]
-    );
+    assert_eq!(column(&open, "key"), ["dead-lettered", "failing", "waiting"]);
     assert!(asked.run(&["dead-letters", "list"]).await.out.contains("payments:failing"));
     assert_eq!(run(&asked, "keys find dead-lettered").await.1[0]["status"], "done", "a released field");
 }
 
 #[tokio::test]
 async fn a_sleeper_is_neither_finished_nor_replayed_nor_reset() {
-    let (_site, asked, _shop, pair) = start().await;
+    let (asked, _shop, pair) = start().await;
     pair.send(event("/trials", "-", &json!({ "id": "ada", "sleeps": true }))).await;
     let shown = asked.run(&["show", "ada"]).await.out;
     assert!(shown.contains("trial, sleeps until") && !shown.contains("fence"), "{shown}");
@@ -215,16 +203,14 @@ async fn a_sleeper_is_neither_finished_nor_replayed_nor_reset() {
     assert_eq!(change(&asked, "reset trials:ada").await.0, 1);
     assert!(run(&asked, "cancel --all --consumer trials").await.1.is_empty(), "only failures by default");
     let (code, cancelled) = change(&asked, "cancel --all --status waiting").await;
-    assert_eq!(
-        (code, &cancelled["deleted_steps"], &cancelled["deleted_requests"]),
-        (0, &json!(["charge", "trial"]), &json!(1))
-    );
+    assert_eq!(code, 0);
+    assert_fields(&cancelled, &json!({ "deleted_steps": ["charge", "trial"], "deleted_requests": 1 }));
     assert_eq!(change(&asked, "cancel ada").await.1["outcome"], "unchanged");
 }
 
 #[tokio::test]
 async fn a_script_can_trust_the_exit_code() {
-    let (_site, asked, shop, pair) = start().await;
+    let (asked, shop, pair) = start().await;
     shop.is_fixed.store(true, SeqCst);
     for path in ["/orders", "/plain"] {
         pair.send(event(path, "m-1", &json!({ "id": "po-420" }))).await;
@@ -252,16 +238,17 @@ async fn a_script_can_trust_the_exit_code() {
     ] {
         assert_eq!(run(&asked, line).await.0, code, "{line}");
     }
-    let released = asked.run(&["keys", "cancel", "other:po-1"]).await;
-    assert!(released.code == 0 && released.err.contains("knows no consumer `other`"), "{}", released.err);
+    asked.run(&["keys", "cancel", "other:po-1"]).await.assert_err(0, "knows no consumer `other`");
     assert_eq!(status_of(&asked, "other:po-1").await, "cancelled");
 }
 
 #[tokio::test]
 async fn each_change_says_what_it_deletes_and_what_can_still_run() {
-    let (_site, asked, shop, pair) = start().await;
-    for (path, id) in [("/orders", "a"), ("/orders", "b"), ("/payments", "c"), ("/plain", "d")] {
-        pair.send(event(path, &format!("evt-{id}"), &json!({ "id": id }))).await;
+    let (asked, shop, pair) = start().await;
+    let events = [("/orders", "a"), ("/orders", "b"), ("/payments", "c"), ("/plain", "d")]
+        .map(|(path, id)| event(path, &format!("evt-{id}"), &json!({ "id": id })));
+    for event in &events {
+        pair.send(event.clone()).await;
     }
     let says = async |line: &str, code: i32, words: &str| {
         let (found, report) = change(&asked, line).await;
@@ -277,11 +264,8 @@ async fn each_change_says_what_it_deletes_and_what_can_still_run() {
     says("discard plain:d", 1, "use `pushonce cancel`").await;
     says("reset plain:d --step charge", 0, "Deleted the step `charge`").await;
     shop.is_fixed.store(true, SeqCst);
-    for (path, id) in [("/orders", "a"), ("/orders", "b"), ("/payments", "c"), ("/plain", "d")] {
-        assert_eq!(
-            outcome(&pair.send(event(path, &format!("evt-{id}"), &json!({ "id": id }))).await),
-            (200, "ran")
-        );
+    for event in events {
+        assert_eq!(outcome(&pair.send(event).await), (200, "ran"));
     }
     assert_eq!(shop.charges(), ["a", "a", "b", "c", "d", "d"]);
     assert_eq!(status_of(&asked, "evt-b").await, "done", "although it has a tombstone");
@@ -290,7 +274,7 @@ async fn each_change_says_what_it_deletes_and_what_can_still_run() {
 
 #[tokio::test]
 async fn a_dry_run_knows_a_stale_event_and_a_replay_does_not_guess_at_a_correction() {
-    let (_site, asked, shop, pair) = start().await;
+    let (asked, shop, pair) = start().await;
     for (id, created) in [("old", 1), ("new", 2)] {
         pair.send(event("/sync", "-", &json!({ "id": id, "sub": "s", "created": created }))).await;
     }
@@ -302,11 +286,8 @@ async fn a_dry_run_knows_a_stale_event_and_a_replay_does_not_guess_at_a_correcti
         let (code, reports) = run(&asked, line).await;
         assert_eq!((code, reports.len()), (1, 4));
         for report in reports {
-            assert_eq!(
-                report["outcome"],
-                if report["key"] == "new" { replayed } else { "refused" },
-                "{report}"
-            );
+            let expected = if report["key"] == "new" { replayed } else { "refused" };
+            assert_eq!(report["outcome"], expected, "{report}");
         }
     }
     for line in
@@ -323,32 +304,28 @@ async fn a_dry_run_knows_a_stale_event_and_a_replay_does_not_guess_at_a_correcti
 
 #[tokio::test]
 async fn a_scan_lists_each_running_event_once() {
-    let (_site, asked, shop, pair) = start().await;
+    let (asked, shop, pair) = start().await;
     for (path, id) in [("/payments", "kept"), ("/plain", "plain")] {
         let hung = event(path, id, &json!({ "id": id, "hangs": true }));
-        drop(tokio::spawn(functional::client::send(functional::client::local(pair.proxy.port), hung)));
+        drop(pair.send_in_background(hung));
     }
     wait_until("both run", async || shop.charges().len() == 2).await;
     for (line, count) in [("list", 1), ("list --scan", 2), ("list --scan --status running,stuck", 2)] {
-        let statuses: Vec<_> =
-            run(&asked, line).await.1.iter().map(|row| row["event_status"].clone()).collect();
-        assert_eq!(statuses, vec!["running"; count], "{line}");
+        assert_eq!(column(&run(&asked, line).await.1, "event_status"), vec!["running"; count], "{line}");
     }
     assert_eq!(run(&asked, "cancel --all --status running").await.1.len(), 2);
 }
 
 #[tokio::test]
 async fn the_id_of_an_earlier_event_does_not_stand_for_the_later_work_of_its_key() {
-    let (_site, asked, shop, pair) = start().await;
+    let (asked, shop, pair) = start().await;
     pair.send(event("/reused", "rejected", &json!({ "id": "k" }))).await;
     shop.is_fixed.store(true, SeqCst);
     for (id, sleeps, expected) in [("succeeded", false, "ran"), ("sleeping", true, "waiting")] {
-        let is_over = async || asked.json(&["keys", "get", "reused:k"]).await.1["status"] == "expired";
+        let is_over = async || asked.key("reused:k").await["status"] == "expired";
         wait_until("the end of the TTL", is_over).await;
-        assert_eq!(
-            outcome(&pair.send(event("/reused", id, &json!({ "id": "k", "sleeps": sleeps }))).await).1,
-            expected
-        );
+        let later = event("/reused", id, &json!({ "id": "k", "sleeps": sleeps }));
+        assert_eq!(outcome(&pair.send(later).await).1, expected);
     }
     for line in
         ["cancel rejected", "cancel --all --status dead-lettered", "cancel succeeded", "discard succeeded"]

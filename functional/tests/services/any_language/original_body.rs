@@ -3,7 +3,7 @@
 use pushonce_testing::own::hmac::signed;
 use serde_json::json;
 
-use super::{LIMIT, Pair, header, outcome, request, status};
+use super::{Pair, header, outcome, request};
 
 const SECRET: &str = "kestrel-webhook-secret";
 
@@ -11,8 +11,7 @@ async fn start(sender: &str, original_body: bool, code: u16) -> Pair {
     let routes = format!(
         "[[route]]\nconsumer = 'hooks'\nsender = '{sender}'\nsecret-from = 'SECRET'\noriginal-body = {original_body}"
     );
-    Pair::start(&[("PUSHONCE_ROUTES", &routes), ("SECRET", SECRET)], move |_| async move { status(code) })
-        .await
+    Pair::responding(code, &[("PUSHONCE_ROUTES", &routes), ("SECRET", SECRET)]).await
 }
 
 fn github_form() -> http::Request<bytes::Bytes> {
@@ -59,5 +58,5 @@ async fn a_batch_stays_whole() {
 async fn a_rejected_unwrapped_event_suggests_the_option() {
     let pair = start("github", false, 401).await;
     assert_eq!(outcome(&pair.send(github_form()).await).1, "failed");
-    pair.proxy.process.await_log(LIMIT, "set the route's `original-body`").await;
+    pair.await_log("set the route's `original-body`").await;
 }

@@ -3,13 +3,13 @@
 use axum::body::Body;
 use axum::response::Response;
 
-use super::{LIMIT, ORDERS, PASS_THROUGH, Pair, get, header, order_request, outcome, request, status};
+use super::{ORDERS, PASS_THROUGH, Pair, get, header, order_request, outcome, request};
 
 const METHODS: [&str; 8] = ["GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE", "PROPFIND"];
 
 #[tokio::test]
 async fn every_method_passes_with_its_body_each_time() {
-    let pair = Pair::start(&[ORDERS, PASS_THROUGH], async |_| status(202)).await;
+    let pair = Pair::responding(202, &[ORDERS, PASS_THROUGH]).await;
     for method in METHODS.repeat(2) {
         let sent = order_request(method, "/Caf%C3%A9//x?next=%2F&a=1");
         assert_eq!(outcome(&pair.send(sent.clone()).await), (202, ""), "{method}");
@@ -22,13 +22,13 @@ async fn every_method_passes_with_its_body_each_time() {
 #[tokio::test]
 async fn by_default_only_reads_pass_and_with_routes_only_nothing() {
     for (routes_only, expected) in [("0", &METHODS[..3]), ("1", &[])] {
-        let pair = Pair::start(&[ORDERS, ("PUSHONCE_ROUTES_ONLY", routes_only)], async |_| status(200)).await;
+        let pair = Pair::responding(200, &[ORDERS, ("PUSHONCE_ROUTES_ONLY", routes_only)]).await;
         for method in METHODS {
             let code = if expected.contains(&method) { 200 } else { 404 };
             assert_eq!(pair.send(order_request(method, "/login")).await.status(), code, "{method}");
         }
         assert_eq!(pair.seen().iter().map(|got| got.method().as_str()).collect::<Vec<_>>(), expected);
-        pair.proxy.process.await_log(LIMIT, "POST /login: no route").await;
+        pair.await_log("POST /login: no route").await;
         assert_eq!(outcome(&pair.send(order_request("POST", "/orders")).await), (200, "ran"));
     }
 }
@@ -51,7 +51,7 @@ async fn a_redirect_keeps_its_cookies() {
 
 #[tokio::test]
 async fn forwarding_headers_are_added_or_extended() {
-    let pair = Pair::start(&[ORDERS, PASS_THROUGH], async |_| status(200)).await;
+    let pair = Pair::responding(200, &[ORDERS, PASS_THROUGH]).await;
     let names = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
     for (path, id, earlier, expected) in [
         ("/login", 1, &[][..], ["127.0.0.1", "shop.test", "http"]),
@@ -61,10 +61,8 @@ async fn forwarding_headers_are_added_or_extended() {
     ] {
         let headers: Vec<_> =
             names.into_iter().zip(earlier.iter().copied()).chain([("host", "shop.test")]).collect();
-        assert_eq!(
-            pair.send(request("POST", path, &headers, &format!(r#"{{"id":{id}}}"#))).await.status(),
-            200
-        );
+        let sent = request("POST", path, &headers, &format!(r#"{{"id":{id}}}"#));
+        assert_eq!(pair.send(sent).await.status(), 200);
         let got = pair.seen().pop().unwrap();
         assert_eq!((names.map(|name| header(&got, name)), header(&got, "host")), (expected, "shop.test"));
     }
@@ -72,7 +70,7 @@ async fn forwarding_headers_are_added_or_extended() {
 
 #[tokio::test]
 async fn a_client_can_not_pose_as_the_guard() {
-    let pair = Pair::start(&[ORDERS, PASS_THROUGH], async |_| status(200)).await;
+    let pair = Pair::responding(200, &[ORDERS, PASS_THROUGH]).await;
     let forged = [
         "pushonce-steps",
         "Pushonce-Effect-Id",
@@ -92,18 +90,15 @@ async fn a_client_can_not_pose_as_the_guard() {
 
 #[tokio::test]
 async fn a_webhook_to_a_mistyped_path_is_logged() {
-    let pair = Pair::start(&[ORDERS, PASS_THROUGH], async |_| status(200)).await;
-    assert_eq!(
-        pair.send(request("POST", "/ordres", &[("stripe-signature", "t=1")], "{}")).await.status(),
-        200
-    );
-    pair.proxy.process.await_log(LIMIT, "POST /ordres: this looks like a push or a webhook").await;
+    let pair = Pair::responding(200, &[ORDERS, PASS_THROUGH]).await;
+    let webhook = request("POST", "/ordres", &[("stripe-signature", "t=1")], "{}");
+    assert_eq!(pair.send(webhook).await.status(), 200);
+    pair.await_log("POST /ordres: this looks like a push or a webhook").await;
 }
 
 #[tokio::test]
 async fn a_service_that_is_down_returns_502() {
-    let mut pair = Pair::start(&[ORDERS, PASS_THROUGH], async |_| status(200)).await;
-    pair.service.abort();
-    let _ = (&mut pair.service).await;
+    let mut pair = Pair::responding(200, &[ORDERS, PASS_THROUGH]).await;
+    pair.service.stop().await;
     assert_eq!(pair.send(get("/about")).await.status(), 502);
 }

@@ -8,7 +8,7 @@ use pushonce_testing::own::hmac::signed;
 use serde_json::Value;
 use sqlx::Sqlite;
 
-use super::{LIMIT, Pair, request, status, wait_until};
+use super::{LIMIT, Pair, call_steps, request, status, wait_until};
 
 #[tokio::test]
 async fn an_enqueued_webhook_runs_once_on_the_worker_route() {
@@ -20,7 +20,7 @@ async fn an_enqueued_webhook_runs_once_on_the_worker_route() {
         pubsub.resource("topics", "events")
     );
     let variables = [("PUSHONCE_ROUTES", &*routes), ("SECRET", "right"), ("RUST_LOG", "pushonce=debug")];
-    let pair = Pair::start(&variables, async |_| status(200)).await;
+    let pair = Pair::responding(200, &variables).await;
     pubsub.push("work", "events", &pair.proxy.url("/work"), Push::new()).await;
     for (secret, expected) in [("wrong", 401), ("right", 200), ("right", 200)] {
         let body = format!(r#"{{"secret":"{secret}"}}"#);
@@ -30,7 +30,7 @@ async fn an_enqueued_webhook_runs_once_on_the_worker_route() {
         assert_eq!(pair.send(request("POST", "/hooks/acme", &headers, &body)).await.status(), expected);
     }
     for outcome in [r#""ran""#, r#""duplicate""#] {
-        pair.proxy.process.await_log(LIMIT, outcome).await;
+        pair.await_log(outcome).await;
     }
     let [got] = &pair.seen()[..] else { panic!("one request") };
     let push: Value = serde_json::from_slice(got.body()).unwrap();
@@ -42,8 +42,7 @@ async fn a_dead_letter_is_stored_without_the_service() {
     let (pubsub, db) = (PubSub::from_env("receiver").await, TestDb::<Sqlite>::ready().await);
     pubsub.topic("dead").await;
     let routes = "[[route]]\npath = '/dead-letters'\nreceive-dead-letters = true";
-    let pair =
-        Pair::start(&[("PUSHONCE_ROUTES", routes), ("PUSHONCE_STORE", &db.url)], async |_| status(200)).await;
+    let pair = Pair::responding(200, &[("PUSHONCE_ROUTES", routes), ("PUSHONCE_STORE", &db.url)]).await;
     pubsub.push("dead", "dead", &pair.proxy.url("/dead-letters"), Push::new()).await;
     let message =
         Message::new("an order").attribute("CloudPubSubDeadLetterSourceSubscription", "north-orders");
@@ -68,13 +67,9 @@ async fn a_step_publishes_to_a_topic_of_its_route() {
         pubsub.resource("topics", "events")
     );
     let service = async |run: http::Request<bytes::Bytes>| {
-        let url: http::Uri = super::header(&run, "pushonce-steps").parse().unwrap();
         for (topic, expected) in [("odrers", 400), ("orders", 200)] {
             let body = format!(r#"{{"id":"e1","topic":"{topic}","ordering_key":"o1","data":1.10}}"#);
-            let publish = request("POST", &format!("{}?publish", url.path()), &[], &body);
-            let response =
-                functional::client::send(functional::client::local(url.port_u16().unwrap()), publish).await;
-            assert_eq!(response.unwrap().status(), expected);
+            assert_eq!(call_steps(&run, "POST", "?publish", &body).await.unwrap().0, expected);
         }
         status(200)
     };

@@ -1,35 +1,21 @@
 //! Failures, kept requests and replays behind the proxy, and `pushonce push` as each sender.
 
-use functional::process::Instance;
-use functional::site::Site;
-use functional::{client, programs};
+use functional::programs;
 use pushonce_testing::own::hmac::signed;
 use serde_json::json;
 
-use super::{Pair, header, outcome, request, status, wait_until};
-use crate::command::fixture::Asked;
+use super::{Pair, call, header, outcome, request, status, wait_until};
+use crate::command::fixture::{Asked, assert_fields};
 
 const GITHUB: &str = "[[route]]\npath = '/github'\nconsumer = 'deploys'\nsender = 'github'\nsecret-from = 'SECRET'\n\
                       keep-requests = true\noriginal-body = true\nlease = 3";
 const SECRET: (&str, &str) = ("SECRET", "whsec_c2VjcmV0");
 
-pub(super) async fn call_step(
-    run: &http::Request<bytes::Bytes>,
-    method: &str,
-    name: &str,
-    body: &str,
-) -> u16 {
-    let url: http::Uri = format!("{}/{name}", header(run, "pushonce-steps")).parse().unwrap();
-    let sent = client::send(client::local(url.port_u16().unwrap()), request(method, url.path(), &[], body));
-    sent.await.unwrap().status().as_u16()
-}
-
 #[tokio::test]
 async fn an_event_of_github_survives_a_kill_and_is_replayed_with_its_signed_bytes() {
     const FORM: &str = "payload=%7B%22ref%22%3A%22main%22%7D";
-    let (site, signature) = (Site::sqlite().await, format!("sha256={}", signed(SECRET.1, FORM)));
-    let asked = Asked::of(&site);
-    let variables = [("PUSHONCE_ROUTES", GITHUB), SECRET, ("PUSHONCE_STORE", &asked.variables[0].1)];
+    let (asked, signature) = (Asked::sqlite().await, format!("sha256={}", signed(SECRET.1, FORM)));
+    let variables = asked.env(&[("PUSHONCE_ROUTES", GITHUB), SECRET]);
     let mut crashing = Pair::start(&variables, |_| std::future::pending()).await;
     let headers = [
         ("x-github-delivery", "d-1"),
@@ -37,10 +23,7 @@ async fn an_event_of_github_survives_a_kill_and_is_replayed_with_its_signed_byte
         ("content-type", "application/x-www-form-urlencoded"),
         ("pushonce-replay", "true"),
     ];
-    let _sent = client::send_in_background(
-        client::local(crashing.proxy.port),
-        request("POST", "/github", &headers, FORM),
-    );
+    let _sent = crashing.send_in_background(request("POST", "/github", &headers, FORM));
     wait_until("the service has the event", async || !crashing.seen().is_empty()).await;
     assert_eq!(header(&crashing.seen()[0], "pushonce-replay"), "");
     crashing.proxy.process.kill_9().await;
@@ -50,11 +33,8 @@ async fn an_event_of_github_survives_a_kill_and_is_replayed_with_its_signed_byte
         asked.lines(&["keys", "list", "--state", "stuck", "--scan"]).await.len() == 1
     })
     .await;
-    let fixed = Pair::start(&variables, async |_| status(200)).await;
-    assert_eq!(
-        asked.lines(&["replay", "--all", "--scan", "--url", &fixed.proxy.url("")]).await[0]["outcome"],
-        "succeeded"
-    );
+    let fixed = Pair::responding(200, &variables).await;
+    assert_eq!(asked.replay(&fixed.url(), &["--all", "--scan"]).await[0]["outcome"], "succeeded");
     let [run] = &fixed.seen()[..] else { panic!("one run") };
     assert_eq!((&run.body()[..], header(run, "x-hub-signature-256")), (FORM.as_bytes(), &*signature));
     let names = ["content-type", "pushonce-replay", "pushonce-history", "pushonce-replay-grant"];
@@ -63,32 +43,28 @@ async fn an_event_of_github_survives_a_kill_and_is_replayed_with_its_signed_byte
 
 #[tokio::test]
 async fn the_operator_sees_the_failed_step_and_its_error() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let routes = "[[route]]\nconsumer = 'orders'\nkey = '/id'\nmax-failures = 2";
     let service = async |run| {
-        assert_eq!(call_step(&run, "POST", "send-receipt", "").await, 201);
-        assert_eq!(call_step(&run, "DELETE", "send-receipt", "SMTPError: no ada@example.com").await, 204);
+        assert_eq!(call(&run, "POST", "send-receipt", "").await, Some(201));
+        assert_eq!(call(&run, "DELETE", "send-receipt", "SMTPError: no ada@example.com").await, Some(204));
         status(500)
     };
-    let pair =
-        Pair::start(&[("PUSHONCE_ROUTES", routes), ("PUSHONCE_STORE", &asked.variables[0].1)], service).await;
+    let pair = Pair::start(&asked.env(&[("PUSHONCE_ROUTES", routes)]), service).await;
     for expected in [(500, "failed"), (200, "dead-lettered")] {
         assert_eq!(outcome(&pair.send(super::order_request("POST", "/")).await), expected);
     }
     let (_, key) = asked.json(&["keys", "get", "orders", "po-1"]).await;
     let last = &key["attempts"][1];
-    assert_eq!(
-        json!([last["step"], last["error"]]),
-        json!(["send-receipt", "SMTPError: no ada@example.com"])
-    );
-    pair.proxy.process.await_log(super::LIMIT, "send-receipt").await;
+    assert_fields(last, &json!({ "step": "send-receipt", "error": "SMTPError: no ada@example.com" }));
+    pair.await_log("send-receipt").await;
     assert!(!pair.proxy.process.log().contains("ada@example.com"));
 }
 
-async fn push(proxy: &Instance, path: &str, arguments: &[&str], secret: &str) -> (Option<i32>, String) {
+/// The exit code of `pushonce push`, and all that it has printed.
+async fn push(url: &str, arguments: &[&str], secrets: &[(&str, &str)]) -> (Option<i32>, String) {
     let mut command = functional::process::plain(&programs::program("pushonce"));
-    command.args(["push", &proxy.url(path)]).args(arguments).env(SECRET.0, secret);
+    command.args(["push", url]).args(arguments).envs(secrets.iter().copied());
     let output = command.output().await.unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
@@ -110,21 +86,16 @@ async fn push_signs_as_each_sender_with_a_shared_secret() {
         )
     };
     let routes: String = senders.iter().enumerate().map(route).collect();
-    let pair = Pair::start(&[("PUSHONCE_ROUTES", &routes), SECRET], async |_| status(200)).await;
+    let pair = Pair::responding(200, &[("PUSHONCE_ROUTES", &routes), SECRET]).await;
     for (index, sender) in senders.into_iter().enumerate() {
-        let (path, arguments) = (
-            format!("/{index}"),
-            [r#"{"type":"paid"}"#, "--sender", sender, "--secret-from", "SECRET", "--times", "2"],
-        );
-        assert_eq!(
-            push(&pair.proxy, &path, &arguments, SECRET.1).await,
-            (Some(0), "200 ran\n204 duplicate\n".to_owned()),
-            "{sender}"
-        );
-        let (code, printed) = push(&pair.proxy, &path, &arguments, "whsec_b3RoZXI=").await;
+        let url = pair.proxy.url(&format!("/{index}"));
+        let arguments = [r#"{"type":"paid"}"#, "--sender", sender, "--secret-from", "SECRET", "--times", "2"];
+        let (code, printed) = push(&url, &arguments, &[SECRET]).await;
+        assert_eq!((code, &*printed), (Some(0), "200 ran\n204 duplicate\n"), "{sender}");
+        let (code, printed) = push(&url, &arguments, &[(SECRET.0, "whsec_b3RoZXI=")]).await;
         assert!(code == Some(1) && printed.contains("unauthorized"), "{sender}: {printed}");
     }
-    let (code, printed) = push(&pair.proxy, "/0", &["--sender", "cloud-tasks"], "").await;
+    let (code, printed) = push(&pair.proxy.url("/0"), &["--sender", "cloud-tasks"], &[(SECRET.0, "")]).await;
     assert!(code == Some(2) && printed.contains("no shared secret"), "{printed}");
 }
 
@@ -134,22 +105,14 @@ async fn push_signs_a_declared_webhook_from_its_route() {
     let (routes, vendors) =
         (std::fs::read_to_string(&file).unwrap(), ["paddle", "square", "razorpay", "linear", "telegram"]);
     let names = vendors.map(|vendor| format!("{}_SECRET", vendor.to_uppercase()));
-    let secrets = names.iter().map(|name| (&**name, SECRET.1));
-    let variables: Vec<_> = secrets.clone().chain([("PUSHONCE_ROUTES", &*routes)]).collect();
-    let pair = Pair::start(&variables, async |_| status(200)).await;
+    let secrets = names.each_ref().map(|name| (&**name, SECRET.1));
+    let variables = [&secrets[..], &[("PUSHONCE_ROUTES", &*routes)]].concat();
+    let pair = Pair::responding(200, &variables).await;
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let event = format!(r#"{{"event_id":"e","update_id":1,"webhookTimestamp":{now}}}"#);
+    let arguments = [&*event, "--routes", file.to_str().unwrap()];
     for vendor in vendors {
-        let mut command = functional::process::plain(&programs::program("pushonce"));
-        command
-            .args(["push", &pair.proxy.url(&format!("/{vendor}")), &event, "--routes"])
-            .arg(&file)
-            .envs(secrets.clone());
-        let output = command.output().await.unwrap();
-        assert_eq!(
-            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
-            "200 ran\n",
-            "{vendor}"
-        );
+        let (_, printed) = push(&pair.proxy.url(&format!("/{vendor}")), &arguments, &secrets).await;
+        assert_eq!(printed, "200 ran\n", "{vendor}");
     }
 }

@@ -7,7 +7,7 @@ use http::Request;
 use pushonce_testing::own::hmac::signed;
 use pushonce_testing::own::payload::Push;
 
-use super::{Pair, outcome, status};
+use super::{Pair, outcome};
 
 const WEBHOOK_ROUTES: &str = include_str!("../../../../examples/webhooks/routes.toml");
 const SECRET: &str = "kestrel-webhook-secret";
@@ -37,7 +37,7 @@ async fn the_documented_webhooks_run_once() {
         (vendors.map(|vendor| format!("{}_SECRET", vendor.to_uppercase())), format!("{SECRET}\n"));
     let variables: Vec<_> =
         names.iter().map(|name| (&**name, &*secret)).chain([("PUSHONCE_ROUTES", WEBHOOK_ROUTES)]).collect();
-    let pair = Pair::start(&variables, async |_| status(200)).await;
+    let pair = Pair::responding(200, &variables).await;
     for vendor in vendors {
         let mut unsigned = request(vendor);
         unsigned.headers_mut().clear();
@@ -51,7 +51,7 @@ async fn the_documented_webhooks_run_once() {
 #[tokio::test]
 async fn github_may_send_20_mb() {
     let routes = "[[route]]\nconsumer = 'hooks'\nsender = 'github'\nsecret-from = 'SECRET'";
-    let pair = Pair::start(&[("PUSHONCE_ROUTES", routes), ("SECRET", SECRET)], async |_| status(200)).await;
+    let pair = Pair::responding(200, &[("PUSHONCE_ROUTES", routes), ("SECRET", SECRET)]).await;
     let body = format!(r#"{{"diff":"{}"}}"#, "x".repeat(20_000_000));
     let signature = format!("sha256={}", signed(SECRET, &body));
     let headers =
@@ -64,7 +64,7 @@ async fn a_route_works_as_a_person_writes_it() {
     let routes = "\u{feff}[[route]]\r\npath = '/aufträge'\r\nconsumer = 'orders'\r\nttl = 3600\r\n\
                   key = ['header: X-Tenant', 'query:shop', 'form:id']\r\nguard-methods = 'put'\r\nduplicate-status = 200";
     let variables = [("PUSHONCE_ROUTES", routes), ("PUSH_AUTH", "\"none\"\r"), ("LEASE_SECONDS", "'30'")];
-    let pair = Pair::start(&variables, async |_| status(200)).await;
+    let pair = Pair::responding(200, &variables).await;
     for (method, path, tenant, expected) in [
         ("POST", "/auftr%C3%A4ge", "a", "ran"),
         ("POST", "/auftr%c3%a4ge/", "a", "duplicate"),
@@ -73,13 +73,8 @@ async fn a_route_works_as_a_person_writes_it() {
         ("PUT", "/auftr%C3%A4ge", "a", "ran"),
         ("PUT", "/auftr%C3%A4ge", "a", "duplicate"),
     ] {
-        let request =
-            Request::builder().method(method).uri(format!("{path}?shop=1")).header("x-tenant", tenant);
-        assert_eq!(
-            outcome(&pair.send(request.body("id=7".into()).unwrap()).await),
-            (200, expected),
-            "{method} {path}"
-        );
+        let event = super::request(method, &format!("{path}?shop=1"), &[("x-tenant", tenant)], "id=7");
+        assert_eq!(outcome(&pair.send(event).await), (200, expected), "{method} {path}");
     }
 }
 
@@ -90,9 +85,7 @@ async fn a_route_has_several_paths_a_fallback_key_and_a_handshake() {
     let routes = "[[route]]\npath = ['/hooks', '/old/hooks']\nconsumer = 'c'\nkey = '/data/id'\nkey-fallback = 'message-id'\n\
         sender = 'signed-webhook'\nsecret-from = 'SECRET'\nsignature = 'header:x-signature'\nalgorithm = 'hmac-sha512'\n\
         id = 'body-hash'\nhandshake = 'form:webhook_id'";
-    let pair =
-        super::Pair::start(&[("PUSHONCE_ROUTES", routes), ("SECRET", "s")], async |_| super::status(200))
-            .await;
+    let pair = Pair::responding(200, &[("PUSHONCE_ROUTES", routes), ("SECRET", "s")]).await;
     for (path, expected) in
         [("/old/hooks", (200, "ran")), ("/hooks/", (200, "duplicate")), ("/Old/hooks", (404, ""))]
     {

@@ -11,12 +11,12 @@ use functional::process::free_port;
 use functional::site::Site;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use http::{Method, Request, Uri};
+use http::{Method, Request};
 use serde_json::{Value, json};
 
 use super::timer_storm::Fleet;
-use super::timers::{TIMERS, WAITING, WithQueue};
-use super::{LIMIT, Pair, header, outcome, request, status, wait_until};
+use super::timers::{TIMERS, WAITING, WithQueue, timed_event};
+use super::{Pair, call_steps, outcome, post, request, status, wait_until};
 use crate::command::fixture::Asked;
 
 /// What each run has got from its wait, by key.
@@ -30,11 +30,8 @@ functional::on_servers! {
 
 /// A call of the step protocol. `None` if the proxy is gone.
 async fn ask(run: &Request<Bytes>, rest: &str, body: &Value) -> Option<(u16, Value)> {
-    let url: Uri = header(run, "pushonce-steps").parse().unwrap();
-    let call = request("POST", &format!("{}{rest}", url.path()), &[], &body.to_string());
-    let response = client::send(client::local(url.port_u16()?), call).await.ok()?;
-    let text = String::from_utf8_lossy(response.body());
-    Some((response.status().as_u16(), serde_json::from_str(&text).unwrap_or_else(|_| text.trim().into())))
+    let (code, text) = call_steps(run, "POST", rest, &body.to_string()).await?;
+    Some((code, serde_json::from_str(&text).unwrap_or_else(|_| text.trim().into())))
 }
 
 /// Makes the `calls` of its event, or else waits for its `seconds`.
@@ -62,10 +59,6 @@ fn service(
     }
 }
 
-fn waiter(id: &str, seconds: u32) -> Request<Bytes> {
-    request("POST", "/", &[], &json!({ "id": id, "seconds": seconds }).to_string())
-}
-
 async fn branch_of(branches: &Branches, id: &str) -> Value {
     wait_until(id, async || branches.lock().unwrap().contains_key(id)).await;
     json!(branches.lock().unwrap()[id])
@@ -81,16 +74,13 @@ async fn signal(port: u16, id: &str, value: &Value) -> Option<String> {
 async fn a_signal_or_the_timeout_ends_a_wait(site: &Site) {
     let (asked, branches, port) = (Asked::of(site), Branches::default(), free_port());
     let local = format!("127.0.0.1:{port}");
-    let store = asked.variables.iter().map(|(name, value)| (*name, value.as_str()));
-    let variables: Vec<_> = store.chain([TIMERS, ("PUSHONCE_LOCAL", &local)]).collect();
-    let pair = Pair::start(&variables, service(&branches)).await;
+    let pair = Pair::start(&asked.env(&[TIMERS, ("PUSHONCE_LOCAL", &local)]), service(&branches)).await;
     assert_eq!(signal(port, "early", &json!(1)).await.unwrap(), "sent");
-    assert_eq!(outcome(&pair.send(waiter("early", 86_400)).await), (200, "ran"));
+    assert_eq!(outcome(&pair.send(timed_event("early", 86_400)).await), (200, "ran"));
     for (id, seconds) in [("by-cli", 86_400), ("raced", 90_000), ("unpaid", 3)] {
-        assert_eq!(outcome(&pair.send(waiter(id, seconds)).await), WAITING);
+        assert_eq!(outcome(&pair.send(timed_event(id, seconds)).await), WAITING);
     }
-    let (_, key) = asked.json(&["keys", "get", "trials:by-cli"]).await;
-    assert_eq!(key["signal"], "paid");
+    assert_eq!(asked.key("trials:by-cli").await["signal"], "paid");
     assert!(asked.run(&["signal", "trials:by-cli", "payed"]).await.out.contains("waits for `paid`"));
     let (code, sent) = asked.json(&["signal", "trials:by-cli", "paid", r#"{"cents": 7}"#]).await;
     assert_eq!((code, &sent["result"]), (0, &json!("sent")));
@@ -106,9 +96,8 @@ async fn a_signal_or_the_timeout_ends_a_wait(site: &Site) {
         let (code, sent) = asked.json(&["signal", id, "paid"]).await;
         assert_eq!((code, sent["result"].as_str().unwrap()), expected);
     }
-    assert_eq!(asked.json(&["keys", "get", "trials:early"]).await.1["signals"][0]["name"], "paid");
-    let mistyped = asked.run(&["signal", "trial:early", "paid"]).await;
-    assert!(mistyped.code == 2 && mistyped.err.contains("the store knows trials"), "{}", mistyped.err);
+    assert_eq!(asked.key("trials:early").await["signals"][0]["name"], "paid");
+    asked.run(&["signal", "trial:early", "paid"]).await.assert_err(2, "the store knows trials");
 }
 
 #[tokio::test]
@@ -117,21 +106,21 @@ async fn a_run_signals_and_cancels_once_and_a_browser_cannot() {
     let pair =
         Pair::start(&[TIMERS, ("PUSHONCE_LOCAL", &format!("127.0.0.1:{port}"))], service(&branches)).await;
     for id in ["1", "2"] {
-        pair.send(waiter(id, 86_400)).await;
+        pair.send(timed_event(id, 86_400)).await;
     }
     let (pay, cancel) = (
         json!(["?signal", { "consumer": "trials", "key": 1, "name": "paid" }]),
         json!(["?cancel", { "consumer": "trials", "key": ["2"] }]),
     );
     let event = json!({ "id": "sender", "seconds": 1, "calls": [pay, pay, cancel] });
-    assert_eq!(outcome(&pair.send(request("POST", "/", &[], &event.to_string())).await), WAITING);
+    assert_eq!(outcome(&pair.send(post("/", &event)).await), WAITING);
     let [sent, cancelled] = ["sent", "unfinished"].map(|result| json!([200, { "result": result }]));
     assert_eq!(branch_of(&branches, "sender").await, json!([sent, sent, cancelled, "timeout"]));
     assert_eq!(branch_of(&branches, "1").await, json!([null]));
 
     let calls = [json!({ "consumer": "trial", "key": 1 }), json!({ "consumer": "trials", "key": 1.5 })];
     let event = json!({ "id": "wrong", "calls": calls.map(|call| json!(["?cancel", call])) });
-    pair.send(request("POST", "/", &[], &event.to_string())).await;
+    pair.send(post("/", &event)).await;
     let refused = branch_of(&branches, "wrong").await;
     assert_eq!([&refused[0][0], &refused[1][0]], [400; 2], "{refused}");
     let from_browser = request("POST", "/signals", &[("origin", "https://example.com")], &pay[1].to_string());
@@ -142,30 +131,27 @@ async fn a_run_signals_and_cancels_once_and_a_browser_cannot() {
 async fn a_step_that_races_a_sleep_is_logged() {
     let pair = Pair::start(&[TIMERS], service(&Branches::default())).await;
     let event = json!({ "id": "race", "calls": [["/limit?sleep", { "seconds": 60 }], ["/call", {}]] });
-    assert_eq!(outcome(&pair.send(request("POST", "/", &[], &event.to_string())).await), WAITING);
-    pair.proxy.process.await_log(LIMIT, r#""event":"step-beside-sleep""#).await;
+    assert_eq!(outcome(&pair.send(post("/", &event)).await), WAITING);
+    pair.await_log(r#""event":"step-beside-sleep""#).await;
 }
 
 #[tokio::test]
 async fn cloud_tasks_wakes_a_waiter_for_a_sender_that_has_its_queue() {
-    let (site, branches) = (Site::sqlite().await, Branches::default());
-    let mut asked = Asked::of(&site);
-    let store: Vec<_> = asked.variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let queue = WithQueue::start_with(&[&store[..], &[TIMERS]].concat(), false, service(&branches)).await;
+    let (mut asked, branches) = (Asked::sqlite().await, Branches::default());
+    let queue = WithQueue::start_with(&asked.env(&[TIMERS]), false, service(&branches)).await;
     queue.call(Method::PUT).await;
     for id in ["by-run", "by-cli"] {
-        assert_eq!(outcome(&queue.pair.send(waiter(id, 86_400)).await), WAITING);
+        assert_eq!(outcome(&queue.pair.send(timed_event(id, 86_400)).await), WAITING);
     }
     let pay = json!(["?signal", { "consumer": "trials", "key": "by-run", "name": "paid", "value": 1 }]);
-    queue.pair.send(request("POST", "/", &[], &json!({ "id": "sender", "calls": [pay] }).to_string())).await;
+    queue.pair.send(post("/", &json!({ "id": "sender", "calls": [pay] }))).await;
     assert_eq!(branch_of(&branches, "by-run").await, json!([1]));
 
     let emulator = std::env::var("CLOUD_TASKS_EMULATOR_HOST").unwrap();
     asked
         .variables
         .extend([("CLOUD_TASKS_EMULATOR_HOST", emulator), ("PUSHONCE_TIMER_QUEUE", queue.name.clone())]);
-    for (url, expected) in
-        [("http://127.0.0.1:1".to_owned(), "delayed"), (queue.pair.proxy.url(""), "already-sent")]
+    for (url, expected) in [("http://127.0.0.1:1".to_owned(), "delayed"), (queue.pair.url(), "already-sent")]
     {
         asked.variables.push(("PUSHONCE_SERVICE_URL", url));
         assert_eq!(asked.json(&["signal", "trials:by-cli", "paid", "2"]).await.1["result"], expected);
@@ -191,7 +177,7 @@ async fn each_wait_ends_on_one_branch_despite_kills() {
         }
     };
     let senders = stream::iter(0..events).for_each_concurrent(48, async |id| {
-        let deliver = |seconds| fleet.deliver(id, move || waiter(&id.to_string(), seconds));
+        let deliver = |seconds| fleet.deliver(id, move || timed_event(&id.to_string(), seconds));
         match id % 4 {
             0 => drop((pay(id).await, deliver(86_400).await)),
             1 if id % 8 == 1 => drop((deliver(86_400).await, pay(id).await)),

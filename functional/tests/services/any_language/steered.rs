@@ -1,17 +1,15 @@
 //! A service whose runs and steps the test controls.
 
-use std::net::SocketAddr;
-
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use functional::client;
 use futures_util::stream;
-use http::{Method, Request};
+use http::Request;
 use pushonce_testing::Push;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Pair, header, status};
+use super::{Pair, call_steps, status};
 
 /// Instead of a status: the service closes the connection, and keeps listening.
 pub(super) const DISCONNECT: u16 = 0;
@@ -22,32 +20,38 @@ pub(super) const NO_GRACE: (&str, &str) =
 
 /// A run that continues until the test ends it.
 pub(super) struct Run {
-    pub(super) steps: String,
-    pub(super) end: oneshot::Sender<u16>,
+    request: Request<Bytes>,
+    end: Option<oneshot::Sender<u16>>,
+    response: Option<client::InFlight>,
 }
 
 impl Run {
-    /// Lets the service respond, and keeps the URL of the steps.
+    /// Lets the service respond.
     pub(super) fn respond(&mut self, code: u16) {
-        std::mem::replace(&mut self.end, oneshot::channel().0).send(code).unwrap();
+        self.end.take().unwrap().send(code).unwrap();
+    }
+
+    /// Waits for the proxy's response to the sender.
+    pub(super) async fn response(&mut self) -> http::Response<Bytes> {
+        self.response.take().unwrap().answer().await.unwrap()
+    }
+
+    /// Lets the service respond, and waits for the proxy's response.
+    pub(super) async fn finish(&mut self, code: u16) -> http::Response<Bytes> {
+        self.respond(code);
+        self.response().await
     }
 
     /// Asks as a client does, and returns the status and the body.
     pub(super) async fn ask(&self, method: &str, step: &str, body: &str) -> (u16, String) {
-        let url: http::Uri = format!("{}/{step}", self.steps).parse().unwrap();
-        let at: SocketAddr = url.authority().unwrap().as_str().parse().unwrap();
-        let method = method.parse::<Method>().unwrap();
-        let path = url.path_and_query().unwrap().as_str();
-        let request = Request::builder().method(method).uri(path).body(Bytes::from(body.to_owned())).unwrap();
-        let answer = client::send(at, request).await.unwrap();
-        (answer.status().as_u16(), String::from_utf8(answer.body().to_vec()).unwrap())
+        call_steps(&self.request, method, &format!("/{step}"), body).await.unwrap()
     }
 }
 
 /// The proxy with a service whose runs the test steers.
 pub(super) struct Steered {
     pub(super) pair: Pair,
-    runs: mpsc::UnboundedReceiver<Run>,
+    runs: mpsc::UnboundedReceiver<(Request<Bytes>, oneshot::Sender<u16>)>,
 }
 
 impl Steered {
@@ -56,9 +60,8 @@ impl Steered {
         let service = move |request: Request<Bytes>| {
             let begun = begun.clone();
             async move {
-                let steps = header(&request, "pushonce-steps").to_owned();
                 let (end, ended) = oneshot::channel();
-                begun.send(Run { steps, end }).unwrap_or_else(|_| panic!("the test has ended"));
+                begun.send((request, end)).unwrap_or_else(|_| panic!("the test has ended"));
                 match ended.await.unwrap_or(500) {
                     DISCONNECT => {
                         Response::new(Body::from_stream(stream::iter([Err::<Bytes, _>("a crash")])))
@@ -72,9 +75,10 @@ impl Steered {
         Self { pair: Pair::start(&variables, service).await, runs }
     }
 
-    /// Delivers the push, and returns its run and the answer to come.
-    pub(super) async fn deliver(&mut self, push: &Push) -> (Run, client::InFlight) {
-        let answer = client::send_in_background(client::local(self.pair.proxy.port), push.request());
-        (self.runs.recv().await.unwrap(), answer)
+    /// Delivers the push, and returns its run.
+    pub(super) async fn deliver(&mut self, push: &Push) -> Run {
+        let response = self.pair.send_in_background(push.request());
+        let (request, end) = self.runs.recv().await.unwrap();
+        Run { request, end: Some(end), response: Some(response) }
     }
 }

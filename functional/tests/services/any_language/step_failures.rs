@@ -8,13 +8,12 @@ use super::steered::Steered;
 /// Ends a step with this PUT, and returns what its POST gets in the same run and in the retry.
 async fn repeat(step: &str, option: &str, body: &str) -> [(u16, String); 2] {
     let (mut service, push) = (Steered::start(&[]).await, Push::json(&1));
-    let (mut run, response) = service.deliver(&push).await;
+    let mut run = service.deliver(&push).await;
     assert_eq!(run.ask("POST", step, "").await.0, 201);
     assert_eq!(run.ask("PUT", &format!("ship?{option}"), body).await.0, 204, "{step}");
     let again = run.ask("POST", step, "").await;
-    run.respond(500);
-    assert_eq!(outcome(&response.answer().await.unwrap()), (500, "failed"));
-    let (retry, _response) = service.deliver(&push).await;
+    assert_eq!(outcome(&run.finish(500).await), (500, "failed"));
+    let retry = service.deliver(&push).await;
     [again, retry.ask("POST", step, "").await]
 }
 
@@ -41,7 +40,7 @@ async fn an_unserializable_value_never_repeats_its_step() {
 #[tokio::test]
 async fn a_malformed_failure_leaves_the_step_open() {
     let mut service = Steered::start(&[]).await;
-    let (run, _response) = service.deliver(&Push::json(&1)).await;
+    let run = service.deliver(&Push::json(&1)).await;
     assert_eq!(run.ask("POST", "ship", "").await.0, 201);
     let (code, why) = run.ask("PUT", "ship?failed", "no such address").await;
     assert!(code == 400 && why.contains("message"), "{code} {why}");

@@ -9,31 +9,28 @@ use super::{LIMIT, outcome};
 async fn a_retry_gets_the_value_of_a_finished_step() {
     let mut service = Steered::start(&[NO_GRACE]).await;
     let push = Push::json(&1);
-    let (run, answer) = service.deliver(&push).await;
+    let mut run = service.deliver(&push).await;
     let (code, id) = run.ask("POST", "charge%2Feu", "").await;
     assert!(code == 201 && id.starts_with(r#"{"id":""#), "{code} {id}");
     assert_eq!(run.ask("PUT", "charge%2Feu", r#"{"receipt": 7}"#).await.0, 204);
     assert_eq!(run.ask("POST", "mail", "").await.0, 201);
-    run.end.send(500).unwrap();
-    assert_eq!(outcome(&answer.answer().await.unwrap()), (500, "failed"));
+    assert_eq!(outcome(&run.finish(500).await), (500, "failed"));
 
-    let (run, answer) = service.deliver(&push.again()).await;
+    let mut run = service.deliver(&push.again()).await;
     assert_eq!(run.ask("POST", "charge%2Feu", "").await, (200, r#"{"receipt": 7}"#.to_owned()));
     let (code, _) = run.ask("POST", "mail", "").await;
     assert_eq!(code, 201);
     assert_eq!(run.ask("PUT", "mail", "null").await.0, 204);
     assert_eq!(run.ask("POST", "mail", "").await, (200, "null".to_owned()));
-    run.end.send(200).unwrap();
-    assert_eq!(outcome(&answer.answer().await.unwrap()), (200, "ran"));
+    assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
 }
 
 #[tokio::test]
 async fn a_run_that_has_ended_keeps_nothing() {
     let mut service = Steered::start(&[NO_GRACE]).await;
-    let (mut run, answer) = service.deliver(&Push::json(&1)).await;
+    let mut run = service.deliver(&Push::json(&1)).await;
     assert_eq!(run.ask("POST", "charge", "").await.0, 201);
-    run.respond(500);
-    answer.answer().await.unwrap();
+    run.finish(500).await;
     for (method, step) in [("PUT", "charge"), ("POST", "charge"), ("POST", "mail"), ("DELETE", "charge")] {
         let (code, why) = run.ask(method, step, "1").await;
         assert_eq!((code, &*why), (410, "this run has ended, so it has no more steps\n"), "{method}");
@@ -43,7 +40,7 @@ async fn a_run_that_has_ended_keeps_nothing() {
 #[tokio::test]
 async fn a_step_that_failed_may_begin_again() {
     let mut service = Steered::start(&[]).await;
-    let (run, _answer) = service.deliver(&Push::json(&1)).await;
+    let run = service.deliver(&Push::json(&1)).await;
     assert_eq!(run.ask("POST", "charge", "").await.0, 201);
     let (code, why) = run.ask("POST", "charge", "").await;
     assert!(code == 409 && why.contains("it already runs"), "{code} {why}");
@@ -55,18 +52,17 @@ async fn a_step_that_failed_may_begin_again() {
 async fn a_step_at_most_once_is_not_repeated() {
     let mut service = Steered::start(&[NO_GRACE]).await;
     let push = Push::json(&1);
-    let (run, answer) = service.deliver(&push).await;
+    let mut run = service.deliver(&push).await;
     assert_eq!(run.ask("POST", "mail?at-most-once", "").await.0, 201);
-    run.end.send(500).unwrap();
-    answer.answer().await.unwrap();
-    let (run, _answer) = service.deliver(&push.again()).await;
+    run.finish(500).await;
+    let run = service.deliver(&push.again()).await;
     assert_eq!(run.ask("POST", "mail?at-most-once", "").await, (204, String::new()));
 }
 
 #[tokio::test]
 async fn a_wrong_request_is_explained() {
     let mut service = Steered::start(&[]).await;
-    let (run, _answer) = service.deliver(&Push::json(&1)).await;
+    let run = service.deliver(&Push::json(&1)).await;
     assert_eq!(run.ask("POST", "charge", "").await.0, 201);
     let large = format!("{:?}", "x".repeat(1_100_000));
     for (method, step, body, expected, because) in [
@@ -84,24 +80,22 @@ async fn a_wrong_request_is_explained() {
 #[tokio::test]
 async fn a_running_message_ends_after_sigterm() {
     let mut service = Steered::start(&[]).await;
-    let (run, answer) = service.deliver(&Push::json(&1)).await;
+    let mut run = service.deliver(&Push::json(&1)).await;
     service.pair.proxy.process.term();
-    service.pair.proxy.process.await_log(LIMIT, "stopping").await;
+    service.pair.await_log("stopping").await;
     assert_eq!(run.ask("POST", "charge", "").await.0, 201);
     assert_eq!(run.ask("PUT", "charge", "1").await.0, 204);
-    run.end.send(200).unwrap();
-    assert_eq!(outcome(&answer.answer().await.unwrap()), (200, "ran"));
+    assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
     assert!(service.pair.proxy.process.ended(LIMIT).await.success());
 }
 
 #[tokio::test]
 async fn an_answer_before_the_end_of_a_step_is_a_failure() {
     let mut service = Steered::start(&[NO_GRACE]).await;
-    let (run, answer) = service.deliver(&Push::json(&1)).await;
+    let mut run = service.deliver(&Push::json(&1)).await;
     assert_eq!(run.ask("POST", "charge", "").await.0, 201);
-    run.end.send(200).unwrap();
-    assert_eq!(outcome(&answer.answer().await.unwrap()), (500, "failed"));
-    service.pair.proxy.process.await_log(LIMIT, "before its step `charge` had ended").await;
+    assert_eq!(outcome(&run.finish(200).await), (500, "failed"));
+    service.pair.await_log("before its step `charge` had ended").await;
 }
 
 #[tokio::test]
@@ -109,11 +103,10 @@ async fn steps_run_each_time_for_a_message_without_a_key() {
     let routes = "[[route]]\nconsumer = 'orders'\nkey = '/id'\nallow-unguarded = true";
     let mut service = Steered::start(&[("PUSHONCE_ROUTES", routes)]).await;
     for _ in 0..2 {
-        let (run, answer) = service.deliver(&Push::json(&1)).await;
+        let mut run = service.deliver(&Push::json(&1)).await;
         assert_eq!(run.ask("POST", "charge", "").await.0, 201);
         assert_eq!(run.ask("PUT", "charge", "1").await.0, 204);
-        run.end.send(200).unwrap();
-        assert_eq!(outcome(&answer.answer().await.unwrap()), (200, "unguarded"));
+        assert_eq!(outcome(&run.finish(200).await), (200, "unguarded"));
     }
 }
 
@@ -127,14 +120,13 @@ async fn no_value_repeats_its_step() {
         ("huge", text(2_097_152), 413, 409),
         ("nan", "NaN".to_owned(), 400, 409),
     ];
-    let (run, answer) = service.deliver(&push).await;
+    let mut run = service.deliver(&push).await;
     for (name, value, status, _) in &steps {
         assert_eq!(run.ask("POST", name, "").await.0, 201);
         assert_eq!(run.ask("PUT", name, value).await.0, *status, "{name}");
     }
-    run.end.send(500).unwrap();
-    assert_eq!(outcome(&answer.answer().await.unwrap()), (500, "failed"));
-    let (run, _answer) = service.deliver(&push).await;
+    assert_eq!(outcome(&run.finish(500).await), (500, "failed"));
+    let run = service.deliver(&push).await;
     for (name, value, _, status) in &steps {
         let (found, body) = run.ask("POST", name, "").await;
         assert!(found == *status && (body == *value || body.contains(name)), "{name}: {found}");

@@ -2,18 +2,15 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::response::Response;
-use bytes::Bytes;
+use axum::Json;
+use axum::response::IntoResponse as _;
 use functional::client;
 use functional::process::free_port;
 use functional::pubsub::{Message, PubSub, Push};
-use http::{Method, Request};
+use http::Method;
 use serde_json::{Value, json};
 
-use super::{Pair, status};
-
-const LIMIT: Duration = Duration::from_secs(60);
+use super::{LIMIT, Pair, request, status};
 
 #[tokio::test]
 async fn a_submitted_task_runs_once_and_shows_its_result() {
@@ -21,12 +18,7 @@ async fn a_submitted_task_runs_once_and_shows_its_result() {
     pubsub.topic("tasks").await;
     let (port, topic) = (free_port(), pubsub.resource("topics", "tasks"));
     let local = client::local(port).to_string();
-    let answer = async |_| {
-        Response::builder()
-            .header("content-type", "application/json")
-            .body(Body::from(r#"{"receipt":7}"#))
-            .unwrap()
-    };
+    let answer = async |_| Json(json!({ "receipt": 7 })).into_response();
     let variables = [
         ("PUSHONCE_ROUTES", "[[route]]\nconsumer = 'charge'"),
         ("PUSHONCE_TASKS", &topic),
@@ -36,10 +28,8 @@ async fn a_submitted_task_runs_once_and_shows_its_result() {
     pubsub.push("tasks", "tasks", &pair.proxy.url("/"), Push::new()).await;
 
     let submit = async || {
-        let request = Request::post("/tasks/charge").header("idempotency-key", "po-1");
-        let answer =
-            client::send(client::local(port), request.body(Bytes::from(r#"{"input":{}}"#)).unwrap()).await;
-        let answer = answer.unwrap();
+        let task = request("POST", "/tasks/charge", &[("idempotency-key", "po-1")], r#"{"input":{}}"#);
+        let answer = client::send(client::local(port), task).await.unwrap();
         (answer.status().as_u16(), serde_json::from_slice::<Value>(answer.body()).unwrap())
     };
     let (code, task) = submit().await;

@@ -15,9 +15,8 @@ use pushonce_testing::{ManualTimer, Push};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::timers::call;
-use super::{LIMIT, Pair, outcome, request, send, status, wait_until};
-use crate::command::fixture::Asked;
+use super::{Pair, call, outcome, send, status, wait_until};
+use crate::command::fixture::{Asked, column};
 
 const DEFERRED: &str = "[[route]]\nconsumer = 'jobs'\nkey = '/id'\ndeferred = true\nmax-failures = 1";
 
@@ -27,8 +26,7 @@ functional::on_servers! {
 
 async fn defer(proxy: &Instance, path: &str, count: usize) {
     for id in 0..count {
-        let event = request("POST", path, &[], &json!({ "id": id }).to_string());
-        assert_eq!(outcome(&send(proxy, event).await), (202, "waiting"));
+        assert_eq!(outcome(&send(proxy, super::post(path, &json!({ "id": id }))).await), (202, "waiting"));
     }
 }
 
@@ -56,19 +54,16 @@ async fn the_proxy_runs_four_wakes_at_once_by_default() {
 
 #[tokio::test]
 async fn an_instance_whose_service_is_down_leaves_its_wakes_to_another() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let variables = [("PUSHONCE_ROUTES", DEFERRED), ("PUSHONCE_STORE", &asked.variables[0].1)];
+    let asked = Asked::sqlite().await;
+    let variables = asked.env(&[("PUSHONCE_ROUTES", DEFERRED)]);
     let mut sick = Pair::start(&variables, async |_| [("connection", "close")].into_response()).await;
     // The health check of this wake still counts for the next ones, which then can't connect.
     defer(&sick.proxy, "/", 1).await;
-    wait_until("it is done", async || asked.json(&["keys", "get", "jobs:0"]).await.1["status"] == "done")
-        .await;
-    sick.service.abort();
-    assert!((&mut sick.service).await.is_err());
+    wait_until("it is done", async || asked.key("jobs:0").await["status"] == "done").await;
+    sick.service.stop().await;
     defer(&sick.proxy, "/", 10).await;
-    sick.proxy.process.await_log(LIMIT, "takes no wakes").await;
-    let healthy = Pair::start(&variables, async |_| status(200)).await;
+    sick.await_log("takes no wakes").await;
+    let healthy = Pair::responding(200, &variables).await;
     wait_until("all have run", async || healthy.seen().len() == 9).await;
     assert_eq!(asked.lines(&["failures"]).await, [] as [Value; 0]);
     assert_eq!(sick.proxy.process.log().matches("takes no wakes").count(), 1);
@@ -76,21 +71,19 @@ async fn an_instance_whose_service_is_down_leaves_its_wakes_to_another() {
 
 #[tokio::test]
 async fn a_replay_to_a_new_path_moves_all_sleepers() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let sleeper = async |run| {
         call(&run, "POST", "trial?sleep", r#"{"seconds":86400}"#).await;
         status(200)
     };
     let start = async |path: &str| {
         let routes = format!("[[route]]\npath = '{path}'\nconsumer = 'trials'\nkey = '/id'\ntimers = true");
-        Pair::start(&[("PUSHONCE_ROUTES", &routes), ("PUSHONCE_STORE", &asked.variables[0].1)], sleeper).await
+        Pair::start(&asked.env(&[("PUSHONCE_ROUTES", &routes)]), sleeper).await
     };
     defer(&start("/old").await.proxy, "/old", 3).await;
     let moved = start("/new").await;
-    let replay = ["replay", "--all", "--path", "/new", "--url", &moved.proxy.url("")];
-    let outcomes: Vec<_> = asked.lines(&replay).await.iter().map(|line| line["outcome"].clone()).collect();
-    assert_eq!(outcomes, ["succeeded"; 3]);
+    let replay = ["replay", "--all", "--path", "/new", "--url", &moved.url()];
+    assert_eq!(column(&asked.lines(&replay).await, "outcome"), ["succeeded"; 3]);
     assert_eq!((asked.lines(&replay).await.len(), asked.lines(&["waiting"]).await.len()), (0, 3));
 }
 
@@ -98,18 +91,14 @@ async fn a_replay_to_a_new_path_moves_all_sleepers() {
 async fn an_event_without_its_entity_or_version_uses_the_fallbacks() {
     let routes = "[[route]]\nconsumer = 'sync'\nkey = '/id'\nserialize = '/chat'\nserialize-fallback = '/button/chat'\n\
                   newest = '/updated'\nnewest-fallback = '/deleted'";
-    let pair = Pair::start(&[("PUSHONCE_ROUTES", routes)], async |_| status(200)).await;
+    let pair = Pair::responding(200, &[("PUSHONCE_ROUTES", routes)]).await;
     for (event, expected) in [
         (json!({ "id": 1, "chat": 7, "updated": 5 }), (200, "ran")),
         (json!({ "id": 2, "button": { "chat": 7 }, "deleted": 9 }), (200, "ran")),
         (json!({ "id": 3, "chat": 7, "updated": 8 }), (204, "stale")),
         (json!({ "id": 4, "updated": 10 }), (422, "unkeyed")),
     ] {
-        assert_eq!(
-            outcome(&pair.send(request("POST", "/", &[], &event.to_string())).await),
-            expected,
-            "{event}"
-        );
+        assert_eq!(outcome(&pair.send(super::post("/", &event)).await), expected, "{event}");
     }
 }
 

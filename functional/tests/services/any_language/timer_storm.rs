@@ -14,8 +14,7 @@ use futures_util::{StreamExt as _, stream};
 use http::Request;
 use pushonce::inbox::Inbox;
 
-use super::timers::call;
-use super::{Pair, header, request, status};
+use super::{Pair, call, header, request, status};
 
 const SLEEP: Duration = Duration::from_secs(2);
 const ROUTES: &str =

@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime};
 use axum::response::Response;
 use bytes::Bytes;
 use functional::client;
-use functional::process::{Instance, Process, free_port, plain};
+use functional::process::{Process, free_port, plain};
 use functional::programs::program;
 use functional::site::Site;
 use http::{Method, Request, Uri};
 use pushonce::__private::letters::GRANT_HEADER;
 use serde_json::{Value, json};
 
-use super::{LIMIT, Pair, header, outcome, request, send, status, wait_until};
+use super::{LIMIT, Pair, call, header, outcome, post, request, status, wait_until};
 use crate::command::fixture::Asked;
 
 pub(super) const TIMERS: (&str, &str) =
@@ -28,13 +28,6 @@ functional::on_servers! {
     }
 }
 
-/// The status of a call of the step protocol, or `None` if the proxy is gone.
-pub(super) async fn call(run: &Request<Bytes>, method: &str, name: &str, body: &str) -> Option<u16> {
-    let url: Uri = header(run, "pushonce-steps").parse().unwrap();
-    let call = request(method, &format!("{}/{name}", url.path()), &[], body);
-    Some(client::send(client::local(url.port_u16()?), call).await.ok()?.status().as_u16())
-}
-
 /// Returns 200 even while it sleeps, like a handler that swallows the exception.
 async fn sleeper(run: Request<Bytes>) -> Response {
     let event: Value = serde_json::from_slice(run.body()).unwrap();
@@ -42,38 +35,32 @@ async fn sleeper(run: Request<Bytes>) -> Response {
     status(200)
 }
 
-fn event(id: &str, seconds: u32) -> Request<Bytes> {
-    request("POST", "/", &[], &json!({ "id": id, "seconds": seconds }).to_string())
-}
-
-async fn wait_until_done(proxy: &Instance, id: &str) {
-    wait_until("the event is done", async || outcome(&send(proxy, event(id, 0)).await).1 == "duplicate")
-        .await;
+/// An event whose handler sleeps or waits for this long.
+pub(super) fn timed_event(id: &str, seconds: u32) -> Request<Bytes> {
+    post("/", &json!({ "id": id, "seconds": seconds }))
 }
 
 async fn a_sleep_survives_its_instance_and_an_operator_can_end_or_cancel_it(site: &Site) {
     let asked = Asked::of(site);
-    let store = asked.variables.iter().map(|(name, value)| (*name, value.as_str()));
-    let variables: Vec<_> = store.chain([TIMERS]).collect();
+    let variables = asked.env(&[TIMERS]);
     let mut first = Pair::start(&variables, sleeper).await;
     for (id, seconds) in [("hurried", 86_400), ("paid", 90_000), ("soon", 5)] {
-        assert_eq!(outcome(&first.send(event(id, seconds)).await), WAITING);
+        assert_eq!(outcome(&first.send(timed_event(id, seconds)).await), WAITING);
     }
     first.proxy.process.kill_9().await;
     let pair = Pair::start(&variables, sleeper).await;
-    let is_done = async || asked.json(&["keys", "get", "trials:soon"]).await.1["status"] == "done";
-    wait_until("the sleep is over", is_done).await;
+    wait_until("the sleep is over", async || asked.key("trials:soon").await["status"] == "done").await;
 
     let waiting = asked.lines(&["waiting"]).await;
     let listed: Vec<_> = waiting.iter().map(|row| json!([row["key"], row["reason"], row["step"]])).collect();
     assert_eq!(listed, [json!(["hurried", "sleep", "trial"]), json!(["paid", "sleep", "trial"])]);
-    assert_eq!(asked.lines(&["keys", "list", "--state", "failed"]).await, [] as [Value; 0]);
-    let replayed = asked.lines(&["replay", "trials:hurried", "--now", "--url", &pair.proxy.url("")]).await;
+    assert_eq!(asked.failed().await, [] as [Value; 0]);
+    let replayed = asked.replay(&pair.url(), &["trials:hurried", "--now"]).await;
     assert_eq!(replayed[0]["outcome"], "succeeded");
     assert_eq!(asked.run(&["keys", "cancel", "trials:paid"]).await.code, 0);
     assert_eq!(asked.lines(&["waiting"]).await, [] as [Value; 0]);
     for id in ["hurried", "paid"] {
-        assert_eq!(outcome(&pair.send(event(id, 0)).await), (204, "duplicate"));
+        assert_eq!(outcome(&pair.send(timed_event(id, 0)).await), (204, "duplicate"));
     }
 }
 
@@ -164,16 +151,17 @@ async fn cloud_tasks_wakes_a_sleeper_and_no_wake_ends_a_sleep_early() {
     let (pair, began) = (&queue.pair, SystemTime::now());
     queue.call(Method::PUT).await;
     for (id, seconds) in [("year", 365 * 86_400), ("soon", 2)] {
-        assert_eq!(outcome(&pair.send(event(id, seconds)).await), WAITING);
+        assert_eq!(outcome(&pair.send(timed_event(id, seconds)).await), WAITING);
     }
     wait_until("the wake", async || pair.seen().len() == 3).await;
-    wait_until_done(&pair.proxy, "soon").await;
+    let is_done = async || outcome(&pair.send(timed_event("soon", 0)).await).1 == "duplicate";
+    wait_until("the event is done", is_done).await;
 
     let task = queue.call(Method::GET).await["tasks"][0].take();
     let scheduled = chrono::DateTime::parse_from_rfc3339(task["scheduleTime"].as_str().unwrap()).unwrap();
     let ahead = SystemTime::from(scheduled).duration_since(began).unwrap();
     assert!(ahead < Duration::from_secs(30 * 86_400), "Cloud Tasks would reject {ahead:?}");
-    let (http, url) = (&task["httpRequest"], pair.proxy.url(""));
+    let (http, url) = (&task["httpRequest"], pair.url());
     assert_eq!(
         json!([http["url"], http["httpMethod"], http["oidcToken"], http["body"], task["dispatchDeadline"]]),
         json!([
@@ -195,11 +183,11 @@ async fn cloud_tasks_wakes_a_sleeper_and_no_wake_ends_a_sleep_early() {
 async fn without_a_task_nothing_is_acked_before_it_is_done() {
     let queue = WithQueue::start(DEFERRED).await;
     let pair = &queue.pair;
-    assert_eq!(outcome(&pair.send(event("now", 0)).await), (200, "ran"));
-    assert_eq!(outcome(&pair.send(event("sleeps", 60)).await), (503, "unavailable"));
+    assert_eq!(outcome(&pair.send(timed_event("now", 0)).await), (200, "ran"));
+    assert_eq!(outcome(&pair.send(timed_event("sleeps", 60)).await), (503, "unavailable"));
 
     queue.call(Method::PUT).await;
-    assert_eq!(outcome(&pair.send(event("deferred", 0)).await), WAITING);
+    assert_eq!(outcome(&pair.send(timed_event("deferred", 0)).await), WAITING);
     wait_until("the wake", async || pair.seen().len() == 3).await;
     assert_eq!(queue.call(Method::GET).await["tasks"].as_array().unwrap().len(), 1);
     functional::report::test("tasks-emulator", "a deferred event");
@@ -209,12 +197,13 @@ async fn without_a_task_nothing_is_acked_before_it_is_done() {
 async fn a_route_with_its_own_queue_runs_nothing_beside_it() {
     let queue = WithQueue::start_with(&[DEFERRED], true, sleeper).await;
     let pair = &queue.pair;
-    pair.proxy.process.await_log(LIMIT, r#"has a queue for \"typo\""#).await;
-    assert_eq!((outcome(&pair.send(event("a", 0)).await), pair.seen().len()), ((503, "unavailable"), 0));
-    pair.proxy.process.await_log(LIMIT, r#""event":"not-deferred""#).await;
+    pair.await_log(r#"has a queue for \"typo\""#).await;
+    assert_eq!(outcome(&pair.send(timed_event("a", 0)).await), (503, "unavailable"));
+    assert!(pair.seen().is_empty());
+    pair.await_log(r#""event":"not-deferred""#).await;
 
     queue.call(Method::PUT).await;
-    assert_eq!(outcome(&pair.send(event("a", 0)).await), WAITING);
+    assert_eq!(outcome(&pair.send(timed_event("a", 0)).await), WAITING);
     wait_until("the wake", async || pair.seen().len() == 1).await;
     functional::report::test("tasks-emulator", "a route's own queue");
 }
@@ -223,22 +212,19 @@ async fn a_route_with_its_own_queue_runs_nothing_beside_it() {
 async fn after_the_longest_retry_is_asked_for_no_step_begins_and_no_dead_letter_counts() {
     let service = async |run: Request<Bytes>| {
         for seconds in [3600, 0] {
-            let (url, body) =
-                (header(&run, "pushonce-steps").parse::<Uri>().unwrap(), json!({ "retry_after": seconds }));
-            client::json(client::local(url.port_u16().unwrap()), Method::POST, url.path(), Some(&body))
-                .await
-                .unwrap();
+            let url: Uri = header(&run, "pushonce-steps").parse().unwrap();
+            let (to, body) = (client::local(url.port_u16().unwrap()), json!({ "retry_after": seconds }));
+            client::json(to, Method::POST, url.path(), Some(&body)).await.unwrap();
         }
         let mut response = status(200);
         response.headers_mut().insert("pushonce-dead-letter", "caught".parse().unwrap());
         assert_eq!(call(&run, "POST", "release", "").await, Some(425));
         response
     };
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let pair = Pair::start(&[TIMERS, ("PUSHONCE_STORE", &asked.variables[0].1)], service).await;
+    let asked = Asked::sqlite().await;
+    let pair = Pair::start(&asked.env(&[TIMERS]), service).await;
     let began = chrono::Utc::now();
-    assert_eq!(outcome(&pair.send(event("busy", 0)).await), WAITING);
+    assert_eq!(outcome(&pair.send(timed_event("busy", 0)).await), WAITING);
     let due: chrono::DateTime<chrono::Utc> =
         asked.lines(&["waiting"]).await[0]["due_at"].as_str().unwrap().parse().unwrap();
     assert!((due - began).num_seconds() >= 3600 && !pair.proxy.process.log().contains("ERROR"));
@@ -254,6 +240,6 @@ async fn a_failed_step_keeps_the_service_from_sleeping() {
         status(200)
     };
     let pair = Pair::start(&[TIMERS], service).await;
-    assert_eq!(outcome(&pair.send(event("a", 0)).await), (500, "failed"));
-    pair.proxy.process.await_log(LIMIT, "mail is down").await;
+    assert_eq!(outcome(&pair.send(timed_event("a", 0)).await), (500, "failed"));
+    pair.await_log("mail is down").await;
 }

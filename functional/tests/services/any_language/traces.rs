@@ -7,8 +7,7 @@ use opentelemetry::trace::TraceContextExt as _;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use serde_json::json;
 
-use super::timers::call;
-use super::{Pair, header, request, status, wait_until};
+use super::{Pair, call, header, request, status, wait_until};
 
 const SENDER: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
@@ -38,13 +37,8 @@ async fn a_run_and_its_wake_continue_the_publishers_trace() {
 
 #[tokio::test]
 async fn googles_own_header_becomes_a_traceparent() {
-    let pair = Pair::start(&[super::ORDERS], async |_| status(200)).await;
-    pair.send(request(
-        "POST",
-        "/orders",
-        &[("x-cloud-trace-context", &format!("{SENDER}/74;o=1"))],
-        r#"{"id":1}"#,
-    ))
-    .await;
+    let pair = Pair::responding(200, &[super::ORDERS]).await;
+    let context = format!("{SENDER}/74;o=1");
+    pair.send(request("POST", "/orders", &[("x-cloud-trace-context", &context)], r#"{"id":1}"#)).await;
     assert_eq!(header(&pair.seen()[0], "traceparent"), format!("00-{SENDER}-000000000000004a-01"));
 }

@@ -6,9 +6,9 @@ use functional::listing::all_pages;
 use pushonce_submit::Tasks;
 use pushonce_submit::dead_letter::{DeadLetters, receiver};
 use pushonce_testing::Push;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::command::fixture::Asked;
+use crate::command::fixture::{Asked, assert_fields, column};
 use crate::command::program::{Ran, run_with};
 use crate::command::pubsub::PubSub;
 use crate::command::site::Site;
@@ -39,7 +39,7 @@ impl Asked {
     }
 
     async fn ids(&self) -> Vec<String> {
-        let letters = DeadLetters::new(self.operated.clone());
+        let letters = DeadLetters::new(self.store.clone());
         let listed = all_pages(async |page| letters.list(&page).await.map(|it| (it.found, it.next)).unwrap());
         listed.await.into_iter().map(|entry| entry.unwrap().id).collect()
     }
@@ -47,51 +47,35 @@ impl Asked {
 
 #[tokio::test]
 async fn a_dead_letter_is_shown_without_its_data() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let id = asked.received(given_up("m-1")).await;
 
     let (code, shown) = asked.json(&["dead-letters", "show", &id]).await;
     assert_eq!(code, 0);
-    for (field, expected) in [
-        ("id", json!(id)),
-        ("state", json!("kept")),
-        ("source", json!("attempts")),
-        ("message_id", json!("m-1")),
-        ("subscription", json!("projects/p/subscriptions/orders-push")),
-        ("attempts", json!(5)),
-        ("attributes", json!({"po_id": "po\u{1b}[31m"})),
-        ("data_len", json!(DATA.len())),
-        ("whole", json!(true)),
-        ("data", Value::Null),
-    ] {
-        assert_eq!(shown[field], expected, "{field}");
-    }
+    let expected = json!({
+        "id": id, "state": "kept", "source": "attempts", "message_id": "m-1",
+        "subscription": "projects/p/subscriptions/orders-push", "attempts": 5,
+        "attributes": {"po_id": "po\u{1b}[31m"}, "data_len": DATA.len(), "whole": true, "data": null,
+    });
+    assert_fields(&shown, &expected);
     for arguments in
         [&["dead-letters", "list"][..], &["dead-letters", "show", &id], &["dead-letters", "list", "--json"]]
     {
-        let printed = asked.run(arguments).await;
-        assert_eq!((printed.code, &*printed.err), (0, ""));
-        assert!(
-            printed.out.contains(&id) && !printed.out.contains("4111") && !printed.out.contains('\u{1b}'),
-            "{}",
-            printed.out
-        );
+        let out = asked.stdout(arguments).await;
+        assert!(out.contains(&id) && !out.contains("4111") && !out.contains('\u{1b}'), "{out}");
     }
 }
 
 #[tokio::test]
 async fn a_dead_letters_data_is_written_only_on_request() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let id = asked.received(given_up("m-1")).await;
 
     let folder = std::env::temp_dir();
     let file = folder.join(format!("{id}-{}", std::process::id()));
     let file_name = file.to_str().unwrap();
-    let printed = asked.run(&["dead-letters", "show", &id, "--data", file_name]).await;
-    assert_eq!((printed.code, &*printed.err), (0, ""));
-    assert!(printed.out.contains(&id) && !printed.out.contains("4111"), "{}", printed.out);
+    let out = asked.stdout(&["dead-letters", "show", &id, "--data", file_name]).await;
+    assert!(out.contains(&id) && !out.contains("4111"), "{out}");
     assert_eq!(std::fs::read(&file).unwrap(), DATA);
     std::fs::remove_file(&file).unwrap();
 
@@ -100,22 +84,19 @@ async fn a_dead_letters_data_is_written_only_on_request() {
     let output = command.output().unwrap();
     assert_eq!((output.status.code(), &*output.stdout, &*output.stderr), (Some(0), DATA, &b""[..]));
 
-    let printed = asked.run(&["dead-letters", "show", &id, "--data", "no/such/folder/file"]).await;
-    assert_eq!((printed.code, &*printed.out, printed.err.lines().count()), (2, "", 1), "{}", printed.err);
+    asked.run(&["dead-letters", "show", &id, "--data", "no/such/folder/file"]).await.assert_error_line(2);
 
     // Discarding deletes the data.
     assert_eq!(asked.run(&["dead-letters", "discard", &id]).await.code, 0);
     for to in ["-", file_name] {
-        let printed = asked.run(&["dead-letters", "show", &id, "--data", to]).await;
-        assert_eq!((printed.code, &*printed.out, printed.err.lines().count()), (1, "", 1), "{}", printed.err);
+        asked.run(&["dead-letters", "show", &id, "--data", to]).await.assert_error_line(1);
     }
     assert!(!file.exists());
 }
 
 #[tokio::test]
 async fn a_discarded_letter_stays_listed_and_is_not_redriven() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let id = asked.received(given_up("m-1")).await;
     let other = asked.received(given_up("m-2")).await;
 
@@ -133,8 +114,8 @@ async fn a_discarded_letter_stays_listed_and_is_not_redriven() {
         (&["--subscription", "projects/q/subscriptions/orders-push"], &[]),
     ] {
         let lines = asked.lines(&[&["dead-letters", "list"], arguments].concat()).await;
-        let ids: Vec<_> = lines.iter().map(|line| line["id"].as_str().unwrap()).collect();
-        assert_eq!(ids, expected.iter().map(|id| id.as_str()).collect::<Vec<_>>(), "{arguments:?}");
+        let expected: Vec<_> = expected.iter().map(|id| id.as_str()).collect();
+        assert_eq!(column(&lines, "id"), expected, "{arguments:?}");
     }
     let topic = ["--topic", "projects/p/topics/t"];
     let printed =
@@ -144,8 +125,7 @@ async fn a_discarded_letter_stays_listed_and_is_not_redriven() {
 }
 
 fn outcomes(ran: &Ran) -> Vec<String> {
-    let line = |line| serde_json::from_str::<Value>(line).unwrap()["outcome"].as_str().unwrap().to_owned();
-    ran.out.lines().map(line).collect()
+    column(&ran.json_lines(), "outcome").into_iter().map(str::to_owned).collect()
 }
 
 /// Redrives to the real emulator, from any store.
@@ -155,35 +135,27 @@ pub(crate) async fn a_redrive_publishes_once_and_moves_the_task(site: &Site) {
     pubsub.pull_from("s", "t").await;
     let topic = pubsub.resource("topics", "t");
     let asked = Asked::of(site);
-    let task = asked.submitted("po-1").await.task.task_id.to_string();
+    let task = asked.submitted("po-1").await;
     let data = br#"{"order":"po-1"}"#;
     let id = asked.received(with_data("m-1", data).attribute("task-id", &*task)).await;
     let state = async || asked.json(&["tasks", "get", &task]).await.1["state"].clone();
     assert_eq!(state().await, "failed");
 
     let redrive = ["dead-letters", "redrive", &id, "--topic", &topic];
-    let dry = asked.run(&[&redrive[..], &["--dry-run", "--json"]].concat()).await;
-    assert_eq!((dry.code, &*dry.err), (0, ""));
-    let would: Value = serde_json::from_str(&dry.out).unwrap();
+    let (code, would) = asked.json(&[&redrive[..], &["--dry-run"]].concat()).await;
     let expected = json!({
         "id": id, "outcome": "would-publish", "topic": topic, "task": task, "bytes": data.len(),
     });
-    assert_eq!((would, state().await), (expected, json!("failed")));
+    assert_eq!((code, would, state().await), (0, expected, json!("failed")));
 
-    let printed = asked.run(&redrive).await;
-    assert_eq!((printed.code, &*printed.err), (0, ""));
-    assert!(printed.out.starts_with(&format!("{id}: published to {topic} as message ")), "{}", printed.out);
+    let out = asked.stdout(&redrive).await;
+    assert!(out.starts_with(&format!("{id}: published to {topic} as message ")), "{out}");
     assert_eq!(state().await, "processing");
     let pulled = pubsub.pull("s", LIMIT).await;
-    assert_eq!(
-        (&pulled["attributes"]["po_id"], &pulled["attributes"]["task-id"]),
-        (&json!("po\u{1b}[31m"), &json!(task))
-    );
+    assert_fields(&pulled["attributes"], &json!({ "po_id": "po\u{1b}[31m", "task-id": task }));
 
-    let again = asked.run(&[&redrive[..], &["--json"]].concat()).await;
-    assert_eq!((again.code, &*again.err), (0, ""));
-    let before: Value = serde_json::from_str(&again.out).unwrap();
-    assert_eq!((&before["outcome"], &before["message_id"]), (&json!("before"), &pulled["messageId"]));
+    let (code, again) = asked.json(&redrive).await;
+    assert_eq!((code, &again["outcome"], &again["message_id"]), (0, &json!("before"), &pulled["messageId"]));
     // A redriven letter can't be discarded.
     let (code, printed) = asked.json(&["dead-letters", "discard", &id]).await;
     assert_eq!((code, printed), (1, json!({"id": id, "discarded": false, "state": "redriven"})));
@@ -192,11 +164,10 @@ pub(crate) async fn a_redrive_publishes_once_and_moves_the_task(site: &Site) {
 
 #[tokio::test]
 async fn a_redrive_can_be_limited_to_one_subscription() {
-    let site = Site::sqlite().await;
     let pubsub = PubSub::from_env("command-all").await;
     pubsub.topic("t").await;
     let topic = pubsub.resource("topics", "t");
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     for id in ["m-1", "m-2", "m-3"] {
         asked.received(given_up(id)).await;
     }
@@ -208,18 +179,16 @@ async fn a_redrive_can_be_limited_to_one_subscription() {
     assert_eq!((dry.code, outcomes(&dry)), (0, vec!["would-publish".to_owned(); 3]));
     let printed = asked.run(&all).await;
     assert_eq!((printed.code, outcomes(&printed)), (0, vec!["published".to_owned(); 3]));
-    let again = asked.run(&all).await;
-    assert_eq!((again.code, &*again.out, &*again.err), (0, "", ""));
+    asked.run(&all).await.assert_prints(0, "");
     let kept = asked.lines(&["dead-letters", "list", "--state", "kept"]).await;
     assert_eq!((kept.len(), &kept[0]["id"]), (1, &json!(other)));
 }
 
 #[tokio::test]
 async fn a_redrive_stops_when_publishing_fails() {
-    let site = Site::sqlite().await;
     let pubsub = PubSub::from_env("command-no-topic").await;
     let topic = pubsub.resource("topics", "nowhere");
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let ids = [asked.received(given_up("m-1")).await, asked.received(given_up("m-2")).await];
     let printed =
         asked.run(&["dead-letters", "redrive", &ids[0], &ids[1], "--topic", &topic, "--json"]).await;
@@ -232,21 +201,17 @@ async fn a_redrive_stops_when_publishing_fails() {
 
 #[tokio::test]
 async fn an_invalid_publisher_is_code_2_and_changes_nothing() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let id = asked.received(given_up("m-1")).await;
-    let mut variables = asked.variables.clone();
-    variables.push(("PUBSUB_EMULATOR_HOST", "no host".to_owned()));
+    let variables = [asked.variables.clone(), vec![("PUBSUB_EMULATOR_HOST", "no host".to_owned())]].concat();
     let arguments = ["dead-letters", "redrive", &id, "--topic", "projects/p/topics/t"];
-    let printed = run_with(&arguments, &variables, b"");
-    assert_eq!((printed.code, &*printed.out, printed.err.lines().count()), (2, "", 1), "{}", printed.err);
+    run_with(&arguments, &variables, b"").assert_error_line(2);
     assert_eq!(asked.lines(&["dead-letters", "list", "--state", "kept"]).await.len(), 1);
 }
 
 #[tokio::test]
 async fn an_unreadable_letter_does_not_stop_a_redrive() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let mut ids = Vec::new();
     for id in ["m-1", "m-2", "m-3"] {
         ids.push(asked.received(given_up(id)).await);

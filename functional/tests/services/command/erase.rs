@@ -9,11 +9,12 @@ use axum::body::{Body, to_bytes};
 use axum::routing::post;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use functional::listing::all_pages;
 use http::{Request, StatusCode};
 use pushonce::__private::letters::receive;
 use pushonce::pubsub::json_pointer;
 use pushonce::sender::{IdempotencyKey, header};
-use pushonce::store::{Filter, Page};
+use pushonce::store::Filter;
 use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, IntoKey as _, Lease, Store, lock};
 use pushonce_core::__private::Blob;
 use pushonce_core::lease::Entry;
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tower::ServiceExt as _;
 
-use crate::command::fixture::Asked;
+use crate::command::fixture::{Asked, column};
 use crate::command::site::Site;
 
 const ADA: &str = "ada-lovelace";
@@ -38,15 +39,11 @@ functional::on_servers! {
 async fn dump(store: &Store) -> String {
     let mut text = String::new();
     for prefix in [String::new(), Blob::key_prefix(None)] {
-        let (filter, mut page) = (Filter { prefix, state: None }, Page::default());
-        loop {
-            let listing = store.list(&filter, &page).await.unwrap();
-            for found in listing.found {
-                text += &found.key;
-                text += &decode(&String::from_utf8(found.stored.unwrap().record.encode().unwrap()).unwrap());
-            }
-            let Some(next) = listing.next else { break };
-            page.after = Some(next);
+        let filter = Filter { prefix, state: None };
+        let list = async |page| store.list(&filter, &page).await.map(|it| (it.found, it.next)).unwrap();
+        for found in all_pages(list).await {
+            text += &found.key;
+            text += &decode(&String::from_utf8(found.stored.unwrap().record.encode().unwrap()).unwrap());
         }
     }
     text
@@ -173,7 +170,7 @@ async fn nothing_of_an_erased_key_is_left(site: &Site) {
         api["display"].as_str().unwrap(),
     ];
     let erased = asked.lines(&[&["keys", "erase"], &keys[..]].concat()).await;
-    let found: Vec<_> = erased.iter().map(|line| line["found"].as_str().unwrap()).collect();
+    let found = column(&erased, "found");
     assert_eq!(found, ["already-done", "unfinished", "unfinished", "unfinished", "already-done"]);
     await_absence(store, ADA).await;
 
@@ -188,7 +185,7 @@ async fn nothing_of_an_erased_key_is_left(site: &Site) {
     let other = asked.json(&["keys", "get", "hooks:other", "--values"]).await.1;
     assert_eq!(other["steps"][0]["value"], GRACE.repeat(6000));
     assert_eq!(unerased.unwrap().read(&request, Duration::ZERO).await.unwrap(), GRACE);
-    assert_eq!(asked.lines(&["keys", "list", "--state", "failed"]).await.len(), 1);
+    assert_eq!(asked.failed().await.len(), 1);
 
     let forgotten = asked.lines(&["keys", "erase", "--forget", "hooks", "rejected"]).await.remove(0);
     // A bucket's objects are deleted only by its lifecycle rule.
@@ -203,14 +200,13 @@ async fn nothing_of_an_erased_key_is_left(site: &Site) {
 
 #[tokio::test]
 async fn a_run_in_flight_is_reported_and_leaves_nothing() {
-    let site = Site::sqlite().await;
-    let (asked, shop) = (Asked::of(&site), Shop::default());
+    let (asked, shop) = (Asked::sqlite().await, Shop::default());
     let app = shop.app(&asked.store);
     let erase = async {
         shop.has_paused.notified().await;
         for _ in 0..2 {
             let ran = asked.run(&["keys", "erase", "--forget", "hooks:po-1"]).await;
-            assert!(ran.code == 1 && ran.out.contains("a run may be in flight"), "{}", ran.out);
+            ran.assert_out(1, "a run may be in flight");
         }
         shop.resume.notify_one();
     };
@@ -223,14 +219,13 @@ async fn a_run_in_flight_is_reported_and_leaves_nothing() {
 
 #[tokio::test]
 async fn an_unknown_or_expired_key_stays_free() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let run = async |text| {
         lock(("orders", text), &asked.store).ttl(Duration::from_millis(1)).run(async { Ok(()) }).await
     };
     run("expired").await.unwrap();
     let ran = asked.run(&["keys", "erase", "orders", "expired", "mistyped"]).await;
-    assert!(ran.code == 1 && ran.out.contains("orders:mistyped: it has nothing stored"), "{}", ran.out);
+    ran.assert_out(1, "orders:mistyped: it has nothing stored");
     assert!(!dump(&asked.store).await.contains("mistyped"));
     run("expired").await.unwrap();
     run("mistyped").await.unwrap();
@@ -239,9 +234,8 @@ async fn an_unknown_or_expired_key_stays_free() {
 
 #[tokio::test]
 async fn a_tasks_result_is_erased_with_its_key() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let id = asked.submitted("po-1").await.task.task_id.to_string();
+    let asked = Asked::sqlite().await;
+    let id = asked.submitted("po-1").await;
     let handler = async |lease: Lease| lease.set_result(json!(ADA)).map(|()| Ack).map_err(Failure::from);
     let layer = IdempotentLayer::without_env("worker", &asked.store)
         .follow(pushonce_submit::Tasks::new(asked.store.clone()));
@@ -261,18 +255,14 @@ async fn fail(layer: IdempotentLayer, id: &str, data: Value) -> StatusCode {
 
 #[tokio::test]
 async fn keys_that_look_alike_must_be_named_exactly() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let layer = || IdempotentLayer::without_env("c", &asked.store);
     fail(layer().key("/o"), "m-1", json!({ "o": "a | b" })).await;
     fail(layer().key(json_pointer("/t").and(json_pointer("/o"))), "m-2", json!({ "t": "a", "o": "b" })).await;
     for command in ["erase", "cancel"] {
         let ran = asked.run(&["keys", command, "c:a | b"]).await;
-        assert!(
-            ran.code == 2 && ran.err.contains(r"'c:a \u{7c} b'") && ran.err.contains("'c:1.a|1.b'"),
-            "{}",
-            ran.err
-        );
+        ran.assert_err(2, r"'c:a \u{7c} b'");
+        ran.assert_err(2, "'c:1.a|1.b'");
     }
     for (name, key) in [("c:1.a|1.b", "1.a|1.b"), (r"c:a \u{7c} b", "a | b")] {
         let erased = asked.lines(&["keys", "erase", name]).await.remove(0);
@@ -290,15 +280,13 @@ async fn keys_that_look_alike_must_be_named_exactly() {
 
 #[tokio::test]
 async fn the_key_of_an_earlier_rule_is_named() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let layer = || IdempotentLayer::without_env("c", &asked.store);
     fail(layer(), "m-1", json!({ "o": "po-1", "who": ADA })).await;
     fail(layer().key("/o"), "m-1", json!({ "o": "po-1", "who": ADA })).await;
     asked.run(&["keys", "cancel", "c:po-1"]).await;
     for _ in 0..2 {
-        let ran = asked.run(&["keys", "erase", "c:po-1"]).await;
-        assert!(ran.code == 1 && ran.out.contains("also erase c:m-1"), "{}", ran.out);
+        asked.run(&["keys", "erase", "c:po-1"]).await.assert_out(1, "also erase c:m-1");
     }
     asked.run(&["keys", "erase", "c:m-1"]).await;
     await_absence(&asked.store, ADA).await;
@@ -306,8 +294,7 @@ async fn the_key_of_an_earlier_rule_is_named() {
 
 #[tokio::test]
 async fn a_cancelled_event_does_not_start_over_under_a_new_rule() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let layer = || IdempotentLayer::without_env("c", &asked.store);
     assert!(fail(layer(), "m-1", json!({ "o": "po-1" })).await.is_server_error());
     assert_eq!(asked.run(&["keys", "cancel", "c:m-1"]).await.code, 0);

@@ -2,12 +2,10 @@
 
 use crate::command::fixture::Asked;
 use crate::command::program::{Ran, run, run_with};
-use crate::command::site::Site;
 
 fn refused(ran: &Ran, because: &str) {
-    assert_eq!((ran.code, &*ran.out), (2, ""), "{}", ran.err);
+    ran.assert_error_line(2);
     assert!(ran.err.starts_with("pushonce: ") && ran.err.contains(because), "{}", ran.err);
-    assert_eq!(ran.err.lines().count(), 1, "{}", ran.err);
 }
 
 #[test]
@@ -69,9 +67,9 @@ async fn help_does_not_show_the_address_from_the_environment() {
 
 #[tokio::test]
 async fn wrong_arguments_are_code_2_and_change_nothing() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
+    let topic = "projects/p/topics/t";
     for arguments in [
         &["keys"][..],
         &["keys", "get", "orders"],
@@ -81,20 +79,11 @@ async fn wrong_arguments_are_code_2_and_change_nothing() {
         &["keys", "list", "--state", "broken"],
         &["keys", "list", "--limit", "-1"],
         &["tasks", "get", "po-1"],
-        &["dead-letters", "redrive", "--topic", "projects/p/topics/t"],
+        &["dead-letters", "redrive", "--topic", topic],
         &["dead-letters", "redrive", "dl-1"],
         &["dead-letters", "redrive", "dl-1", "--topic", "t"],
-        &["dead-letters", "redrive", "--all", "--topic", "projects/p/topics/t"],
-        &[
-            "dead-letters",
-            "redrive",
-            "dl-1",
-            "--all",
-            "--subscription",
-            "s",
-            "--topic",
-            "projects/p/topics/t",
-        ],
+        &["dead-letters", "redrive", "--all", "--topic", topic],
+        &["dead-letters", "redrive", "dl-1", "--all", "--subscription", "s", "--topic", topic],
         &["nothing"],
     ] {
         let ran = asked.run(arguments).await;

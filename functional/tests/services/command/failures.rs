@@ -1,19 +1,14 @@
 //! `pushonce failures`, `keys list --state failed` and `keys find`.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use functional::client;
 use pushonce::{DeadLetter, Failure, IdempotentLayer, IntoKey as _, KeyInLogs, PubSub, json_pointer, lock};
 use pushonce_testing::Push;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
 
-use crate::command::fixture::Asked;
+use crate::command::fixture::{Asked, column};
 use crate::command::site::Site;
 
 /// Sends an order whose handler fails, rejects it or succeeds, as `end` says.
@@ -29,21 +24,16 @@ async fn order(asked: &Asked, layer: impl Fn(IdempotentLayer) -> IdempotentLayer
     Push::json(&json!({ "shop": "acme", "id": id, "end": end })).send(&app).await;
 }
 
-fn column<'a>(lines: &'a [Value], name: &str) -> Vec<&'a str> {
-    lines.iter().map(|line| line[name].as_str().unwrap()).collect()
-}
-
 #[tokio::test]
 async fn open_failures_are_listed_by_kind_newest_first() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     order(&asked, |layer| layer, "po-1", "the warehouse is down").await;
     order(&asked, |layer| layer, "po-2", "rejection").await;
     order(&asked, IdempotentLayer::at_most_once, "po-3", "SMTP 535").await;
     order(&asked, |layer| layer, "po-4", "a passing error").await;
     order(&asked, |layer| layer, "po-4", "success").await;
     asked.await_failures(3).await;
-    let failed = asked.lines(&["keys", "list", "--state", "failed"]).await;
+    let failed = asked.failed().await;
     assert_eq!(column(&failed, "kind"), ["lost", "dead-lettered", "failing"]);
     assert_eq!(
         column(&failed, "display"),
@@ -64,33 +54,29 @@ async fn open_failures_are_listed_by_kind_newest_first() {
     assert_eq!(asked.json(&["dead-letters", "discard", letter]).await.0, 0);
     assert_eq!(asked.json(&["keys", "reset", "orders:acme | po-3"]).await.1["reset"], "freed");
     for scan in [&[][..], &["--scan"]] {
-        assert_eq!(
-            column(&asked.lines(&[&["keys", "list", "--state", "failed"], scan].concat()).await, "kind"),
-            ["failing"]
-        );
+        let open = asked.lines(&[&["keys", "list", "--state", "failed"], scan].concat()).await;
+        assert_eq!(column(&open, "kind"), ["failing"]);
     }
 }
 
 #[tokio::test]
 async fn a_scan_finds_crashes_and_records_without_a_marker() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.many(2500).await;
     asked.held("orders", "crashed", Duration::from_secs(900)).await;
     let age = "UPDATE pushonce SET written_at = datetime('now', '-1 hour') WHERE name LIKE '%crashed'";
-    sqlx::query(age).execute(&asked.file().await).await.unwrap();
+    asked.execute(age).await;
     lock(("orders", "older"), &asked.store).run(async { Err::<(), _>("no".into()) }).await.unwrap_err();
     assert!(asked.run(&["failures"]).await.out.contains("--scan also finds"));
     let lines = asked.lines(&["keys", "list", "--state", "failed", "--scan", "--progress"]).await;
     assert_eq!(lines[..6], [500, 1000, 1500, 2000, 2500, 2502].map(|count| json!({ "scanned": count })));
     assert_eq!(column(&lines[6..], "kind"), ["failing", "stuck"]);
-    assert_eq!(asked.json(&["keys", "get", "orders:crashed"]).await.1["attempts"][0]["outcome"], "crashed");
+    assert_eq!(asked.key("orders:crashed").await["attempts"][0]["outcome"], "crashed");
 }
 
 #[tokio::test]
 async fn a_key_is_found_as_it_is_displayed_logged_or_known() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.many(2500).await;
     order(&asked, |layer| layer, "PO-77\u{202e}", "\u{1b}[2Jan error").await;
     order(&asked, |layer| layer, "done-1", "success").await;
@@ -128,35 +114,6 @@ async fn a_key_is_found_as_it_is_displayed_logged_or_known() {
     }
 }
 
-/// A relay to the emulator that counts the entities in its responses, each of which has one record.
-async fn count_entities(emulator: String) -> (String, Arc<AtomicUsize>) {
-    const MARK: &[u8] = b"\"written_us\"";
-    let (listener, count) =
-        (TcpListener::bind(client::local(0)).await.unwrap(), Arc::<AtomicUsize>::default());
-    let (address, counter) = (listener.local_addr().unwrap().to_string(), count.clone());
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            let (mut requests, mut to_client) = client.into_split();
-            let (mut responses, mut to_server) = TcpStream::connect(&emulator).await.unwrap().into_split();
-            tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await });
-            let counter = counter.clone();
-            tokio::spawn(async move {
-                let (mut seen, mut chunk) = (Vec::new(), vec![0; 65_536]);
-                while let Ok(length @ 1..) = responses.read(&mut chunk).await {
-                    seen.drain(..seen.len().saturating_sub(MARK.len() - 1));
-                    seen.extend_from_slice(&chunk[..length]);
-                    counter.fetch_add(
-                        seen.windows(MARK.len()).filter(|bytes| *bytes == MARK).count(),
-                        Ordering::SeqCst,
-                    );
-                    let _ = to_client.write_all(&chunk[..length]).await;
-                }
-            });
-        }
-    });
-    (address, count)
-}
-
 async fn the_first_screen_reads_only_the_failures(site: &Site) {
     let mut asked = Asked::of(site);
     for index in 0..200 {
@@ -165,13 +122,15 @@ async fn the_first_screen_reads_only_the_failures(site: &Site) {
     }
     asked.await_failures(5).await;
     let (_, host) = asked.variables.iter_mut().find(|(name, _)| name.ends_with("_EMULATOR_HOST")).unwrap();
-    let (relay, entities) = count_entities(host.clone()).await;
-    *host = relay;
-    assert_eq!(asked.lines(&["keys", "list", "--state", "failed"]).await.len(), 5);
+    let relay = site.proxy().await;
+    // Each entity has one record, with this field.
+    relay.count_in_answers("\"written_us\"");
+    *host = relay.address();
+    assert_eq!(asked.failed().await.len(), 5);
     // A stored request and a key for each.
-    assert_eq!(entities.swap(0, Ordering::SeqCst), 10);
+    assert_eq!(relay.take_counted(), 10);
     assert_eq!(asked.lines(&["keys", "list", "--state", "failed", "--scan"]).await.len(), 5);
-    assert!(entities.load(Ordering::SeqCst) > 200);
+    assert!(relay.take_counted() > 200);
 }
 
 functional::on_servers! { [datastore_emulator firestore_emulator firestore_native] { the_first_screen_reads_only_the_failures } }

@@ -2,13 +2,12 @@
 
 use axum::Router;
 use axum::routing::post;
-use functional::client;
-use functional::process::Instance;
-use http::{Request, StatusCode};
+use http::StatusCode;
 use pushonce::{Delivery, IdempotentLayer, Key};
 use pushonce_testing::Push;
 use serde_json::{Value, json};
 
+use crate::any_language::{Pair, request};
 use crate::command::fixture::Asked;
 use crate::command::site::Site;
 
@@ -19,25 +18,19 @@ functional::on_servers! {
     [sqlite datastore_emulator firestore_native redis postgres mariadb s3] { a_server_registers_its_consumers }
 }
 
-async fn start_proxy(site: &Site) -> Instance {
+async fn start_proxy(site: &Site) -> Pair {
+    let asked = Asked::of(site);
     let routes = "[[route]]\npath = '/'\nconsumer = 'payments'\nkey = '/id'\nallow-unguarded = true";
-    let variables = site.variables();
-    let service = tokio::net::TcpListener::bind(client::local(0)).await.unwrap();
-    let to = format!("http://{}", service.local_addr().unwrap());
-    tokio::spawn(axum::serve(service, Router::new()).into_future());
-    let own = [("PUSHONCE_ROUTES", routes), ("PUSHONCE_TO", &to)];
-    let variables: Vec<_> = variables.iter().map(|(name, value)| (*name, &**value)).chain(own).collect();
-    let (proxy, store) = (Instance::start("pushonce proxy", "the proxy", &variables).await, site.store());
+    let pair = Pair::with_router(&asked.env(&[("PUSHONCE_ROUTES", routes)]), Router::new()).await;
     let is_registered = async {
-        while store.consumers().await.unwrap().is_empty() {
+        while asked.store.consumers().await.unwrap().is_empty() {
             // If the store was too slow at the start, the next counts try again.
-            let request = Request::post("/").body("{}".into()).unwrap();
-            client::send(client::local(proxy.port), request).await.unwrap();
+            pair.send(request("POST", "/", &[], "{}")).await;
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
     };
     tokio::time::timeout(std::time::Duration::from_secs(150), is_registered).await.unwrap();
-    proxy
+    pair
 }
 
 async fn a_server_registers_its_consumers(site: &Site) {
@@ -55,11 +48,9 @@ fn last_in_storage(consumer: &str) -> Key {
 
 #[tokio::test]
 async fn a_quiet_consumers_key_is_found_and_a_miss_is_unknown_until_a_scan() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
-    let ran = asked.run(&["keys", "find", "evt_x"]).await;
-    assert!(ran.code == 1 && ran.out.contains("every record was read"), "{}", ran.out);
+    asked.run(&["keys", "find", "evt_x"]).await.assert_out(1, "every record was read");
 
     let site = Site::sqlite().await;
     let (asked, key) = (Asked::of(&site), last_in_storage("payments"));
@@ -68,11 +59,8 @@ async fn a_quiet_consumers_key_is_found_and_a_miss_is_unknown_until_a_scan() {
     asked.done("payments", key.text()).await;
     assert_eq!(asked.lines(&["keys", "find", key.text()]).await[0]["display"], key.to_string());
     let ran = asked.run(&["keys", "find", "evt_x"]).await;
-    assert!(
-        ran.code == 1 && ran.out.starts_with("Unknown.") && ran.out.contains("orders, payments"),
-        "{}",
-        ran.out
-    );
+    ran.assert_out(1, "orders, payments");
+    assert!(ran.out.starts_with("Unknown."), "{}", ran.out);
     let ran = asked.run(&["keys", "find", "evt_x", "--json"]).await;
     assert!(ran.out.is_empty() && ran.err.starts_with("Unknown."), "{}", ran.err);
     assert!(asked.run(&["keys", "find", "evt_x", "--scan"]).await.out.starts_with("No record"));
@@ -80,8 +68,7 @@ async fn a_quiet_consumers_key_is_found_and_a_miss_is_unknown_until_a_scan() {
 
 #[tokio::test]
 async fn an_event_under_a_business_key_is_found_by_its_id() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.many(MANY).await;
     let handler = async |event: Delivery| match event.json::<Value>().unwrap()["fails"] == true {
         true => StatusCode::INTERNAL_SERVER_ERROR,

@@ -5,44 +5,56 @@ use std::time::Duration;
 
 use pushonce::store::{Force, Reset};
 use pushonce::{IntoKey as _, lock};
-use pushonce_submit::{Submitted, Submitter};
+use pushonce_submit::Submitter;
 use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use sqlx::SqlitePool;
 
-use crate::command::program::{Ran, run_with};
+use crate::command::program::{Ran, run_async};
 use crate::command::site::Site;
 
 /// The program with a store in its environment.
 pub(crate) struct Asked {
     pub(crate) store: Store,
-    pub(crate) operated: Store,
     pub(crate) variables: Vec<(&'static str, String)>,
+    /// Keeps the file of [`Asked::sqlite`].
+    _site: Option<Site>,
 }
 
 impl Asked {
     pub(crate) fn of(site: &Site) -> Self {
-        let operated = site.store();
-        Self { store: operated.clone(), operated, variables: site.variables() }
+        Self { store: site.store(), variables: site.variables(), _site: None }
     }
 
-    /// Runs on its own thread, because some servers run in this runtime. Allows emulators, and removes the lines that
-    /// name them.
+    /// On a SQLite file of its own.
+    pub(crate) async fn sqlite() -> Self {
+        let site = Site::sqlite().await;
+        Self { store: site.store(), variables: site.variables(), _site: Some(site) }
+    }
+
+    /// The program's variables followed by `more`, for a proxy on the same store.
+    pub(crate) fn env<'a>(&'a self, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+        let own = self.variables.iter().map(|(name, value)| (*name, value.as_str()));
+        own.chain(more.iter().copied()).collect()
+    }
+
+    /// Allows emulators, and removes the lines that name them.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Ran {
         let publishes = arguments.contains(&"redrive") && std::env::var_os("PUBSUB_EMULATOR_HOST").is_some();
         let emulated =
             publishes || self.variables.iter().any(|(name, _)| name.ends_with("STORE_EMULATOR_HOST"));
         let more = if emulated { &["--emulator"][..] } else { &[] };
-        let arguments: Vec<_> = arguments.iter().chain(more).map(ToString::to_string).collect();
-        let variables = self.variables.clone();
-        let run = move || {
-            let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
-            run_with(&arguments, &variables, b"")
-        };
-        let ran = tokio::task::spawn_blocking(run).await.unwrap();
+        let ran = run_async(&[arguments, more].concat(), self.variables.clone()).await;
         let err =
             ran.err.split_inclusive('\n').filter(|line| !line.contains(" is the emulator at ")).collect();
         Ran { err, ..ran }
+    }
+
+    /// The output of a command that must succeed with an empty stderr.
+    pub(crate) async fn stdout(&self, arguments: &[&str]) -> String {
+        let ran = self.run(arguments).await;
+        assert_eq!((ran.code, &*ran.err), (0, ""), "{arguments:?}");
+        ran.out
     }
 
     /// The exit code and the printed JSON.
@@ -56,13 +68,27 @@ impl Asked {
     pub(crate) async fn lines(&self, arguments: &[&str]) -> Vec<Value> {
         let ran = self.run(&[arguments, &["--json"]].concat()).await;
         assert_eq!((ran.code, &*ran.err), (0, ""));
-        ran.out.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+        ran.json_lines()
+    }
+
+    /// The JSON of `keys get`.
+    pub(crate) async fn key(&self, name: &str) -> Value {
+        self.json(&["keys", "get", name]).await.1
+    }
+
+    /// The open failures.
+    pub(crate) async fn failed(&self) -> Vec<Value> {
+        self.lines(&["keys", "list", "--state", "failed"]).await
+    }
+
+    /// Runs `replay` against the service at `url`. It must succeed.
+    pub(crate) async fn replay(&self, url: &str, arguments: &[&str]) -> Vec<Value> {
+        self.lines(&[&["replay", "--url", url], arguments].concat()).await
     }
 
     /// Waits until this many failures are open, because a response doesn't wait long for the index.
     pub(crate) async fn await_failures(&self, count: usize) {
-        let listed =
-            async { while self.lines(&["keys", "list", "--state", "failed"]).await.len() != count {} };
+        let listed = async { while self.failed().await.len() != count {} };
         tokio::time::timeout(Duration::from_secs(60), listed).await.expect("the number of failures");
     }
 
@@ -78,6 +104,11 @@ impl Asked {
             expires_at FROM pushonce, count";
         let copied = sqlx::query(copies).bind(count).execute(&self.file().await).await.unwrap();
         assert_eq!(copied.rows_affected(), count.unsigned_abs() - 1);
+    }
+
+    /// Runs a statement on the file of a SQLite site, and returns the number of changed rows.
+    pub(crate) async fn execute(&self, sql: &'static str) -> u64 {
+        sqlx::query(sql).execute(&self.file().await).await.unwrap().rows_affected()
     }
 
     /// A direct connection to the file of a SQLite site.
@@ -100,8 +131,23 @@ impl Asked {
         assert_eq!(lock(key, &self.store).run(work).await.unwrap(), Reset::Freed);
     }
 
-    pub(crate) async fn submitted(&self, key: &str) -> Submitted {
+    /// Submits a task and returns its id.
+    pub(crate) async fn submitted(&self, key: &str) -> String {
         let submitter = Submitter::new(self.store.clone(), FakeTopic::new(), "projects/p/topics/t");
-        submitter.submit("charge", &json!({"order": key})).idempotency_key(key).send().await.unwrap()
+        let submitted = submitter.submit("charge", &json!({"order": key})).idempotency_key(key).send().await;
+        submitted.unwrap().task.task_id.to_string()
+    }
+}
+
+/// One string field of each line.
+pub(crate) fn column<'a>(lines: &'a [Value], name: &str) -> Vec<&'a str> {
+    lines.iter().map(|line| line[name].as_str().unwrap()).collect()
+}
+
+/// Asserts the value of each field that `expected` has.
+#[track_caller]
+pub(crate) fn assert_fields(found: &Value, expected: &Value) {
+    for (name, value) in expected.as_object().unwrap() {
+        assert_eq!(&found[name], value, "{name} of {found}");
     }
 }

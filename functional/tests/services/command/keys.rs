@@ -5,15 +5,13 @@ use std::time::Duration;
 use pushonce::{History, lock};
 use serde_json::json;
 
-use crate::command::fixture::Asked;
-use crate::command::site::Site;
+use crate::command::fixture::{Asked, assert_fields};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
 async fn a_key_is_shown_with_its_record() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
 
     let (code, shown) = asked.json(&["keys", "get", "orders", "po-1"]).await;
@@ -43,47 +41,37 @@ async fn a_key_is_shown_with_its_record() {
         "written_at",
     ];
     assert_eq!(fields, promised);
-    assert_eq!((&shown["consumer"], &shown["key"]), (&json!("orders"), &json!("po-1")));
-    assert_eq!(
-        (&shown["status"], &shown["state"], &shown["verb"]),
-        (&json!("done"), &json!("done"), &json!("lock"))
-    );
-    assert_eq!((&shown["runs"], &shown["ended"]), (&json!(0), &json!("fresh")));
-    assert_eq!((&shown["lease_seconds"], &shown["ttl_seconds"]), (&json!(30.0), &json!(604_800.0)));
+    let expected = json!({
+        "consumer": "orders", "key": "po-1", "status": "done", "state": "done", "verb": "lock",
+        "runs": 0, "ended": "fresh", "lease_seconds": 30.0, "ttl_seconds": 604_800.0,
+    });
+    assert_fields(&shown, &expected);
     assert!(shown["left_seconds"].as_f64().unwrap() <= 604_800.0);
     assert!(shown["fence"].as_u64().unwrap() > 0);
     assert_eq!(shown["receipt"]["progress"], "finished");
     assert!(shown["receipt"]["at"].as_str().unwrap().ends_with('Z'), "{shown}");
 
-    let printed = asked.run(&["keys", "get", "orders", "po-1"]).await;
-    assert_eq!((printed.code, &*printed.err), (0, ""));
+    let out = asked.stdout(&["keys", "get", "orders", "po-1"]).await;
     let start = "key      orders:po-1\nstatus   done: it has succeeded; duplicates are skipped until ";
-    assert!(printed.out.starts_with(start), "{}", printed.out);
+    assert!(out.starts_with(start), "{out}");
 }
 
 #[tokio::test]
 async fn an_unknown_key_is_code_1_and_null() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
     assert_eq!(asked.json(&["keys", "get", "orders", "po-2"]).await, (1, json!(null)));
     let printed = asked.run(&["keys", "get", "orders", "po-2"]).await;
-    assert_eq!((printed.code, &*printed.out, &*printed.err), (1, "There is no record of orders:po-2.\n", ""));
+    printed.assert_prints(1, "There is no record of orders:po-2.\n");
 }
 
 #[tokio::test]
 async fn after_a_reset_the_work_runs_again() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
 
-    let printed = asked.run(&["keys", "reset", "orders", "po-1"]).await;
-    assert_eq!((printed.code, &*printed.err), (0, ""));
-    assert!(
-        printed.out.starts_with("orders:po-1: reset (it was done). It runs with its next delivery"),
-        "{}",
-        printed.out
-    );
+    let out = asked.stdout(&["keys", "reset", "orders", "po-1"]).await;
+    assert!(out.starts_with("orders:po-1: reset (it was done). It runs with its next delivery"), "{out}");
     let again = asked.json(&["keys", "reset", "orders", "po-1"]).await;
     let free =
         json!({"reset": "free", "consumer": "orders", "key": "po-1", "left_seconds": null, "steps": []});
@@ -94,8 +82,7 @@ async fn after_a_reset_the_work_runs_again() {
 
 #[tokio::test]
 async fn a_reset_names_the_steps_that_it_keeps() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let charges = lock(("orders", "po-1"), &asked.store).run_with(|lease| async move {
         lease.run_step("charge", async |_| Ok::<_, std::io::Error>("receipt 7".to_owned())).await?;
         Err::<(), _>("the mail server is down".into())
@@ -103,11 +90,7 @@ async fn a_reset_names_the_steps_that_it_keeps() {
     charges.await.unwrap_err();
 
     let (_, shown) = asked.json(&["keys", "get", "orders", "po-1"]).await;
-    let step = &shown["steps"][0];
-    assert_eq!(
-        (&step["name"], &step["finished"], &step["value"]),
-        (&json!("charge"), &json!(true), &json!(null))
-    );
+    assert_fields(&shown["steps"][0], &json!({ "name": "charge", "finished": true, "value": null }));
     let printed = asked.run(&["keys", "get", "orders", "po-1"]).await;
     assert!(printed.out.contains("charge, ") && !printed.out.contains("receipt 7"), "{}", printed.out);
     let printed = asked.run(&["keys", "get", "orders", "po-1", "--values"]).await;
@@ -121,8 +104,7 @@ async fn a_reset_names_the_steps_that_it_keeps() {
 
 #[tokio::test]
 async fn a_held_key_is_reset_only_by_force() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.held("orders", "po-1", HOUR).await;
 
     let (code, printed) = asked.json(&["keys", "reset", "orders", "po-1"]).await;
@@ -131,11 +113,8 @@ async fn a_held_key_is_reset_only_by_force() {
     assert!(left > 0.0 && left <= 3600.0, "{left}");
     let printed = asked.run(&["keys", "reset", "orders", "po-1"]).await;
     assert_eq!((printed.code, &*printed.err), (1, ""));
-    assert!(
-        printed.out.starts_with("orders:po-1: it is running") && printed.out.contains("--force"),
-        "{}",
-        printed.out
-    );
+    printed.assert_out(1, "--force");
+    assert!(printed.out.starts_with("orders:po-1: it is running"), "{printed:?}");
     assert_eq!(asked.json(&["keys", "get", "orders", "po-1"]).await.1["status"], "held");
 
     let (code, printed) = asked.json(&["keys", "reset", "orders", "po-1", "--force"]).await;
@@ -145,17 +124,15 @@ async fn a_held_key_is_reset_only_by_force() {
 
 #[tokio::test]
 async fn a_purge_deletes_expired_records_up_to_its_limit() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     for at in 0..5 {
         asked.done("orders", &format!("po-{at}")).await;
     }
     assert_eq!(asked.json(&["keys", "purge"]).await, (0, json!({"purged": 0})));
     // The server now sees these records as expired.
     let past = "UPDATE pushonce SET expires_at = '2001-01-01 00:00:00.000' WHERE name NOT LIKE '%po-4'";
-    assert_eq!(sqlx::query(past).execute(&asked.file().await).await.unwrap().rows_affected(), 4);
+    assert_eq!(asked.execute(past).await, 4);
     assert_eq!(asked.json(&["keys", "purge", "--limit", "1"]).await, (0, json!({"purged": 1})));
-    let printed = asked.run(&["keys", "purge"]).await;
-    assert_eq!((printed.code, &*printed.out, &*printed.err), (0, "Deleted: 3.\n", ""));
+    asked.run(&["keys", "purge"]).await.assert_prints(0, "Deleted: 3.\n");
     assert_eq!(asked.lines(&["keys", "list"]).await.len(), 1);
 }

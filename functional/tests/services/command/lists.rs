@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::command::fixture::Asked;
 use crate::command::program::program;
-use crate::command::site::Site;
 
 fn keys(lines: &[Value]) -> Vec<String> {
     let mut keys: Vec<_> = lines.iter().map(|line| format!("{}:{}", line["consumer"], line["key"])).collect();
@@ -19,8 +18,7 @@ fn keys(lines: &[Value]) -> Vec<String> {
 
 #[tokio::test]
 async fn a_list_can_be_filtered_and_limited() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     for (consumer, text) in [("orders", "po-1"), ("orders", "po-2"), ("orders", "x:1"), ("mail", "po-1")] {
         asked.done(consumer, text).await;
     }
@@ -57,19 +55,15 @@ async fn a_list_can_be_filtered_and_limited() {
 
 #[tokio::test]
 async fn an_empty_list_prints_a_note_for_people_only() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
-    let printed = asked.run(&["dead-letters", "list"]).await;
-    assert_eq!((printed.code, &*printed.out, &*printed.err), (0, "Nothing found.\n", ""));
-    let printed = asked.run(&["dead-letters", "list", "--json"]).await;
-    assert_eq!((printed.code, &*printed.out, &*printed.err), (0, "", ""));
+    asked.run(&["dead-letters", "list"]).await.assert_prints(0, "Nothing found.\n");
+    asked.run(&["dead-letters", "list", "--json"]).await.assert_prints(0, "");
 }
 
 #[tokio::test]
 async fn a_misspelt_handler_is_answered_with_the_names_of_others() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     for consumer in ["mail", "orders"] {
         asked.done(consumer, "po-1").await;
     }
@@ -93,12 +87,10 @@ async fn a_misspelt_handler_is_answered_with_the_names_of_others() {
 /// The list needs more than one page of the store.
 #[tokio::test]
 async fn a_list_of_several_pages_is_one_table() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.many(1100).await;
-    let printed = asked.run(&["keys", "list"]).await;
-    assert_eq!((printed.code, &*printed.err), (0, ""));
-    let mut lines = printed.out.lines();
+    let out = asked.stdout(&["keys", "list"]).await;
+    let mut lines = out.lines();
     let head = lines.next().unwrap();
     assert!(head.starts_with("STATUS  UPDATED ") && head.ends_with("DETAIL"), "{head}");
     assert!(lines.next().unwrap().chars().all(|c| c == '─'));
@@ -113,8 +105,7 @@ async fn a_list_of_several_pages_is_one_table() {
 
 #[tokio::test]
 async fn control_characters_in_keys_are_escaped() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     let text = "a\u{1b}[31mred\r\nnext\u{7f}\u{9b}2J\u{202e}b\u{0}\u{200b}\u{e0061}";
     asked.freed("orders", text).await;
     for arguments in [
@@ -145,8 +136,7 @@ async fn control_characters_in_keys_are_escaped() {
 
 #[tokio::test]
 async fn a_closed_pipe_is_no_error() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.many(1100).await;
     for arguments in [&["keys", "list"][..], &["keys", "list", "--json"]] {
         let mut command = program(arguments, &asked.variables);
@@ -162,22 +152,19 @@ async fn a_closed_pipe_is_no_error() {
 
 #[tokio::test]
 async fn an_unreadable_record_is_code_2_and_hides_no_other() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
     asked.done("orders", "po-2").await;
     let spoil = "UPDATE pushonce SET document = 'no record' WHERE name LIKE '%po-1'";
-    assert_eq!(sqlx::query(spoil).execute(&asked.file().await).await.unwrap().rows_affected(), 1);
+    assert_eq!(asked.execute(spoil).await, 1);
 
     let printed = asked.run(&["keys", "list", "--json"]).await;
     assert_eq!(printed.code, 2);
-    let lines: Vec<Value> = printed.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(keys(&lines), ["orders:po-2"]);
+    assert_eq!(keys(&printed.json_lines()), ["orders:po-2"]);
     let mut said = printed.err.lines();
     let named = said.next().unwrap();
     assert!(named.starts_with("pushonce: orders:po-1: the stored value is not a record"), "{named}");
     assert_eq!(said.next(), Some("pushonce: one record is unreadable"));
     assert_eq!(said.next(), None);
-    let printed = asked.run(&["keys", "get", "orders", "po-1"]).await;
-    assert_eq!((printed.code, &*printed.out, printed.err.lines().count()), (2, "", 1), "{}", printed.err);
+    asked.run(&["keys", "get", "orders", "po-1"]).await.assert_error_line(2);
 }

@@ -3,10 +3,41 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+#[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
+}
+
+impl Ran {
+    /// Asserts the exit code, and that stdout contains `words`.
+    #[track_caller]
+    pub(crate) fn assert_out(&self, code: i32, words: &str) {
+        assert!(self.code == code && self.out.contains(words), "expected {code} and {words:?}: {self:?}");
+    }
+
+    /// Asserts the exit code, and that stderr contains `words`.
+    #[track_caller]
+    pub(crate) fn assert_err(&self, code: i32, words: &str) {
+        assert!(self.code == code && self.err.contains(words), "expected {code} and {words:?}: {self:?}");
+    }
+
+    /// Asserts the exit code, all of stdout, and an empty stderr.
+    #[track_caller]
+    pub(crate) fn assert_prints(&self, code: i32, out: &str) {
+        assert_eq!((self.code, &*self.out, &*self.err), (code, out, ""));
+    }
+
+    /// Asserts the exit code, an empty stdout, and one line on stderr.
+    #[track_caller]
+    pub(crate) fn assert_error_line(&self, code: i32) {
+        assert_eq!((self.code, &*self.out, self.err.lines().count()), (code, "", 1), "{}", self.err);
+    }
+
+    pub(crate) fn json_lines(&self) -> Vec<serde_json::Value> {
+        self.out.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+    }
 }
 
 /// The program without the variables for stores and terminals in the environment of the tests.
@@ -19,6 +50,13 @@ pub(crate) fn program(arguments: &[&str], variables: &[(&'static str, String)]) 
 
 pub(crate) fn run(arguments: &[&str], stdin: &[u8]) -> Ran {
     run_with(arguments, &[], stdin)
+}
+
+/// Runs on its own thread, because some servers run in the test's runtime.
+pub(crate) async fn run_async(arguments: &[&str], variables: Vec<(&'static str, String)>) -> Ran {
+    let arguments: Vec<_> = arguments.iter().map(ToString::to_string).collect();
+    let run = move || run_with(&arguments.iter().map(String::as_str).collect::<Vec<_>>(), &variables, b"");
+    tokio::task::spawn_blocking(run).await.unwrap()
 }
 
 pub(crate) fn run_with(arguments: &[&str], variables: &[(&'static str, String)], stdin: &[u8]) -> Ran {

@@ -2,10 +2,10 @@
 
 use axum::Router;
 use axum::routing::post;
-use functional::client;
 use pushonce::{Delivery, Failure, IdempotentLayer, Store};
 use serde_json::{Value, json};
 
+use crate::command::local_server::Server;
 use crate::command::program::run;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -16,9 +16,8 @@ async fn a_message_is_delivered_as_often_as_asked() {
     };
     let layer = IdempotentLayer::new("charge", Store::memory()).key("/id");
     let app = Router::new().route("/charge", post(handler).layer(layer));
-    let listener = tokio::net::TcpListener::bind(client::local(0)).await.unwrap();
-    let url = format!("http://{}/charge", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, app).await });
+    let server = Server::start(app).await;
+    let url = format!("{}/charge", server.url());
     let push = |arguments: &[&str]| run(&[&["push", &url], arguments].concat(), b"");
 
     let twice = push(&[r#"{"id":"po-1"}"#, "--attribute", "region=eu", "--times", "2"]);

@@ -31,11 +31,8 @@ fn a_schema_needs_only_the_name_of_a_sql_database() {
         pushonce_sql::schema::<sqlx::Sqlite>("pushonce").unwrap()
     );
     let ran = run(&["schema", "redis://:pa55@127.0.0.1:1"], b"");
-    assert!(
-        ran.code == 2 && ran.err.contains("only a SQL store") && !ran.err.contains("pa55"),
-        "{}",
-        ran.err
-    );
+    ran.assert_err(2, "only a SQL store");
+    assert!(!ran.err.contains("pa55"), "{}", ran.err);
 }
 
 #[tokio::test]

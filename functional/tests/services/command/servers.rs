@@ -11,7 +11,7 @@ async fn every_command_answers(site: &Site) {
     let asked = Asked::of(site);
     asked.done("orders", "po-1").await;
     asked.freed("orders", "po-2").await;
-    let id = asked.submitted("po-3").await.task.task_id.to_string();
+    let id = asked.submitted("po-3").await;
 
     let (code, shown) = asked.json(&["keys", "get", "orders", "po-1"]).await;
     assert_eq!((code, &shown["status"]), (0, &json!("done")));
@@ -39,7 +39,7 @@ async fn every_command_answers(site: &Site) {
         assert_eq!((purged.code, &*purged.out), (2, ""));
         assert!(purged.err.contains("lifecycle rule"), "{}", purged.err);
     } else {
-        assert_eq!((purged.code, &*purged.out, &*purged.err), (0, "{\n  \"purged\": 0\n}\n", ""));
+        purged.assert_prints(0, "{\n  \"purged\": 0\n}\n");
     }
 }
 

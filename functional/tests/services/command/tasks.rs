@@ -5,57 +5,42 @@ use pushonce_submit::Tasks;
 use serde_json::json;
 
 use crate::command::fixture::Asked;
-use crate::command::site::Site;
 
 const UNKNOWN: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
 #[tokio::test]
 async fn a_task_is_shown_and_cancelled_once() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let id = asked.submitted("po-1").await.task.task_id.to_string();
+    let asked = Asked::sqlite().await;
+    let id = asked.submitted("po-1").await;
 
     let (code, shown) = asked.json(&["tasks", "get", &id]).await;
     assert_eq!((code, &shown["task_id"], &shown["state"]), (0, &json!(id), &json!("processing")));
     assert_eq!((&shown["scope"], &shown["idempotency_key"]), (&json!("type:charge"), &json!("po-1")));
-    let printed = asked.run(&["tasks", "get", &id]).await;
-    assert_eq!((printed.code, &*printed.err), (0, ""));
-    assert!(
-        printed.out.lines().any(|line| line.starts_with("state ") && line.ends_with(" processing")),
-        "{}",
-        printed.out
-    );
+    let out = asked.stdout(&["tasks", "get", &id]).await;
+    assert!(out.lines().any(|line| line.starts_with("state ") && line.ends_with(" processing")), "{out}");
 
     let (code, printed) = asked.json(&["tasks", "cancel", &id]).await;
-    assert_eq!(
-        (code, &printed["cancelled"], &printed["task"]["why"]),
-        (0, &json!(true), &json!("cancelled"))
-    );
-    let printed = asked.run(&["tasks", "cancel", &id]).await;
-    assert_eq!((printed.code, &*printed.err), (0, ""));
-    assert!(printed.out.contains("is cancelled"), "{}", printed.out);
+    assert_eq!((code, &printed["cancelled"]), (0, &json!(true)));
+    assert_eq!(printed["task"]["why"], "cancelled");
+    let out = asked.stdout(&["tasks", "cancel", &id]).await;
+    assert!(out.contains("is cancelled"), "{out}");
 }
 
 #[tokio::test]
 async fn a_finished_task_is_not_cancelled() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let id = asked.submitted("po-1").await.task.task_id.to_string();
+    let asked = Asked::sqlite().await;
+    let id = asked.submitted("po-1").await;
     Tasks::new(asked.store.clone()).ended(&id, End::Completed(None)).await.unwrap();
     let (code, printed) = asked.json(&["tasks", "cancel", &id]).await;
-    assert_eq!(
-        (code, &printed["cancelled"], &printed["task"]["state"]),
-        (1, &json!(false), &json!("completed"))
-    );
-    let printed = asked.run(&["tasks", "cancel", &id]).await;
+    assert_eq!((code, &printed["cancelled"]), (1, &json!(false)));
+    assert_eq!(printed["task"]["state"], "completed");
     let expected = format!("Task {id} is over and stays as it is: completed.\n");
-    assert_eq!((printed.code, printed.out, &*printed.err), (1, expected, ""));
+    asked.run(&["tasks", "cancel", &id]).await.assert_prints(1, &expected);
 }
 
 #[tokio::test]
 async fn unknown_and_invalid_task_ids_have_their_own_codes() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.submitted("po-1").await;
     assert_eq!(asked.json(&["tasks", "get", UNKNOWN]).await, (1, json!(null)));
     assert_eq!(

@@ -9,7 +9,6 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use crate::command::fixture::Asked;
 use crate::command::program::program;
-use crate::command::site::Site;
 
 const BOLD: &str = "\u{1b}[1m";
 /// The time limit of a run.
@@ -48,8 +47,7 @@ async fn shown(asked: &Asked, arguments: &[&str], out: bool, err: bool, no_color
 
 #[tokio::test]
 async fn a_table_head_is_bold_only_on_a_terminal() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
     for arguments in [&["keys", "list"][..], &["keys", "get", "orders", "po-1"]] {
         let (terminal, _) = shown(&asked, arguments, true, false, false).await;
@@ -63,8 +61,7 @@ async fn a_table_head_is_bold_only_on_a_terminal() {
 
 #[tokio::test]
 async fn a_purge_shows_progress_only_on_a_terminal() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
     let (terminal, piped) = shown(&asked, &["keys", "purge"], false, true, false).await;
     assert!(terminal.contains("deleted 0"), "{terminal:?}");
@@ -75,8 +72,7 @@ async fn a_purge_shows_progress_only_on_a_terminal() {
 
 #[tokio::test]
 async fn progress_does_not_break_the_lines_of_a_list() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.many(520).await;
     let (terminal, piped) = shown(&asked, &["keys", "list", "--json"], false, true, false).await;
     assert!(terminal.contains("found 500"), "{terminal:?}");

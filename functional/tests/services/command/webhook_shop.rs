@@ -1,95 +1,196 @@
-//! A service with a signed route that keeps its requests, and whose second step fails until its bug is fixed.
+//! A service that charges an order for each signed webhook, and whose second step fails until its bug is fixed.
 
 use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
 
 use axum::Router;
 use axum::extract::Request;
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn, map_request};
 use axum::response::IntoResponse as _;
 use axum::routing::post;
 use functional::client;
+use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
+use pushonce::__private::Signing;
 use pushonce::oidc::PushAuthLayer;
-use pushonce::sender::GitHub;
+use pushonce::sender::{GitHub, Sender as _, Stripe};
 use pushonce::{Ack, Delivery, IdempotentLayer, Lease, Store};
 use pushonce_testing::own::hmac::signed;
-use tokio::net::TcpListener;
+use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio_util::task::AbortOnDropHandle;
 
-const SECRET: &str = "s3cr3t";
+use crate::any_language::request;
+use crate::command::local_server::Server;
 
-#[derive(Clone, Copy, PartialEq)]
+const GITHUB_SECRET: &str = "s3cr3t";
+const STRIPE_SECRET: &str = "whsec_test";
+const CONCURRENT_WEBHOOKS: usize = 4;
+
+#[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) enum Mail {
+    #[default]
     Fails,
     Waits,
     Works,
 }
 
-pub(crate) struct WebhookShop {
-    pub(crate) url: String,
+/// The state of the handlers, which outlives a deploy.
+#[derive(Default)]
+pub(crate) struct Ledger {
     pub(crate) mail: watch::Sender<Mail>,
     /// How many runs have reached the second step.
     pub(crate) mails_begun: watch::Sender<usize>,
-    charges: Arc<Mutex<BTreeMap<String, u32>>>,
-    _server: AbortOnDropHandle<()>,
+    /// How often each order had each effect.
+    pub(crate) charges: Mutex<BTreeMap<String, u32>>,
+    pub(crate) receipts: Mutex<BTreeMap<String, u32>>,
+    /// How many requests to `/stripe` had a bearer token.
+    pub(crate) with_token: AtomicUsize,
+}
+
+impl Ledger {
+    /// Charges `amount`, then sends the receipt in `step`, which fails with `error` while the mail fails.
+    async fn handle(
+        &self,
+        lease: Lease,
+        order: &str,
+        amount: &Value,
+        step: &str,
+        error: &str,
+    ) -> pushonce::Result {
+        let charge = async |_| {
+            *self.charges.lock().unwrap().entry(order.to_owned()).or_default() += 1;
+            Ok::<_, String>(amount.clone())
+        };
+        lease.run_step("charge", charge).await?;
+        let send_receipt = async |_| {
+            self.mails_begun.send_modify(|count| *count += 1);
+            let mode = *self.mail.subscribe().wait_for(|mode| *mode != Mail::Waits).await.unwrap();
+            if mode == Mail::Fails {
+                return Err(error.to_owned());
+            }
+            *self.receipts.lock().unwrap().entry(order.to_owned()).or_default() += 1;
+            Ok(())
+        };
+        lease.run_step(step, send_receipt).await?;
+        Ok(Ack)
+    }
+}
+
+/// `/private/hooks` is `/hooks` behind a gateway that wants the header `authorization: Bearer token`, and
+/// `/pushed/hooks` is behind a `PushAuthLayer`.
+fn github_routes(store: &Store, ledger: Arc<Ledger>) -> Router {
+    let handler = move |lease: Lease, event: Delivery| async move {
+        let id = event.message_id().unwrap();
+        let error =
+            if id.starts_with("smtp") { "SMTP 535".to_owned() } else { format!("no template for {id}") };
+        ledger.handle(lease, id, &Value::Null, "mail", &error).await
+    };
+    let layer = IdempotentLayer::new("hooks", store).sender(GitHub::secret(GITHUB_SECRET)).keep_requests();
+    let route = post(handler).layer(layer);
+    let gateway = from_fn(async |request: Request, next: Next| {
+        let is_known = request.headers().get("authorization").is_some_and(|value| value == "Bearer token");
+        if is_known { next.run(request).await } else { StatusCode::FORBIDDEN.into_response() }
+    });
+    let auth = PushAuthLayer::verify(["shop"], ["pusher@example.org"]).keys_url("http://127.0.0.1:1");
+    let app = Router::new().route("/pushed/hooks", route.clone().layer(auth));
+    app.route("/hooks", route.clone()).route("/private/hooks", route.layer(gateway))
+}
+
+/// The event chooses the `error` of the second step, and optionally the name of that `step`.
+fn stripe_routes(store: &Store, ledger: Arc<Ledger>) -> Router {
+    let counter = ledger.clone();
+    let count_tokens = map_request(move |request: Request| {
+        counter
+            .with_token
+            .fetch_add(request.headers().contains_key("authorization").into(), Ordering::SeqCst);
+        std::future::ready(request)
+    });
+    let handler = move |lease: Lease, event: Delivery| async move {
+        let event: Value = event.json().unwrap();
+        let (order, error) = (event["id"].as_str().unwrap(), event["error"].as_str().unwrap());
+        let step = event["step"].as_str().unwrap_or("send-receipt");
+        ledger.handle(lease, order, &event["amount"], step, error).await
+    };
+    let layer = IdempotentLayer::without_env("payments", store).sender(Stripe::secret(STRIPE_SECRET));
+    Router::new().route("/stripe", post(handler).layer(layer.keep_requests())).layer(count_tokens)
+}
+
+pub(crate) struct WebhookShop {
+    pub(crate) url: String,
+    pub(crate) ledger: Arc<Ledger>,
+    /// Outlives each release, so that the URL stays the same.
+    listener: TcpListener,
+    server: Server,
+}
+
+fn serve(listener: &TcpListener, app: Router) -> Server {
+    Server::on(tokio::net::TcpListener::from_std(listener.try_clone().unwrap()).unwrap(), app)
 }
 
 impl WebhookShop {
-    /// `/private/hooks` is the same route behind a gateway that wants the header `authorization: Bearer token`, and
-    /// `/pushed/hooks` behind a `PushAuthLayer`.
-    pub(crate) async fn start(store: &Store) -> Self {
-        let (mail, mails_begun) = (watch::Sender::new(Mail::Fails), watch::Sender::new(0));
-        let charges = Arc::<Mutex<BTreeMap<String, u32>>>::default();
-        let shared = (mail.clone(), mails_begun.clone(), charges.clone());
-        let handler = async move |lease: Lease, event: Delivery| -> pushonce::Result {
-            let ((mail, begun, charges), id) = (shared, event.message_id().unwrap());
-            let charge = async |_| {
-                *charges.lock().unwrap().entry(id.to_owned()).or_default() += 1;
-                Ok::<_, String>(())
-            };
-            lease.run_step("charge", charge).await?;
-            let send_mail = async |_| {
-                begun.send_modify(|count| *count += 1);
-                let mode = *mail.subscribe().wait_for(|mode| *mode != Mail::Waits).await.unwrap();
-                let error = if id.starts_with("smtp") {
-                    "SMTP 535".to_owned()
-                } else {
-                    format!("no template for {id}")
-                };
-                if mode == Mail::Works { Ok(()) } else { Err(error) }
-            };
-            lease.run_step("mail", send_mail).await?;
-            Ok(Ack)
-        };
-        let route = post(handler)
-            .layer(IdempotentLayer::new("hooks", store).sender(GitHub::secret(SECRET)).keep_requests());
-        let gateway = from_fn(async |request: Request, next: Next| {
-            let is_known =
-                request.headers().get("authorization").is_some_and(|value| value == "Bearer token");
-            if is_known { next.run(request).await } else { StatusCode::FORBIDDEN.into_response() }
-        });
-        let auth = PushAuthLayer::verify(["shop"], ["pusher@example.org"]).keys_url("http://127.0.0.1:1");
-        let app = Router::new().route("/pushed/hooks", route.clone().layer(auth));
-        let app = app.route("/hooks", route.clone()).route("/private/hooks", route.layer(gateway));
-        let listener = TcpListener::bind(client::local(0)).await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let server =
-            AbortOnDropHandle::new(tokio::spawn(async { axum::serve(listener, app).await.unwrap() }));
-        Self { url, mail, mails_begun, charges, _server: server }
+    pub(crate) fn github(store: &Store) -> Self {
+        Self::start(|ledger| github_routes(store, ledger))
     }
 
-    /// Returns the status.
+    pub(crate) fn stripe(store: &Store) -> Self {
+        Self::start(|ledger| stripe_routes(store, ledger))
+    }
+
+    fn start(routes: impl FnOnce(Arc<Ledger>) -> Router) -> Self {
+        let (listener, ledger) = (TcpListener::bind(client::local(0)).unwrap(), Arc::<Ledger>::default());
+        listener.set_nonblocking(true).unwrap();
+        let server = serve(&listener, routes(ledger.clone()));
+        Self { url: server.url(), ledger, listener, server }
+    }
+
+    /// Replaces the server for Stripe by a new one, whose mail works.
+    pub(crate) async fn deploy_fix(&mut self, store: &Store) {
+        self.server.stop().await;
+        self.ledger.mail.send_replace(Mail::Works);
+        self.server = serve(&self.listener, stripe_routes(store, self.ledger.clone()));
+    }
+
+    /// Sends an event as GitHub, and returns the status.
     pub(crate) async fn deliver(&self, path: &str, id: &str, body: &str) -> u16 {
-        let request =
-            http::Request::post(path).header("x-github-delivery", id).header("authorization", "Bearer token");
-        let request = request.header("x-hub-signature-256", format!("sha256={}", signed(SECRET, body)));
-        let address = self.url.trim_start_matches("http://").parse().unwrap();
-        client::send(address, request.body(body.to_owned().into()).unwrap()).await.unwrap().status().as_u16()
+        let signature = format!("sha256={}", signed(GITHUB_SECRET, body));
+        let headers = [
+            ("x-github-delivery", id),
+            ("authorization", "Bearer token"),
+            ("x-hub-signature-256", &signature),
+        ];
+        client::send(self.server.address, request("POST", path, &headers, body))
+            .await
+            .unwrap()
+            .status()
+            .as_u16()
+    }
+
+    /// Sends an event as Stripe.
+    pub(crate) async fn send(&self, event: &Value) -> StatusCode {
+        let headers = [("content-type", "application/json")];
+        let (mut head, body) =
+            request("POST", "/stripe?source=test", &headers, &event.to_string()).into_parts();
+        let mut signing =
+            Signing { head: &mut head, body: &body, now: SystemTime::now(), id: "unused", secret: None };
+        Stripe::secret(STRIPE_SECRET).sign(&mut signing).unwrap();
+        client::send(self.server.address, Request::from_parts(head, body)).await.unwrap().status()
+    }
+
+    /// Sends `evt_1`, `evt_2` and so on as Stripe, and returns how many got a server error.
+    pub(crate) async fn send_orders(&self, count: usize) -> usize {
+        let send = async |number| {
+            let error = format!("no template for order {number}");
+            self.send(&json!({ "id": format!("evt_{number}"), "error": error })).await
+        };
+        let statuses: Vec<_> =
+            stream::iter(1..=count).map(send).buffered(CONCURRENT_WEBHOOKS).collect().await;
+        statuses.iter().filter(|status| status.is_server_error()).count()
     }
 
     pub(crate) fn charges(&self) -> Vec<u32> {
-        self.charges.lock().unwrap().values().copied().collect()
+        self.ledger.charges.lock().unwrap().values().copied().collect()
     }
 }

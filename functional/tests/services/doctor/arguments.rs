@@ -51,8 +51,8 @@ async fn the_manual_lists_every_check_and_shows_real_lines() {
     let manual = include_str!("../../../../docs/doctor.md");
     let (mut setup, site) = (super::timers::with_timers().await, functional::site::Site::postgres().await);
     setup.google.service()["invokerIamDisabled"] = true.into();
-    let (name, fake) = (setup.create().await, setup.google.start().await);
-    let variables = [site.variables(), fake.variables()].concat();
+    let (name, (_server, fake)) = (setup.create().await, setup.google.start().await);
+    let variables = [site.variables(), fake].concat();
     let ran = run(&["--subscription", &name, "--service", SERVICE], variables).await;
     assert_eq!(ran.code, 1);
     for line in ran.out.lines().take_while(|line| !line.is_empty()) {

@@ -9,20 +9,13 @@ use axum::{Json, Router};
 use functional::client;
 use http::{Method, StatusCode, Uri};
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
-use tokio::task::JoinSet;
 
 use super::setup::SERVICE;
+use crate::command::local_server::Server;
 
 /// Response bodies by path.
 #[derive(Clone, Default)]
 pub(super) struct FakeGoogle(HashMap<String, Value>);
-
-/// Dropping it stops the server.
-pub(super) struct Running {
-    address: SocketAddr,
-    _serving: JoinSet<()>,
-}
 
 impl FakeGoogle {
     pub(super) fn at(&mut self, path: &str) -> &mut Value {
@@ -47,19 +40,11 @@ impl FakeGoogle {
             json!({ "error": { "code": 403, "status": "PERMISSION_DENIED", "message": "denied" } });
     }
 
-    pub(super) async fn start(&self) -> Running {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let app = Router::new().fallback(respond).with_state(self.clone());
-        let mut serving = JoinSet::new();
-        serving.spawn(async { axum::serve(listener, app).await.unwrap() });
-        Running { address, _serving: serving }
-    }
-}
-
-impl Running {
-    pub(super) fn variables(&self) -> Vec<(&'static str, String)> {
-        vec![("PUBSUB_EMULATOR_HOST", self.address.to_string())]
+    /// Returns the server, and the variables that point the CLI at it.
+    pub(super) async fn start(&self) -> (Server, Vec<(&'static str, String)>) {
+        let server = Server::start(Router::new().fallback(respond).with_state(self.clone())).await;
+        let variables = vec![("PUBSUB_EMULATOR_HOST", server.address.to_string())];
+        (server, variables)
     }
 }
 

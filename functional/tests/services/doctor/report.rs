@@ -2,17 +2,14 @@
 
 use serde_json::Value;
 
-use crate::command::program::{Ran, run_with};
+use crate::command::program::{Ran, run_async};
 
 /// Stands for every password and endpoint secret. No run may print it.
 pub(super) const SECRET: &str = "pa55w0rd";
 
 /// Always with `--emulator`, so that no request can leave for Google.
 pub(super) async fn run(arguments: &[&str], variables: Vec<(&'static str, String)>) -> Ran {
-    let arguments: Vec<_> =
-        ["doctor", "--emulator"].iter().chain(arguments).map(|&word| word.to_owned()).collect();
-    let run = move || run_with(&arguments.iter().map(String::as_str).collect::<Vec<_>>(), &variables, b"");
-    let ran = tokio::task::spawn_blocking(run).await.unwrap();
+    let ran = run_async(&[&["doctor", "--emulator"], arguments].concat(), variables).await;
     assert!(!ran.out.contains(SECRET) && !ran.err.contains(SECRET), "{}{}", ran.out, ran.err);
     ran
 }

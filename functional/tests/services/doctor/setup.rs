@@ -99,8 +99,7 @@ impl Setup {
     }
 
     pub(super) async fn check_with(&self, arguments: &[&str]) -> Report {
-        let (name, fake) = (self.create().await, self.google.start().await);
-        Report::of(&[&["--subscription", &name, "--service", SERVICE], arguments].concat(), fake.variables())
-            .await
+        let (name, (_server, fake)) = (self.create().await, self.google.start().await);
+        Report::of(&[&["--subscription", &name, "--service", SERVICE], arguments].concat(), fake).await
     }
 }

@@ -1,17 +1,15 @@
 //! Who may use the console, and what it runs.
 
-use bytes::Bytes;
 use functional::client;
-use http::Request;
 
 use super::server::Console;
+use crate::any_language::request;
 use crate::command::fixture::Asked;
 use crate::command::site::Site;
 
 #[tokio::test]
 async fn a_console_obeys_only_its_own_page() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
     let console = Console::start(&asked.variables, &[]).await;
     let list = ["keys", "list"];
@@ -50,8 +48,7 @@ async fn only_the_files_of_the_page_are_served_under_a_strict_policy() {
     site.store().ready().await.unwrap();
     let console = Console::start(&site.variables(), &[]).await;
     let get = async |path| {
-        let request = Request::get(path).body(Bytes::new()).unwrap();
-        client::send(console.host.parse().unwrap(), request).await.unwrap()
+        client::send(console.host.parse().unwrap(), request("GET", path, &[], "")).await.unwrap()
     };
     let index = get("/").await;
     let policy = index.headers()["content-security-policy"].to_str().unwrap();
@@ -64,8 +61,7 @@ async fn only_the_files_of_the_page_are_served_under_a_strict_policy() {
 /// The connection stays open, as behind Cloud Run.
 #[tokio::test]
 async fn a_stop_ends_a_scan_without_a_disconnect_but_no_write() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
     let console = Console::start(&asked.variables, &["--write"]).await;
     let id = [("pushonce-run", "7")];

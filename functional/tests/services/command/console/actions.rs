@@ -9,12 +9,10 @@ use super::browser::Page;
 use super::server::Console;
 use super::{HOUR, TIMEOUT};
 use crate::command::fixture::Asked;
-use crate::command::site::Site;
 
 #[tokio::test]
 async fn an_operator_finds_a_held_key_and_frees_it() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.held("orders", "po-1", HOUR).await;
     asked.done("orders", "po-2").await;
     asked.freed("orders", "po-3").await;
@@ -37,10 +35,9 @@ async fn an_operator_finds_a_held_key_and_frees_it() {
 
 #[tokio::test]
 async fn a_task_is_cancelled_and_dead_letters_are_redriven_or_discarded() {
-    let (site, pubsub) = (Site::sqlite().await, PubSub::from_env("console").await);
+    let (asked, pubsub) = (Asked::sqlite().await, PubSub::from_env("console").await);
     pubsub.topic("t").await;
     pubsub.pull_from("s", "t").await;
-    let asked = Asked::of(&site);
     asked.submitted("po-1").await;
     let redriven = asked.received(Push::bytes(b"first".as_slice()).id("m-1")).await;
     let discarded = asked.received(Push::bytes(b"second".as_slice()).id("m-2")).await;

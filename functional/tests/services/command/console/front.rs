@@ -14,8 +14,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use functional::client;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
-use tokio_util::task::AbortOnDropHandle;
+
+use crate::command::local_server::Server;
 
 pub(super) const AUDIENCE: &str = "/projects/1/locations/europe-west1/services/shop-console";
 pub(super) const HEADER: &str = "x-goog-iap-jwt-assertion";
@@ -25,7 +25,7 @@ pub(super) struct Google {
     pub(super) address: SocketAddr,
     /// The audience of each ID token that was asked for.
     pub(super) audiences: Arc<Mutex<Vec<String>>>,
-    servers: Vec<AbortOnDropHandle<()>>,
+    servers: Vec<Server>,
 }
 
 fn now() -> u64 {
@@ -49,12 +49,6 @@ fn sign(key: &EcdsaKeyPair, claims: &Value) -> String {
     format!("{signed}.{}", encode(key.sign(&SystemRandom::new(), signed.as_bytes()).unwrap()))
 }
 
-async fn serve(router: Router) -> (SocketAddr, AbortOnDropHandle<()>) {
-    let listener = TcpListener::bind(client::local(0)).await.unwrap();
-    let address = listener.local_addr().unwrap();
-    (address, AbortOnDropHandle::new(tokio::spawn(async { axum::serve(listener, router).await.unwrap() })))
-}
-
 impl Google {
     pub(super) async fn start() -> Self {
         let key = Arc::new(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap());
@@ -70,8 +64,8 @@ impl Google {
         let router = Router::new()
             .route("/keys", get(Json(json!({ "keys": [jwk] }))))
             .route("/computeMetadata/v1/instance/service-accounts/default/identity", get(identity));
-        let (address, server) = serve(router).await;
-        Self { key, address, audiences, servers: vec![server] }
+        let server = Server::start(router).await;
+        Self { key, address: server.address, audiences, servers: vec![server] }
     }
 
     pub(super) fn sign(&self, claims: &Value) -> String {
@@ -89,7 +83,8 @@ impl Google {
             response.headers_mut().remove("transfer-encoding");
             response.map(Body::from)
         };
-        let (address, server) = serve(Router::new().fallback(forward)).await;
+        let server = Server::start(Router::new().fallback(forward)).await;
+        let address = server.address;
         self.servers.push(server);
         address
     }

@@ -8,9 +8,8 @@ use serde_json::{Value, json};
 
 use super::browser::Page;
 use super::server::Console;
-use super::shop::Shop;
 use crate::command::fixture::Asked;
-use crate::command::site::Site;
+use crate::command::webhook_shop::WebhookShop;
 
 pub(super) const MARKUP: &str = "<img src=x><b>bold</b>";
 
@@ -49,9 +48,8 @@ async fn run_suggested(page: &Page, selector: &str, asked: &Asked, options: &str
 
 #[tokio::test]
 async fn markup_invisible_characters_and_long_text_are_shown_as_text() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let shop = Shop::broken(&asked.store).await;
+    let asked = Asked::sqlite().await;
+    let shop = WebhookShop::stripe(&asked.store);
     let key = format!("it's $(echo x) {MARKUP}\u{202e}&#%{}", "k".repeat(150));
     let error = format!("{MARKUP}\u{202e}\u{1b}[31m {}", "w".repeat(400));
     shop.send(&json!({ "id": key, "error": error, "step": "<b>\u{200b}step" })).await;

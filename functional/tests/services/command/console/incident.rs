@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 
 use super::browser::Page;
 use super::server::Console;
-use super::shop::{Release, Shop};
 use crate::command::fixture::Asked;
-use crate::command::site::Site;
+use crate::command::webhook_shop::WebhookShop;
 
 #[tokio::test]
 async fn failed_webhooks_are_found_and_replayed_and_each_order_is_charged_once() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let mut shop = Shop::broken(&asked.store).await;
+    let asked = Asked::sqlite().await;
+    let mut shop = WebhookShop::stripe(&asked.store);
     assert_eq!(shop.send_orders(200).await, 200);
 
-    let console = Console::start(&asked.variables, &["--write", "--url", &shop.url()]).await;
+    let console = Console::start(&asked.variables, &["--write", "--url", &shop.url]).await;
     let page = Page::open(&console).await;
     page.expect("h1", "200 events need attention").await;
     assert_eq!(
@@ -36,7 +34,7 @@ async fn failed_webhooks_are_found_and_replayed_and_each_order_is_charged_once()
     page.expect("#replay .problems", "no template for order").await;
     page.expect(".timeline h3", "Attempt 2").await;
 
-    shop.deploy(Release::Fixed).await;
+    shop.deploy_fix(&asked.store).await;
     page.click("no template for order *").await;
     page.click("Replay all 200…").await;
     page.fill("[name=rate]", "40").await;
@@ -50,19 +48,18 @@ async fn failed_webhooks_are_found_and_replayed_and_each_order_is_charged_once()
     // Stripe's own retries are duplicates now.
     assert_eq!(shop.send_orders(200).await, 0);
     let once: BTreeMap<_, _> = (1..=200).map(|number| (format!("evt_{number}"), 1)).collect();
-    assert_eq!(shop.ledger.lock().unwrap().charges, once);
-    assert_eq!(shop.ledger.lock().unwrap().receipts, once);
+    assert_eq!(*shop.ledger.charges.lock().unwrap(), once);
+    assert_eq!(*shop.ledger.receipts.lock().unwrap(), once);
     page.finish("console incident").await;
 }
 
 #[tokio::test]
 async fn a_replay_can_be_stopped() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    let mut shop = Shop::broken(&asked.store).await;
+    let asked = Asked::sqlite().await;
+    let mut shop = WebhookShop::stripe(&asked.store);
     shop.send_orders(30).await;
-    shop.deploy(Release::Fixed).await;
-    let console = Console::start(&asked.variables, &["--write", "--url", &shop.url()]).await;
+    shop.deploy_fix(&asked.store).await;
+    let console = Console::start(&asked.variables, &["--write", "--url", &shop.url]).await;
     let page = Page::open(&console).await;
     page.click("no template for order *").await;
     page.click("Replay all 30…").await;
@@ -72,7 +69,7 @@ async fn a_replay_can_be_stopped() {
     page.expect("#replay", "succeeded").await;
     page.click("Stop").await;
     page.expect("#replay", "Replay stopped").await;
-    let left = 30 - shop.ledger.lock().unwrap().receipts.len();
+    let left = 30 - shop.ledger.receipts.lock().unwrap().len();
     page.expect("main button", &format!("Replay all {left}…")).await;
     page.finish("console stops a replay").await;
 }

@@ -11,7 +11,6 @@ mod hostile_text;
 mod incident;
 mod navigation;
 mod server;
-mod shop;
 mod team;
 mod waiting;
 

@@ -4,15 +4,15 @@ use fantoccini::key::Key;
 
 use super::browser::Page;
 use super::server::Console;
-use super::shop::Shop;
 use crate::command::fixture::Asked;
 use crate::command::site::Site;
+use crate::command::webhook_shop::WebhookShop;
 
 #[tokio::test]
 async fn each_page_of_a_group_has_a_link_without_the_token() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    Shop::broken(&asked.store).await.send_orders(60).await;
+    let asked = Asked::sqlite().await;
+    let shop = WebhookShop::stripe(&asked.store);
+    shop.send_orders(60).await;
     let mut console = Console::start(&asked.variables, &[]).await;
     let page = Page::blank(&[]).await;
     page.go(&console, "/").await;
@@ -58,8 +58,7 @@ async fn each_page_of_a_group_has_a_link_without_the_token() {
 
 #[tokio::test]
 async fn a_key_is_found_as_it_is_displayed_or_by_a_part() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
+    let asked = Asked::sqlite().await;
     asked.many(1199).await;
     asked.done("orders", "refund-77").await;
     asked.done("invoices", "4.acme|6.in-123").await;
@@ -114,9 +113,9 @@ async fn a_store_that_bills_reads_is_read_only_on_request() {
 
 #[tokio::test]
 async fn the_links_of_earlier_releases_lead_to_the_same_events() {
-    let site = Site::sqlite().await;
-    let asked = Asked::of(&site);
-    Shop::broken(&asked.store).await.send_orders(2).await;
+    let asked = Asked::sqlite().await;
+    let shop = WebhookShop::stripe(&asked.store);
+    shop.send_orders(2).await;
     asked.done("orders", "po-1").await;
     let id = asked.lines(&["show", "evt_2"]).await[0]["id"].as_str().unwrap().to_owned();
     let console = Console::start(&asked.variables, &[]).await;

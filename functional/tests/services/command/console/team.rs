@@ -3,20 +3,18 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use functional::client;
 use functional::process::{Process, free_port, plain};
 use functional::programs::program;
-use http::Request;
 use serde_json::{Value, json};
 
 use super::TIMEOUT;
 use super::browser::Page;
 use super::front::{AUDIENCE, Google, HEADER, claims};
-use super::shop::{Release, Shop};
+use crate::any_language::request;
 use crate::command::fixture::Asked;
 use crate::command::program::run_with;
-use crate::command::site::Site;
+use crate::command::webhook_shop::WebhookShop;
 
 const WRITER: &str = "wanda@example.org";
 const READER: &str = "rob@example.org";
@@ -43,28 +41,23 @@ async fn start(asked: &Asked, google: &Google, service: &str) -> (Process, Socke
 }
 
 async fn run(to: SocketAddr, arguments: &[&str], headers: &[(&str, &str)]) -> u16 {
-    let request =
-        Request::post("/run").header("content-type", "application/json").header("host", to.to_string());
-    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-    client::send(to, request.body(json!(arguments).to_string().into()).unwrap())
-        .await
-        .unwrap()
-        .status()
-        .as_u16()
+    let host = to.to_string();
+    let headers = [&[("content-type", "application/json"), ("host", &*host)], headers].concat();
+    let run = request("POST", "/run", &headers, &json!(arguments).to_string());
+    client::send(to, run).await.unwrap().status().as_u16()
 }
 
 #[tokio::test]
 async fn a_reader_investigates_and_a_writer_replays_a_selection() {
-    let (site, mut google) = (Site::sqlite().await, Google::start().await);
-    let asked = Asked::of(&site);
-    let mut shop = Shop::broken(&asked.store).await;
+    let (asked, mut google) = (Asked::sqlite().await, Google::start().await);
+    let mut shop = WebhookShop::stripe(&asked.store);
     for number in 1..=5 {
         let event =
             format!(r#"{{"id":"evt_{number}","error":"no template {number}","amount":9007199254740993}}"#);
         shop.send(&serde_json::from_str(&event).unwrap()).await;
     }
     asked.await_failures(5).await;
-    let (console, address) = start(&asked, &google, &shop.url()).await;
+    let (console, address) = start(&asked, &google, &shop.url).await;
     let (reader, writer) = (google.sign_in(READER, address).await, google.sign_in(WRITER, address).await);
 
     let page = Page::blank(&[]).await;
@@ -84,8 +77,8 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     let origin = format!("http://{reader}");
     assert_eq!(run(reader, &["keys", "erase", "--", "payments:evt_2"], &[("origin", &origin)]).await, 403);
 
-    shop.deploy(Release::Fixed).await;
-    let failures = asked.lines(&["keys", "list", "--state", "failed"]).await;
+    shop.deploy_fix(&asked.store).await;
+    let failures = asked.failed().await;
     let letter =
         |key: &str| failures.iter().find(|failure| failure["key"] == key).unwrap()["dead_letter"].clone();
     let (from, to) = (letter("evt_2")["received_at"].clone(), letter("evt_5")["received_at"].clone());
@@ -98,10 +91,10 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     page.click("Replay").await;
     page.expect("#replay .badge", "2 succeeded").await;
     page.expect(".summary", "1 of 3 open events").await;
-    assert_eq!(shop.ledger.lock().unwrap().receipts.keys().collect::<Vec<_>>(), ["evt_2", "evt_4"]);
-    assert!(shop.ledger.lock().unwrap().charges.values().all(|count| *count == 1));
+    assert_eq!(shop.ledger.receipts.lock().unwrap().keys().collect::<Vec<_>>(), ["evt_2", "evt_4"]);
+    assert!(shop.ledger.charges.lock().unwrap().values().all(|count| *count == 1));
     assert_eq!(google.audiences.lock().unwrap()[0], "shop");
-    assert_eq!(shop.with_token.load(Ordering::SeqCst), 2);
+    assert_eq!(shop.ledger.with_token.load(Ordering::SeqCst), 2);
 
     page.click("Events").await;
     page.expect("#selection", "Select all 3").await;
@@ -135,8 +128,7 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
 
 #[tokio::test]
 async fn a_request_without_iaps_header_gets_nothing() {
-    let (site, google) = (Site::sqlite().await, Google::start().await);
-    let asked = Asked::of(&site);
+    let (asked, google) = (Asked::sqlite().await, Google::start().await);
     asked.done("orders", "po-1").await;
     let (_console, address) = start(&asked, &google, "").await;
     let with = |name: &str, value: Value| {
@@ -160,12 +152,7 @@ async fn a_request_without_iaps_header_gets_nothing() {
         let headers = &headers[..if token.is_empty() { 2 } else { 3 }];
         assert_eq!(run(address, &["keys", "list"], headers).await, 401, "{token}");
         for path in ["/", "/page/main.js", "/healthz"] {
-            let request =
-                headers.iter().fold(Request::get(path), |get, (name, value)| get.header(*name, *value));
-            assert_eq!(
-                client::send(address, request.body(Bytes::new()).unwrap()).await.unwrap().status(),
-                401
-            );
+            assert_eq!(client::send(address, request("GET", path, headers, "")).await.unwrap().status(), 401);
         }
     }
     let own = [("origin", &*origin), (HEADER, &valid)];
@@ -194,7 +181,6 @@ fn a_shared_console_does_not_start_without_iap() {
         (&[audience, ("K_SERVICE", "console"), ("PUSHONCE_IAP_KEYS_URL", "http://127.0.0.1:1")], "KEYS_URL"),
     ] {
         let variables: Vec<_> = variables.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let ran = run_with(&["console"], &variables, b"");
-        assert!(ran.code == 2 && ran.err.contains(remedy), "{}", ran.err);
+        run_with(&["console"], &variables, b"").assert_err(2, remedy);
     }
 }

@@ -8,19 +8,18 @@ use functional::client;
 use http::Request;
 use pushonce::{Ack, IdempotentLayer, Lease, json_pointer};
 use serde_json::json;
-use tokio::net::TcpListener;
 
 use super::HOUR;
 use super::browser::Page;
 use super::hostile_text::{MARKUP, assert_is_plain_text};
 use super::server::Console;
 use crate::command::fixture::Asked;
-use crate::command::site::Site;
+use crate::command::local_server::Server;
 
 #[tokio::test]
 async fn a_waiting_event_is_signalled_run_or_cancelled_and_its_handler_is_counted() {
-    let (site, ended) = (Site::sqlite().await, Arc::<Mutex<Vec<_>>>::default());
-    let (asked, noted) = (Asked::of(&site), ended.clone());
+    let (asked, ended) = (Asked::sqlite().await, Arc::<Mutex<Vec<_>>>::default());
+    let noted = ended.clone();
     let handler = move |lease: Lease| async move {
         let paid: Option<u32> = lease.wait_for(MARKUP, 72 * HOUR).await?;
         noted.lock().unwrap().push((lease.key().text().to_owned(), paid));
@@ -29,17 +28,15 @@ async fn a_waiting_event_is_signalled_run_or_cancelled_and_its_handler_is_counte
     let layer = IdempotentLayer::without_env("trials", &asked.store).key(json_pointer("/id")).timers();
     let app = Router::new().route("/", post(handler).layer(layer));
     pushonce::timer::start(&app).unwrap();
-    let listener = TcpListener::bind(client::local(0)).await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let server = tokio::spawn(axum::serve(listener, app).into_future());
+    let server = Server::start(app).await;
     let send = async |id: &str| {
         let request = Request::post("/").body(json!({ "id": id }).to_string().into()).unwrap();
-        client::send(address, request).await.unwrap().status()
+        client::send(server.address, request).await.unwrap().status()
     };
     for id in ["ada", "bo", "cy"] {
         assert_eq!(send(id).await, 202);
     }
-    let console = Console::start(&asked.variables, &["--write", "--url", &format!("http://{address}")]).await;
+    let console = Console::start(&asked.variables, &["--write", "--url", &server.url()]).await;
     let page = Page::open(&console).await;
     page.click("3 waiting").await;
     page.expect(".row", MARKUP).await;
@@ -71,6 +68,5 @@ async fn a_waiting_event_is_signalled_run_or_cancelled_and_its_handler_is_counte
     page.expect("#handlers .row", "trials00201").await;
     page.expect("#handlers .named", " UTC").await;
     assert_is_plain_text(&page).await;
-    server.abort();
     page.finish("console for a waiting event").await;
 }
