@@ -103,6 +103,11 @@ impl<DB: Server> TestDb<DB> {
         builder.acquire_timeout(PATIENCE).request_timeout(PATIENCE).build().unwrap()
     }
 
+    /// A store on the table that uses this pool, with the default timeouts.
+    pub fn store_on(&self, pool: Pool<DB>) -> Sql<DB> {
+        Sql::builder(pool).table(&self.table).build().unwrap()
+    }
+
     /// The address of the server.
     pub fn server(&self) -> SocketAddr {
         authority(&self.url).to_socket_addrs().unwrap().next().unwrap()

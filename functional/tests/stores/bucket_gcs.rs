@@ -3,8 +3,8 @@
 use functional::{fake_answers, fake_gcs, report};
 use pushonce::Store;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -13,15 +13,20 @@ use fake_answers::{FakeAnswers, Instead};
 use fake_gcs::FakeGcs;
 use futures_util::future::join_all;
 use pushonce::store::Backend;
-use pushonce::store::record::{Id, Record, State};
+use pushonce::store::record::State;
 use pushonce::store::{Filter, Page, Standing, StoreError, Swap};
-use pushonce::{IdempotentLayer, IntoKey, Key, Outcome, RunError, Skip, lock};
+use pushonce::{IdempotentLayer, IntoKey, Key, Outcome, RunError, lock};
 use pushonce_bucket::{Bucket, BucketBuilder};
 use pushonce_submit::{SubmitError, Submitter};
 use pushonce_testing::Push;
 use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::own::log::Log;
+use tracing::Level;
 
-const RACERS: usize = 20;
+use crate::bucket::{assert_runs_once, record};
+use crate::support::{assert_duplicate, key, list_keys, written};
+
+const RACERS: u128 = 20;
 
 fn builder(host: &str) -> BucketBuilder {
     // The fake has the client's clock.
@@ -30,17 +35,6 @@ fn builder(host: &str) -> BucketBuilder {
 
 fn store(fake: &FakeGcs) -> Store {
     Arc::new(builder(&fake.host()).build().unwrap()).into()
-}
-
-fn key(text: &str) -> Key {
-    ("orders", text).into_key().unwrap()
-}
-
-fn record() -> Record {
-    let document = r#"{"format":100,"state":"claimed","verb":"lock","fence":7,"holder":"0a","token":"01",
-        "lease_us":1000,"ttl_us":604800000000,"ended":"fresh","written_us":1700000000000000,
-        "expires_us":1800000000000001}"#;
-    Record::decode(document.as_bytes()).unwrap()
 }
 
 async fn state(store: &Store, key: &Key) -> State {
@@ -52,12 +46,11 @@ async fn a_quick_success_is_recorded_before_run_returns() {
     let fake = FakeGcs::start().await;
     let store = store(&fake);
     for at in 0..3 {
-        let key = key(&at.to_string());
+        let key = key(at.to_string());
         lock(&key, &store).run(async { Ok(()) }).await.unwrap();
         // The success is recorded before `run` returns, not in the background.
         assert_eq!(state(&store, &key).await, State::Done);
-        let again = lock(&key, &store).run(async { Ok(()) }).await;
-        assert!(matches!(again, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{again:?}");
+        assert_duplicate(&store, &key).await;
     }
     assert!(fake.put_off() >= 3, "no completion hit the rate limit, so the test proves nothing");
     report::test("fake-gcs", "a_quick_success_is_recorded_before_run_returns");
@@ -109,12 +102,10 @@ async fn a_claim_right_after_a_release_wins_within_seconds() {
 async fn a_rate_limited_write_has_not_happened() {
     let fake = FakeGcs::start().await;
     let store = store(&fake);
-    let Swap::Written(version) = store.swap(&key("k"), None, &record()).await.unwrap() else {
-        panic!("the create lost");
-    };
+    let version = written(store.swap(&key("k"), None, &record(1)).await.unwrap());
     for seen in [None, Some(&version)] {
         let before = fake.put_off();
-        let error = store.swap(&key("k"), seen, &record()).await.unwrap_err();
+        let error = store.swap(&key("k"), seen, &record(1)).await.unwrap_err();
         assert!(error.is_transient() && !error.may_have_written(), "{error:?}");
         assert_eq!(fake.put_off(), before + 1);
     }
@@ -127,12 +118,10 @@ async fn one_of_twenty_racing_writes_wins() {
     let fake = FakeGcs::without_pace().await;
     let store = store(&fake);
     for round in 0..50 {
-        let key = key(&round.to_string());
+        let key = key(round.to_string());
         let mut seen = None;
         for _ in 0..2 {
-            let records: Vec<_> = (1..=RACERS)
-                .map(|token| Record { token: Id::from_bits(token as u128), ..record() })
-                .collect();
+            let records: Vec<_> = (1..=RACERS).map(record).collect();
             let swaps = join_all(records.iter().map(|next| store.swap(&key, seen.as_ref(), next))).await;
             let mut winners: Vec<_> = swaps
                 .into_iter()
@@ -155,24 +144,9 @@ async fn a_key_with_a_lost_answer_runs_once() {
     for cut in [Instead::CutBefore, Instead::CutAfter] {
         for at in 0..2 {
             let fake = FakeGcs::without_pace().await;
-            let wire = Arc::new(FakeAnswers::before(&fake.host()).await);
-            let store: Store = Arc::new(builder(&wire.host()).build().unwrap()).into();
-            let ran = Arc::new(AtomicUsize::new(0));
-            let (counts, cuts) = (ran.clone(), wire.clone());
-            if at == 0 {
-                wire.next_writes([cut]);
-            }
-            let work = async move {
-                counts.fetch_add(1, Ordering::SeqCst);
-                if at == 1 {
-                    cuts.next_writes([cut]);
-                }
-                Ok(())
-            };
-            lock(key("k"), &store).run(work).await.unwrap_or_else(|error| panic!("{cut:?} {at}: {error:?}"));
-            let again = lock(key("k"), &store).run(async { Ok(()) }).await;
-            assert!(matches!(again, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{again:?}");
-            assert_eq!(ran.load(Ordering::SeqCst), 1, "{cut:?} {at}");
+            let wire = FakeAnswers::before(&fake.host()).await;
+            let store = Store::new(builder(&wire.host()).build().unwrap());
+            assert_runs_once(&store, wire, cut, at).await;
         }
     }
     report::test("fake-gcs", "a_key_with_a_lost_answer_runs_once");
@@ -182,21 +156,13 @@ async fn a_key_with_a_lost_answer_runs_once() {
 async fn a_list_continues_over_the_servers_pages() {
     let fake = FakeGcs::without_pace().await;
     let store = builder(&fake.host()).build().unwrap();
-    let mut keys: Vec<_> = (0..10).map(|at| key(&at.to_string())).collect();
+    let mut keys: Vec<_> = (0..10).map(|at| key(at.to_string())).collect();
     keys.push(("mail", "a").into_key().unwrap());
     for key in &keys {
-        let _ = store.swap(key, None, &record()).await.unwrap();
+        let _ = store.swap(key, None, &record(1)).await.unwrap();
     }
     for limit in [2, 7, 100] {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let listing = store.list(&Filter::default(), &Page { after, limit }).await.unwrap();
-            all.extend(listing.found.into_iter().map(|found| found.key));
-            after = listing.next;
-            if after.is_none() {
-                break;
-            }
-        }
+        let mut all = list_keys(&store, &Filter::default(), limit).await;
         let mut right: Vec<_> = keys.iter().map(ToString::to_string).collect();
         all.sort();
         right.sort();
@@ -228,7 +194,7 @@ async fn a_server_without_conditional_writes_fails_the_check() {
 async fn an_object_is_readable_json() {
     let fake = FakeGcs::without_pace().await;
     let store = builder(&fake.host()).prefix("ledger/eu").build().unwrap();
-    let _ = store.swap(&key("po-1"), None, &record()).await.unwrap();
+    let _ = store.swap(&key("po-1"), None, &record(1)).await.unwrap();
     let found = store.list(&Filter::default(), &Page::default()).await.unwrap().found;
     assert_eq!(found.len(), 1);
     let hash = "a19de901db2bd3757edcb47545ffca7ad6418b310af301943081b91d46093e56";
@@ -241,35 +207,17 @@ async fn an_object_is_readable_json() {
 
 #[tokio::test]
 async fn a_google_bucket_logs_its_write_limit() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
-    // With a single subscriber, other tests could switch this event off.
-    let _second = tracing::Dispatch::new(tracing_subscriber::fmt().with_writer(std::io::sink).finish());
-    tracing::subscriber::with_default(subscriber, || builder("127.0.0.1:1").build().unwrap());
-    let said = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-    let lines: Vec<_> = said.lines().filter(|line| line.contains("WARN")).collect();
-    assert_eq!(lines.len(), 1, "{said}");
+    let (log, _guard) = Log::capture();
+    builder("127.0.0.1:1").build().unwrap();
+    let warnings: Vec<_> = log.lines().into_iter().filter(|line| line.level == Level::WARN).collect();
+    let said = format!("{warnings:?}");
+    assert_eq!(warnings.len(), 1, "{said}");
     for part in [
         "about one write per second of one object",
         "GoogleCloudStorage(fake-bucket)",
         "another store for short work",
     ] {
-        assert!(lines[0].contains(part), "{said}");
-    }
-}
-
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl std::io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
+        assert!(said.contains(part), "{said}");
     }
 }
 

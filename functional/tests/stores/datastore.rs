@@ -7,19 +7,21 @@
 use functional::{datastore_emulator as emulator, proxy};
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use emulator::{Emulator, PROJECT, key, record};
 use functional::on_both_emulators;
 use futures_util::future::join_all;
 use gcloud_sdk::google::datastore::v1::value::ValueType;
 use proxy::{Proxy, Speech};
+use pushonce::Clock;
 use pushonce::store::Backend;
 use pushonce::store::record::Id;
-use pushonce::store::{Standing, StoreError, Stored, Swap, Version};
-use pushonce::{Clock, IntoKey, Key};
+use pushonce::store::{Standing, StoreError, Swap};
 use pushonce_datastore::Datastore;
+
+use crate::support::{SetClock, assert_round_trips, awkward_keys, existing, written};
 
 const RACERS: usize = 20;
 /// Marks writes: only they contain this text.
@@ -45,17 +47,8 @@ on_both_emulators! {
     a_working_set_up_passes_the_check
 }
 
-fn written(swap: Swap) -> Version {
-    let Swap::Written(version) = swap else { panic!("nothing was written: {swap:?}") };
-    version
-}
-
 fn is_lost(swap: &Swap) -> bool {
     matches!(swap, Swap::Lost(Standing::Unknown | Standing::Absent))
-}
-
-async fn existing(store: &Datastore, key: &Key) -> Stored {
-    store.read(key).await.unwrap().expect("the key has a record")
 }
 
 async fn a_swap_needs_the_current_version(emulator: Emulator) {
@@ -109,34 +102,9 @@ async fn a_version_from_before_a_deletion_is_lost(emulator: Emulator) {
 }
 
 async fn every_key_round_trips_and_distinct_keys_stay_distinct(emulator: Emulator) {
-    let store = emulator.store();
-    let long = "x".repeat(1999);
-    let texts = [
-        "k".repeat(1500),
-        "k".repeat(1501),
-        "\u{20ac}".repeat(600),
-        "__x__".to_owned(),
-        "a/b".to_owned(),
-        "..".to_owned(),
-        ".".to_owned(),
-        "nul\0".to_owned(),
-        "nul".to_owned(),
-        "a".to_owned(),
-        "a ".to_owned(),
-        "\u{e9}".to_owned(),
-        "e\u{301}".to_owned(),
-        format!("{long}a"),
-        format!("{long}b"),
-        "z".repeat(300_000),
-    ];
-    let keys: Vec<_> = texts.iter().map(|text| ("orders", text).into_key().unwrap()).collect();
-    for (token, key) in (1..).zip(&keys) {
-        let _ = written(store.swap(key, None, &record(token)).await.unwrap());
-    }
-    for (token, key) in (1..).zip(&keys) {
-        assert_eq!(existing(&store, key).await.record, record(token));
-    }
-    assert_eq!(keys.iter().map(|key| key.stored_name(1500)).collect::<HashSet<_>>().len(), texts.len());
+    let keys = awkward_keys();
+    assert_round_trips(&emulator.store(), &keys, record).await;
+    assert_eq!(keys.iter().map(|key| key.stored_name(1500)).collect::<HashSet<_>>().len(), keys.len());
 }
 
 async fn expires_at_is_a_timestamp_and_no_property_is_indexed(emulator: Emulator) {
@@ -153,29 +121,15 @@ async fn expires_at_is_a_timestamp_and_no_property_is_indexed(emulator: Emulator
     assert!(properties.values().all(|value| value.exclude_from_indexes), "{properties:?}");
 }
 
-/// A wall clock that a test moves.
-#[derive(Debug)]
-struct ManualClock(Mutex<SystemTime>);
-
-impl Clock for ManualClock {
-    fn wall(&self) -> SystemTime {
-        *self.0.lock().unwrap()
-    }
-
-    fn monotonic(&self) -> Duration {
-        Duration::ZERO
-    }
-}
-
 async fn a_write_resets_the_age(emulator: Emulator) {
     // One emulator reports no time, so the store uses this clock. The other has its own clock.
-    let clock = Arc::new(ManualClock(Mutex::new(UNIX_EPOCH + Duration::from_secs(1_700_000_000))));
+    let clock = Arc::new(SetClock::to(UNIX_EPOCH + Duration::from_secs(1_700_000_000)));
     let (store, key) = (emulator.builder(&emulator.host).clock(clock.clone()).build().unwrap(), key());
     let version = written(store.swap(&key, None, &record(1)).await.unwrap());
     let old = Duration::from_millis(300);
     let aged = async {
         while existing(&store, &key).await.age < old {
-            *clock.0.lock().unwrap() += Duration::from_millis(50);
+            clock.set(clock.wall() + Duration::from_millis(50));
         }
     };
     tokio::time::timeout(Duration::from_secs(20), aged).await.expect("the age grows");
@@ -187,7 +141,7 @@ async fn a_write_resets_the_age(emulator: Emulator) {
     let _ = written(store.swap(&key, Some(&version), &rewritten).await.unwrap());
     assert!(existing(&store, &key).await.age < before);
 
-    *clock.0.lock().unwrap() = UNIX_EPOCH;
+    clock.set(UNIX_EPOCH);
     assert!(existing(&store, &key).await.age < before, "the age depends on the client's clock");
 }
 

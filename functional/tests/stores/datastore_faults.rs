@@ -1,5 +1,6 @@
 //! Errors and exact requests of the Datastore store, shown with a fake server.
 
+use functional::emulator::key;
 use functional::fake_datastore;
 
 use std::process::Command;
@@ -13,23 +14,17 @@ use gcloud_sdk::google::datastore::v1::mutation::{
 use gcloud_sdk::google::datastore::v1::value::ValueType;
 use gcloud_sdk::prost_types::Timestamp;
 use gcloud_sdk::tonic::Code;
+use pushonce::IntoKey;
 use pushonce::store::Backend;
 use pushonce::store::record::Record;
 use pushonce::store::{Standing, StoreError, Swap, Version};
-use pushonce::{IntoKey, Key};
 use pushonce_datastore::Datastore;
 
 const NATIVE: &str =
     "The Cloud Datastore API is not available for Firestore in Native Mode database p1/orders.";
 
-fn key() -> Key {
-    ("orders", "po-1").into_key().unwrap()
-}
-
 fn record() -> Record {
-    let document = r#"{"format":100,"state":"claimed","verb":"lock","fence":7,"token":"01","lease_us":1000000,
-        "ttl_us":1000000,"ended":"fresh","written_us":1700000000000000,"expires_us":1800000000000000}"#;
-    Record::decode(document.as_bytes()).unwrap()
+    functional::sql::record(1)
 }
 
 fn production(fake: &FakeDatastore) -> Datastore {

@@ -14,6 +14,8 @@ use pushonce::store::{Filter, Page};
 use pushonce::{IntoKey as _, Key};
 use pushonce_datastore::Datastore;
 
+use crate::support::list_keys;
+
 /// More than one query of a purge returns.
 const MANY: usize = 650;
 
@@ -45,15 +47,7 @@ async fn fill(store: &Datastore, many: usize) {
 
 /// Lists all keys in pages of `limit`.
 async fn keys(store: &Datastore, limit: usize) -> Vec<String> {
-    let mut page = Page { after: None, limit };
-    let mut keys = Vec::new();
-    loop {
-        let listing = store.list(&Filter::default(), &page).await.unwrap();
-        assert!(listing.found.len() <= limit);
-        keys.extend(listing.found.into_iter().map(|found| found.key));
-        let Some(next) = listing.next else { return keys };
-        page.after = Some(next);
-    }
+    list_keys(store, &Filter::default(), limit).await
 }
 
 async fn a_purge_deletes_many_records_up_to_its_limit(emulator: Emulator) {

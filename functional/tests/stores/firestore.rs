@@ -12,6 +12,8 @@ use pushonce_datastore::firestore::v1;
 use pushonce_datastore::firestore::v1::value::ValueType;
 use pushonce_datastore::firestore::v1::write::Operation;
 
+use crate::support::list_keys;
+
 #[tokio::test]
 async fn a_record_is_one_document_with_a_timestamp_for_the_ttl_policy() {
     let native = Native::start();
@@ -44,16 +46,10 @@ async fn every_key_is_a_valid_document_id_and_is_listed_in_pages() {
         let id = document.name.strip_prefix(&native.name("")).unwrap();
         assert!(id.len() <= 1500 && !id.contains('/') && !id.starts_with(['.', '_']), "{id}");
     }
-    let (mut listed, mut page) = (Vec::new(), Page { limit: 4, after: None });
-    loop {
-        let listing = store.list(&Filter::default(), &page).await.unwrap();
-        listed.extend(listing.found.into_iter().map(|found| found.key));
-        let Some(next) = listing.next else { break };
-        page.after = Some(next);
-    }
+    let mut listed = list_keys(&store, &Filter::default(), 4).await;
     listed.sort();
     assert_eq!(listed, Vec::from_iter(keys));
-    page.after = Some("YS9i".to_owned());
+    let page = Page { limit: 4, after: Some("YS9i".to_owned()) };
     assert!(matches!(store.list(&Filter::default(), &page).await, Err(StoreError::Refused { .. })));
 }
 

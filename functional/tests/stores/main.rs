@@ -2,6 +2,7 @@
 
 mod bucket;
 mod bucket_gcs;
+mod cutting_proxy;
 mod datastore;
 mod datastore_faults;
 mod datastore_maintain;
@@ -14,4 +15,5 @@ mod one_transaction;
 mod redis;
 mod sql;
 mod submit;
+mod support;
 mod trips;

@@ -1,6 +1,6 @@
 //! The age of an object is never too high, even if a clock is wrong.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use object_store::ObjectStoreExt as _;
@@ -11,34 +11,11 @@ use pushonce_bucket::Bucket;
 
 use crate::bucket::s3::{S3, name};
 use crate::bucket::{existing, key, record, report, shared, written};
+use crate::support::SetClock;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 /// The documented delay: the clock margin, and one second because objects have times in whole seconds.
 const LATE: Duration = Duration::from_secs(6);
-
-/// A wall clock that a test sets.
-#[derive(Debug, Clone)]
-struct SetClock(Arc<Mutex<SystemTime>>);
-
-impl SetClock {
-    fn to(time: SystemTime) -> Self {
-        Self(Arc::new(Mutex::new(time)))
-    }
-
-    fn show(&self, time: SystemTime) {
-        *self.0.lock().unwrap() = time;
-    }
-}
-
-impl Clock for SetClock {
-    fn wall(&self) -> SystemTime {
-        *self.0.lock().unwrap()
-    }
-
-    fn monotonic(&self) -> Duration {
-        Duration::ZERO
-    }
-}
 
 /// A wall clock that is ahead of the machine's, or behind it.
 #[derive(Debug)]
@@ -69,7 +46,7 @@ async fn a_take_over_waits_for_the_lease_and_the_clock_margin() {
         .run::<(), _>(std::future::pending());
     crashes.await.unwrap_err();
     let modified = objects.head(&name("pushonce", &key("po-1"))).await.unwrap().last_modified;
-    let at = |since: Duration| clock.show(SystemTime::from(modified) + since);
+    let at = |since: Duration| clock.set(SystemTime::from(modified) + since);
     for (since, age) in [
         (Duration::ZERO, Duration::ZERO),
         (LATE, Duration::ZERO),
@@ -80,7 +57,7 @@ async fn a_take_over_waits_for_the_lease_and_the_clock_margin() {
         assert_eq!(existing(&store, &key("po-1")).await.age, age, "{since:?}");
     }
     // With a client clock before the time of the object.
-    clock.show(SystemTime::from(modified) - HOUR);
+    clock.set(SystemTime::from(modified) - HOUR);
     assert_eq!(existing(&store, &key("po-1")).await.age, Duration::ZERO);
 
     let store = shared(store);

@@ -1,18 +1,18 @@
 //! Network and server errors: whether a write may have happened, and that handlers still run once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use http::Method;
+use pushonce::lock;
 use pushonce::store::Backend;
 use pushonce::store::{StoreError, Version};
-use pushonce::{RunError, Skip, lock};
 use pushonce_bucket::Bucket;
 
 use crate::bucket::fake_answers::{FakeAnswers, Instead};
 use crate::bucket::s3::S3;
 use crate::bucket::{existing, full_text, is_lost, key, record, report, shared, written};
+use crate::support::assert_duplicate;
 
 /// A store that reaches the real server through a faulty proxy.
 async fn behind_a_fake() -> (S3, FakeAnswers, Bucket) {
@@ -74,26 +74,7 @@ async fn a_key_with_a_lost_answer_runs_once() {
         // First cut the claim, then the completion.
         for at in 0..2 {
             let (_s3, fake, store) = behind_a_fake().await;
-            let store = shared(store);
-            let ran = Arc::new(AtomicUsize::new(0));
-            let counts = ran.clone();
-            let key = key("po-1");
-            if at == 0 {
-                fake.next_writes([cut]);
-            }
-            let fake = Arc::new(fake);
-            let cuts = fake.clone();
-            let work = async move {
-                counts.fetch_add(1, Ordering::SeqCst);
-                if at == 1 {
-                    cuts.next_writes([cut]);
-                }
-                Ok(())
-            };
-            lock(&key, &store).run(work).await.unwrap_or_else(|error| panic!("{cut:?} {at}: {error:?}"));
-            let again = lock(&key, &store).run(async { Ok(()) }).await;
-            assert!(matches!(again, Err(RunError::Skipped(Skip::Duplicate { .. }))));
-            assert_eq!(ran.load(Ordering::SeqCst), 1, "{cut:?} {at}");
+            super::assert_runs_once(&shared(store), fake, cut, at).await;
         }
     }
     report::test("s3", "a_key_with_a_lost_answer_runs_once");
@@ -139,8 +120,7 @@ async fn a_run_survives_a_restart_of_the_server() {
         Ok(())
     };
     lock(key("po-1"), &store).run(work).await.unwrap();
-    let again = lock(key("po-1"), &store).run(async { Ok(()) }).await;
-    assert!(matches!(again, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{again:?}");
+    assert_duplicate(&store, &key("po-1")).await;
     assert!(s3.store().read(&key("probe")).await.unwrap().is_none());
     report::test("s3", "a_run_survives_a_restart_of_the_server");
 }

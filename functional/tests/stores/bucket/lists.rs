@@ -13,6 +13,7 @@ use pushonce_bucket::Bucket;
 
 use crate::bucket::s3::{S3, name};
 use crate::bucket::{record, report, written};
+use crate::support::list_all;
 
 /// Writes ten records of one consumer and three of others. Every third one is done.
 async fn filled(store: &Bucket) -> Vec<Key> {
@@ -28,20 +29,13 @@ async fn filled(store: &Bucket) -> Vec<Key> {
 
 /// Lists all matching keys in pages of `limit`, and sorts them.
 async fn pages(store: &Bucket, filter: &Filter, limit: usize) -> Vec<String> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let listing = store.list(filter, &Page { after, limit }).await.unwrap();
-        assert!(listing.found.len() <= limit, "{listing:?}");
-        all.extend(listing.found.into_iter().map(|found| {
-            assert_eq!(found.stored.unwrap().record.token, record(1).token);
-            found.key
-        }));
-        after = listing.next;
-        if after.is_none() {
-            all.sort();
-            return all;
-        }
-    }
+    let all = list_all(store, filter, limit).await.into_iter().map(|found| {
+        assert_eq!(found.stored.unwrap().record.token, record(1).token);
+        found.key
+    });
+    let mut keys: Vec<_> = all.collect();
+    keys.sort();
+    keys
 }
 
 async fn lists(store: &Bucket) {

@@ -11,7 +11,7 @@ use pushonce::{RunError, lock};
 use pushonce_bucket::{Bucket, InvalidBucket};
 use serde_json::Value;
 
-use crate::bucket::{key, shared};
+use crate::bucket::{full_text, key, shared};
 
 #[tokio::test]
 async fn a_local_folder_is_refused_before_the_first_claim() {
@@ -70,10 +70,7 @@ fn an_invalid_url_is_explained_without_its_secrets() {
         ("s3://u:pa55w0rd@b-1", "no user and no password"),
         ("s3://b-1?secret=pa55w0rd", "the parameter `secret` is unknown"),
     ] {
-        let error = connect(url).expect_err(url);
-        let error = &error as &dyn std::error::Error;
-        let causes = std::iter::successors(Some(error), |&error| error.source());
-        let text = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+        let text = full_text(&connect(url).expect_err(url));
         assert!(text.contains(expected) && !text.contains("pa55w0rd"), "{url}: {text}");
     }
 }

@@ -52,8 +52,8 @@ async fn one_of_twenty_first_claims_wins() {
     let s3 = S3::start().await;
     let store = &shared(s3.store());
     let round = |round: usize| async move {
-        let contended = key(&round.to_string());
-        let neighbours = (0..5).map(|at| lock(key(&format!("{round}/{at}")), store).run(async { Ok(()) }));
+        let contended = key(round.to_string());
+        let neighbours = (0..5).map(|at| lock(key(format!("{round}/{at}")), store).run(async { Ok(()) }));
         let (won, neighbours) = tokio::join!(race(store, &contended), join_all(neighbours));
         assert_eq!(won, 1, "round {round}");
         assert!(neighbours.iter().all(Result::is_ok), "round {round}: {neighbours:?}");
@@ -66,7 +66,7 @@ async fn one_of_twenty_first_claims_wins() {
 async fn one_of_twenty_take_overs_wins() {
     let s3 = S3::start().await;
     let store = s3.store();
-    let keys: Vec<_> = (0..functional::by_suite(10, 60)).map(|round| key(&round.to_string())).collect();
+    let keys: Vec<_> = (0..functional::by_suite(10, 60)).map(|round| key(round.to_string())).collect();
     for key in &keys {
         let _ = written(store.swap(key, None, &record(1)).await.unwrap());
     }
@@ -92,7 +92,7 @@ async fn creates_that_all_conflict_are_retried() {
     for round in 0..functional::by_suite(3, 10) {
         // No create reaches the server, so a 409 must not count as "the key exists".
         fake.refuse_creates(RACERS);
-        assert_eq!(race(&store, &key(&round.to_string())).await, 1, "round {round}");
+        assert_eq!(race(&store, &key(round.to_string())).await, 1, "round {round}");
         let mut sent = HashMap::<_, usize>::new();
         for (method, _) in fake.take() {
             *sent.entry(method).or_default() += 1;

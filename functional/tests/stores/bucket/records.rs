@@ -6,12 +6,13 @@ use http::Method;
 use object_store::{Attribute, ObjectStore as _, ObjectStoreExt as _};
 use pushonce::store::Backend as _;
 use pushonce::store::StoreError;
-use pushonce::{Consumer, IntoKey as _, Key, lock};
+use pushonce::{Consumer, Key, lock};
 use serde_json::{Value, json};
 
 use crate::bucket::fake_answers::FakeAnswers;
 use crate::bucket::s3::{S3, name};
 use crate::bucket::{existing, is_lost, key, record, report, shared, written};
+use crate::support::{assert_round_trips, awkward_keys};
 
 #[tokio::test]
 async fn a_record_is_a_readable_object_at_the_documented_path() {
@@ -78,39 +79,10 @@ async fn a_message_costs_two_requests() {
 #[tokio::test]
 async fn every_key_round_trips_and_distinct_keys_stay_distinct() {
     let s3 = S3::start().await;
-    let store = s3.store();
-    let long = "x".repeat(1999);
-    let texts = [
-        "k".repeat(1500),
-        "k".repeat(1501),
-        "\u{20ac}".repeat(600),
-        "__x__".to_owned(),
-        "a/b".to_owned(),
-        "..".to_owned(),
-        ".".to_owned(),
-        "nul\0".to_owned(),
-        "nul".to_owned(),
-        "a".to_owned(),
-        "A".to_owned(),
-        "a ".to_owned(),
-        "\u{e9}".to_owned(),
-        "e\u{301}".to_owned(),
-        format!("{long}a"),
-        format!("{long}b"),
-        "z".repeat(300_000),
-    ];
-    let consumers = ["orders", "Orders", "..", ".", "check.json"];
-    let keys: Vec<Key> = texts
-        .iter()
-        .map(|text| ("orders", text).into_key().unwrap())
-        .chain(consumers[1..].iter().map(|name| Key::new(Consumer::new(name).unwrap(), "a").unwrap()))
-        .collect();
-    for (token, key) in (1..).zip(&keys) {
-        let _ = written(store.swap(key, None, &record(token)).await.unwrap());
-    }
-    for (token, key) in (1..).zip(&keys) {
-        assert_eq!(existing(&store, key).await.record, record(token));
-    }
+    let consumers = ["Orders", "..", ".", "check.json"];
+    let mut keys = awkward_keys();
+    keys.extend(consumers.map(|name| Key::new(Consumer::new(name).unwrap(), "a").unwrap()));
+    assert_round_trips(&s3.store(), &keys, record).await;
     let names: HashSet<_> = keys.iter().map(|key| name(&s3.prefix, key).to_string()).collect();
     assert_eq!(names.len(), keys.len());
     report::test("s3", "every_key_round_trips_and_distinct_keys_stay_distinct");

@@ -11,8 +11,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use pushonce::layer::{End, Follow as _};
 use pushonce::lock;
-use pushonce::store::Backend;
-use pushonce::store::{Filter, Page};
+use pushonce::store::Filter;
 use pushonce_bucket::Bucket;
 use pushonce_submit::{Scope, Submission, SubmitError, Submitter, TaskId};
 use pushonce_testing::ManualClock;
@@ -21,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::bucket::report;
 use crate::bucket::s3::S3;
+use crate::support::list_all;
 
 /// The path and the task id of the golden documents.
 const KEY: &str = "pushonce/idempotency/acme@type:charge/04f5ebbced6354cb41b65c371b5fbbe3ba682b1a1e644dc8ddec7f5355c8a604.json";
@@ -61,19 +61,11 @@ async fn names(objects: &dyn ObjectStore, prefix: &str) -> Vec<String> {
 /// Lists the keys in pages of two.
 async fn listed(store: &Bucket, prefix: &str) -> Vec<String> {
     let filter = Filter { prefix: prefix.to_owned(), ..Filter::default() };
-    let (mut keys, mut after) = (Vec::new(), None);
-    loop {
-        let listing = store.list(&filter, &Page { after, limit: 2 }).await.unwrap();
-        keys.extend(listing.found.into_iter().map(|found| {
-            assert!(found.stored.is_ok(), "{found:?}");
-            found.key
-        }));
-        after = listing.next;
-        if after.is_none() {
-            keys.sort();
-            return keys;
-        }
-    }
+    let all = list_all(store, &filter, 2).await;
+    assert!(all.iter().all(|found| found.stored.is_ok()), "{all:?}");
+    let mut keys: Vec<_> = all.into_iter().map(|found| found.key).collect();
+    keys.sort();
+    keys
 }
 
 /// Removes the random parts of a document. Checks that `shown` has the same content as `data`.

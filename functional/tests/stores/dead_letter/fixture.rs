@@ -6,13 +6,14 @@ use std::sync::Arc;
 use pushonce::publish::Publisher;
 use pushonce::store::record::{Id, Progress, Record};
 use pushonce::store::{Page, Swap};
-use pushonce::{Delivery, IntoKey, Key, lock};
+use pushonce::{Delivery, Key, lock};
 use pushonce_submit::dead_letter::{DeadLetterEntry, DeadLetters, Redriven, Republished, receiver};
 use pushonce_testing::Push;
 use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::own::faulty_store::FaultyStore;
 
 use crate::dead_letter::site::Site;
+use crate::support::key;
 
 /// The topic of the original messages, which is also the target of redrives.
 pub(crate) const TOPIC: &str = "projects/p/topics/orders";
@@ -93,13 +94,9 @@ pub(crate) fn fake_topic() -> (Arc<FakeTopic>, Arc<dyn Publisher>) {
     (topic.clone(), topic)
 }
 
-pub(crate) fn order(text: &str) -> Key {
-    ("orders", text).into_key().unwrap()
-}
-
 /// A key of `orders` with a recorded success.
 pub(crate) async fn done(store: &Store, text: &str) -> Key {
-    let key = order(text);
+    let key = key(text);
     lock(&key, store).run(async { Ok(()) }).await.unwrap();
     key
 }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::{Router, routing::post};
 use base64::Engine as _;
 use http::HeaderMap;
-use pushonce::publish::Message;
 use pushonce::store::record::State;
 use pushonce::store::{Memory, Page};
 use pushonce::{
@@ -19,18 +18,13 @@ use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::{ManualClock, Push};
 
 use crate::dead_letter::fixture::{TOPIC, fake_topic, forwarded, keep, plain, published, rejected_key};
+use crate::support::pushed;
 
 /// A dead letter that Pub/Sub has forwarded, with this id.
 fn payload(id: &str) -> Delivery {
     let body = include_str!("../../../../tests/payloads/19-dead-letter-forwarded.json")
         .replace("10950000123412341", id);
     Delivery::decode(&HeaderMap::new(), body.into()).unwrap()
-}
-
-/// The message as Pub/Sub pushes it to its worker.
-fn pushed(message: &Message, id: &str) -> Push {
-    let push = Push::bytes(message.data.clone()).id(id);
-    message.attributes.iter().fold(push, |push, (name, value)| push.attribute(name, value))
 }
 
 /// A message fails twice, is forwarded twice, and both dead letters are redriven. Returns the outcomes of both

@@ -2,7 +2,8 @@
 
 use pushonce::Store;
 
-use pushonce::layer::{End, Follow};
+use pushonce::layer::{End, Follow, Wanted};
+use pushonce::store::{BoxError, BoxFuture};
 use pushonce_submit::dead_letter::{NotKept, Received, RedriveError, Redriven, receiver};
 use pushonce_submit::{Submitter, Task, TaskState, Tasks, Why};
 use pushonce_testing::Push;
@@ -170,26 +171,15 @@ impl Follow for OnceOnly {
         self.0.attribute()
     }
 
-    fn wanted<'a>(
-        &'a self,
-        id: &'a str,
-        data: &'a [u8],
-    ) -> pushonce::store::BoxFuture<'a, Result<pushonce::layer::Wanted, pushonce::store::BoxError>> {
+    fn wanted<'a>(&'a self, id: &'a str, data: &'a [u8]) -> BoxFuture<'a, Result<Wanted, BoxError>> {
         self.0.wanted(id, data)
     }
 
-    fn ended<'a>(
-        &'a self,
-        _: &'a str,
-        _: End,
-    ) -> pushonce::store::BoxFuture<'a, Result<(), pushonce::store::BoxError>> {
+    fn ended<'a>(&'a self, _: &'a str, _: End) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async { Err("a planned failure".into()) })
     }
 
-    fn redriven<'a>(
-        &'a self,
-        id: &'a str,
-    ) -> pushonce::store::BoxFuture<'a, Result<(), pushonce::store::BoxError>> {
+    fn redriven<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), BoxError>> {
         self.0.redriven(id)
     }
 }

@@ -7,31 +7,19 @@ use std::time::Duration;
 
 use pushonce::store::Stored;
 use pushonce::store::record::State;
-use pushonce::{IntoKey, Key, Lease, RunError, Skip, lock};
+use pushonce::{Key, Lease, RunError, Skip, lock};
 
-/// Long, because the machine may be busy with other tests.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::{WAIT_TIMEOUT, poll};
+
 const POLL: Duration = Duration::from_millis(50);
 
 /// Parts of the document that mark a write for the proxy.
 pub(crate) const CLAIMED: &str = r#""state":"claimed""#;
 pub(crate) const DONE: &str = r#""state":"done""#;
 
-pub(crate) fn key(text: impl AsRef<str>) -> Key {
-    ("orders", text).into_key().unwrap()
-}
-
 /// Polls until the condition returns something.
-pub(crate) async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let comes = async {
-        loop {
-            if let Some(found) = condition().await {
-                return found;
-            }
-            tokio::time::sleep(POLL).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, comes).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"))
+pub(crate) async fn eventually<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
+    poll(what, WAIT_TIMEOUT, POLL, condition).await
 }
 
 /// Reads a record. Retries transient errors, because the connection may be broken.
@@ -45,7 +33,7 @@ pub(crate) async fn existing(store: &Store, key: &Key) -> Stored {
             tokio::time::sleep(POLL).await;
         }
     };
-    let read = tokio::time::timeout(PATIENCE, read).await.expect("a read is answered");
+    let read = tokio::time::timeout(WAIT_TIMEOUT, read).await.expect("a read is answered");
     read.expect("the key has a record")
 }
 

@@ -8,9 +8,10 @@ use pushonce::store::record::State;
 use pushonce::{Ack, Failure, IdempotentLayer, Lease};
 use tower::ServiceExt as _;
 
-use crate::faults::fixture::{CLAIMED, DONE, Runs, key, settled};
+use crate::faults::fixture::{CLAIMED, DONE, Runs, settled};
 use crate::faults::proxy::Proxy;
 use crate::faults::site::Site;
+use crate::support::key;
 use functional::on_servers;
 
 on_servers! {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use pushonce::{RunError, Skip, lock};
 
-use crate::faults::fixture::{Runs, key};
+use crate::faults::fixture::Runs;
 use crate::faults::site::Site;
+use crate::support::key;
 use functional::on_servers;
 
 const RACERS: usize = 20;

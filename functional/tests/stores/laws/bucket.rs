@@ -103,55 +103,37 @@ impl Subject for OnBucket {
 }
 
 mod s3 {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::s3().await);
+    pushonce_testing::laws!(super::OnBucket::s3().await);
 }
 
 mod s3_idempotency_keys {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::s3().await.within("idempotency"));
+    pushonce_testing::laws!(super::OnBucket::s3().await.within("idempotency"));
 }
 
 mod s3_tasks {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::s3().await.within("tasks"));
+    pushonce_testing::laws!(super::OnBucket::s3().await.within("tasks"));
 }
 
 mod object_store_memory {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::memory());
+    pushonce_testing::laws!(super::OnBucket::memory());
 }
 
 mod object_store_memory_idempotency_keys {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::memory().within("idempotency"));
+    pushonce_testing::laws!(super::OnBucket::memory().within("idempotency"));
 }
 
 mod object_store_memory_tasks {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::memory().within("tasks"));
+    pushonce_testing::laws!(super::OnBucket::memory().within("tasks"));
 }
 
 mod fake_gcs_server {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::fake_gcs().await);
+    pushonce_testing::laws!(super::OnBucket::fake_gcs().await);
 }
 
 mod fake_gcs_server_idempotency_keys {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::fake_gcs().await.within("idempotency"));
+    pushonce_testing::laws!(super::OnBucket::fake_gcs().await.within("idempotency"));
 }
 
 mod fake_gcs_server_tasks {
-    use super::OnBucket;
-
-    pushonce_testing::laws!(OnBucket::fake_gcs().await.within("tasks"));
+    pushonce_testing::laws!(super::OnBucket::fake_gcs().await.within("tasks"));
 }

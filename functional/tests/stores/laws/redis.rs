@@ -1,7 +1,6 @@
 //! Redis: a single server (`PUSHONCE_TEST_REDIS`), a promoted replica, and a cluster of three nodes.
 
 use pushonce::Store;
-use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use pushonce::store::Backend;
@@ -14,6 +13,7 @@ use tokio::runtime::Runtime;
 use crate::laws::forwarder::Forwarder;
 use crate::laws::redis_server::{RedisCluster, RedisServer};
 use crate::laws::{report, waivers};
+use crate::redis::{fresh, name, shared};
 
 struct OnRedis {
     server: &'static str,
@@ -29,15 +29,13 @@ struct Raw {
 
 impl Raw {
     fn of(url: impl Into<String>) -> Self {
-        Self { url: url.into(), prefix: format!("t-{:016x}", RandomState::new().hash_one(0)) }
+        Self { url: url.into(), prefix: fresh() }
     }
 
     async fn delete(&self, key: &Key) {
-        let (digits_and_key, cluster) = (key.stored_name(256), self.url.contains("cluster=true"));
-        let (digits, rest) = digits_and_key.split_at(4);
         let mut delete = redis::cmd("DEL");
-        delete.arg(format!("{}:{{{digits}}}{rest}", self.prefix));
-        if cluster {
+        delete.arg(name(&self.prefix, key));
+        if self.url.contains("cluster=true") {
             let client = redis::cluster::ClusterClient::new([&*self.url]).unwrap();
             delete.exec_async(&mut client.get_async_connection().await.unwrap()).await.unwrap();
         } else {
@@ -55,11 +53,7 @@ impl OnRedis {
     }
 
     fn single() -> Self {
-        let url = std::env::var("PUSHONCE_TEST_REDIS").ok().filter(|url| !url.is_empty());
-        Self::at(
-            "redis",
-            url.expect("set PUSHONCE_TEST_REDIS=redis://host:port of a server that does not evict"),
-        )
+        Self::at("redis", shared())
     }
 
     fn cluster() -> Self {
@@ -153,21 +147,15 @@ impl Subject for OnRedis {
 }
 
 mod single {
-    use super::OnRedis;
-
-    pushonce_testing::laws!(OnRedis::single());
+    pushonce_testing::laws!(super::OnRedis::single());
 }
 
 mod failover {
-    use super::OnRedis;
-
-    pushonce_testing::laws!(OnRedis::promoted().await);
+    pushonce_testing::laws!(super::OnRedis::promoted().await);
 }
 
 mod cluster {
-    use super::OnRedis;
-
-    pushonce_testing::laws!(OnRedis::cluster());
+    pushonce_testing::laws!(super::OnRedis::cluster());
 }
 
 #[test]

@@ -5,15 +5,15 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
+
 /// A directory with the CAs `ca.pem` and `other.pem`. The first has signed `valid.pem`, `expired.pem` and `misnamed.pem`,
 /// whose key is `server.key`.
-pub(super) struct Certificates(PathBuf);
+pub(crate) struct Certificates(PathBuf);
 
 impl Certificates {
-    pub(super) fn new() -> Self {
-        const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
-        let files = Self(std::env::temp_dir().join(functional::sql::fresh("certificates")));
-        fs::create_dir(&files.0).unwrap();
+    pub(crate) fn new() -> Self {
+        let files = Self::empty();
         for ca in ["ca", "other"] {
             files.openssl(&format!("req -x509 {NEW_KEY} -subj /CN={ca} -keyout {ca}.key -out {ca}.pem"));
         }
@@ -31,12 +31,28 @@ impl Certificates {
         files
     }
 
-    pub(super) fn path(&self, name: &str) -> String {
+    /// Only a self-signed certificate `pem`, and its `key`.
+    pub(crate) fn self_signed() -> Self {
+        let files = Self::empty();
+        let extensions = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
+        files.openssl(&format!(
+            "req -x509 {NEW_KEY} -days 2 -subj /CN=test {extensions} -keyout key -out pem"
+        ));
+        files
+    }
+
+    fn empty() -> Self {
+        let directory = std::env::temp_dir().join(functional::sql::fresh("certificates"));
+        fs::create_dir(&directory).unwrap();
+        Self(directory)
+    }
+
+    pub(crate) fn path(&self, name: &str) -> String {
         self.0.join(name).display().to_string()
     }
 
     /// Copies a file into a server's directory, for that directory's owner.
-    pub(super) fn install(&self, name: &str, directory: &str, target: &str) {
+    pub(crate) fn install(&self, name: &str, directory: &str, target: &str) {
         let target = Path::new(directory).join(target);
         fs::copy(self.path(name), &target).unwrap();
         chown(target, Some(fs::metadata(directory).unwrap().uid()), None).unwrap();

@@ -1,6 +1,6 @@
 //! Connection URLs, TLS and passwords on real servers.
 
-mod certificates;
+pub(crate) mod certificates;
 mod tls;
 mod urls;
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::routing::post;
 use gcloud_sdk::google::datastore::v1 as pb;
 use gcloud_sdk::google::datastore::v1::commit_request::{Mode, TransactionSelector};
 use gcloud_sdk::google::datastore::v1::datastore_client::DatastoreClient;
@@ -17,14 +16,14 @@ use gcloud_sdk::tonic::transport::Channel;
 use pushonce::store::Backend as _;
 use pushonce::store::BoxError;
 use pushonce::store::record::{Ended, State};
-use pushonce::{Ack, CommitError, Completion, Failure, IdempotentLayer, IntoKey as _, Lease, lock};
+use pushonce::{CommitError, Completion, IdempotentLayer, IntoKey as _, Lease, lock};
 use pushonce_datastore::{CommitExt as _, Datastore};
 use tokio::sync::oneshot;
 
 use super::emulator::{Emulator, PROJECT};
-use super::proxy::{Cut, Proxy};
+use crate::cutting_proxy::{Cut, Proxy};
 use functional::on_both_emulators;
-use pushonce_testing::own::reported::{DUPLICATE, RAN, RAN_LOUDLY, ROLLED_BACK, Runs, UNAVAILABLE, push};
+use pushonce_testing::own::reported::{DUPLICATE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
 
 const LEASE: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -54,15 +53,10 @@ impl Scene {
 
     fn app<F, W>(self: &Arc<Self>, layer: IdempotentLayer, work: F) -> Router
     where
-        F: Fn(Arc<Self>, Lease) -> W + Clone + Send + Sync + 'static,
+        F: FnOnce(Arc<Self>, Lease, u32) -> W + Clone + Send + Sync + 'static,
         W: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let scene = self.clone();
-        let handler = move |lease: Lease| {
-            let work = work(scene.clone(), lease);
-            async move { work.await.map(|()| Ack).map_err(Failure::from) }
-        };
-        Router::new().route("/", post(handler).layer(layer))
+        super::router(self.clone(), layer, work)
     }
 
     /// A single-use transaction with one effect. The server chooses the entity's id, so that a repeat is visible.
@@ -156,15 +150,11 @@ async fn effect(scene: Arc<Scene>, lease: Lease) -> Result<(), BoxError> {
 
 async fn an_effect_and_its_key_are_committed_together(emulator: Emulator) {
     let scene = Scene::of(&emulator).await;
-    let runs = Runs::default();
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let begun = runs.add() == 0;
-        async move {
-            let completion = lease.completion::<Datastore>().await?;
-            let mut request = if begun { scene.begun().await? } else { scene.single_use() };
-            completion.execute(&mut request).await?;
-            scene.commit(request).await
-        }
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        let completion = lease.completion::<Datastore>().await?;
+        let mut request = if run == 0 { scene.begun().await? } else { scene.single_use() };
+        completion.execute(&mut request).await?;
+        scene.commit(request).await
     });
     for (id, effects) in [("begun", 1), ("single use", 2)] {
         assert_eq!(push(&app, id).await, RAN, "{id}");
@@ -176,25 +166,22 @@ async fn an_effect_and_its_key_are_committed_together(emulator: Emulator) {
 
 /// Each run fails after one more step, and the last one commits the key too.
 async fn each_step_is_committed_once(emulator: Emulator) {
-    let (scene, runs) = (Scene::of(&emulator).await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let run = runs.add();
-        async move {
-            for number in 0..3 {
-                let work = async |_| Ok::<_, BoxError>((scene.single_use(), run));
-                assert_eq!(lease.run_step_in_transaction(format!("step {number}"), work).await?, number);
-                if run == number {
-                    return Err("later".into());
-                }
+    let scene = Scene::of(&emulator).await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        for number in 0..3 {
+            let work = async |_| Ok::<_, BoxError>((scene.single_use(), run));
+            assert_eq!(lease.run_step_in_transaction(format!("step {number}"), work).await?, number);
+            if run == number {
+                return Err("later".into());
             }
-            // One run can commit several steps and the key.
-            for name in ["last", "very last"] {
-                lease
-                    .run_step_in_transaction(name, async |_| Ok::<_, BoxError>((scene.single_use(), ())))
-                    .await?;
-            }
-            Ok(lease.commit(scene.single_use()).await?)
         }
+        // One run can commit several steps and the key.
+        for name in ["last", "very last"] {
+            lease
+                .run_step_in_transaction(name, async |_| Ok::<_, BoxError>((scene.single_use(), ())))
+                .await?;
+        }
+        Ok(lease.commit(scene.single_use()).await?)
     });
     for effects in 1..=3 {
         assert_eq!(push(&app, "m").await, ROLLED_BACK);
@@ -205,27 +192,21 @@ async fn each_step_is_committed_once(emulator: Emulator) {
 }
 
 async fn a_datastore_rollback_is_nacked_despite_a_success(emulator: Emulator) {
-    let (scene, runs) = (Scene::of(&emulator).await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let first = runs.add() == 0;
-        async move {
-            if !first {
-                return effect(scene, lease).await;
-            }
-            let completion = lease.completion::<Datastore>().await?;
-            let mut request = scene.begun().await?;
-            completion.execute(&mut request).await?;
-            let Some(TransactionSelector::Transaction(transaction)) = request.transaction_selector else {
-                panic!("a transaction that has begun");
-            };
-            let rollback = pb::RollbackRequest {
-                project_id: PROJECT.into(),
-                transaction,
-                ..pb::RollbackRequest::default()
-            };
-            scene.api.clone().rollback(rollback).await?;
-            Ok(())
+    let scene = Scene::of(&emulator).await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        if run > 0 {
+            return effect(scene, lease).await;
         }
+        let completion = lease.completion::<Datastore>().await?;
+        let mut request = scene.begun().await?;
+        completion.execute(&mut request).await?;
+        let Some(TransactionSelector::Transaction(transaction)) = request.transaction_selector else {
+            panic!("a transaction that has begun");
+        };
+        let rollback =
+            pb::RollbackRequest { project_id: PROJECT.into(), transaction, ..pb::RollbackRequest::default() };
+        scene.api.clone().rollback(rollback).await?;
+        Ok(())
     });
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     assert_eq!(scene.state_of("m").await, (State::Released, Ended::Failed, 1));
@@ -240,24 +221,20 @@ async fn a_replaced_holder_commits_nothing(emulator: Emulator) {
         let id = format!("m-{careless}");
         let (begun, has_begun) = oneshot::channel();
         let begun = Arc::new(std::sync::Mutex::new(Some(begun)));
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease| {
-            let begun = begun.clone();
-            async move {
-                let completion = lease.completion::<Datastore>().await?;
-                let mut request = scene.single_use();
-                completion.execute(&mut request).await?;
-                begun.lock().unwrap().take().unwrap().send(()).unwrap();
-                let replaced = async {
-                    while scene.store.read(lease.key()).await.unwrap().unwrap().record.fence == lease.fence()
-                    {
-                        tokio::time::sleep(Duration::from_millis(50)).await;
-                    }
-                };
-                tokio::time::timeout(PATIENCE, replaced).await?;
-                let committed = scene.commit(request).await;
-                assert!(committed.is_err(), "a replaced holder has committed");
-                if careless { Ok(()) } else { committed }
-            }
+        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+            let completion = lease.completion::<Datastore>().await?;
+            let mut request = scene.single_use();
+            completion.execute(&mut request).await?;
+            begun.lock().unwrap().take().unwrap().send(()).unwrap();
+            let replaced = async {
+                while scene.store.read(lease.key()).await.unwrap().unwrap().record.fence == lease.fence() {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            };
+            tokio::time::timeout(PATIENCE, replaced).await?;
+            let committed = scene.commit(request).await;
+            assert!(committed.is_err(), "a replaced holder has committed");
+            if careless { Ok(()) } else { committed }
         });
         let old_holder = tokio::spawn({
             let id = id.clone();
@@ -283,15 +260,12 @@ async fn a_commit_after_the_answer_fails(emulator: Emulator) {
     let scene = Scene::of(&emulator).await;
     let kept = Arc::new(std::sync::Mutex::new(None));
     let keep = kept.clone();
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let keep = keep.clone();
-        async move {
-            let completion = lease.completion::<Datastore>().await?;
-            let mut request = scene.single_use();
-            completion.execute(&mut request).await?;
-            *keep.lock().unwrap() = Some(request);
-            Ok(())
-        }
+    let app = scene.app(scene.layer(), move |scene, lease, _| async move {
+        let completion = lease.completion::<Datastore>().await?;
+        let mut request = scene.single_use();
+        completion.execute(&mut request).await?;
+        *keep.lock().unwrap() = Some(request);
+        Ok(())
     });
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     let late = kept.lock().unwrap().take().unwrap();
@@ -301,7 +275,7 @@ async fn a_commit_after_the_answer_fails(emulator: Emulator) {
 
 async fn an_error_after_the_commit_is_acked_and_logged(emulator: Emulator) {
     let scene = Scene::of(&emulator).await;
-    let app = scene.app(scene.layer(), |scene, lease| async move {
+    let app = scene.app(scene.layer(), |scene, lease, _| async move {
         effect(scene, lease).await?;
         Err("after the commit".into())
     });
@@ -315,20 +289,16 @@ async fn a_lost_commit_answer_trusts_the_record(emulator: Emulator) {
         [(Cut::Before, false), (Cut::Before, true), (Cut::Silent, false), (Cut::Silent, true)]
     {
         // Only the handler uses the proxy. Its commit contains the kind `effect`.
-        let proxy = Arc::new(Proxy::start(emulator.host.clone(), b"effect").await);
-        let scene = Scene::through(&emulator, &proxy.address.to_string()).await;
+        let proxy = Arc::new(Proxy::start(emulator.host.clone()).await);
+        let scene = Scene::through(&emulator, &proxy.host()).await;
         let before = scene.effects(&emulator).await;
-        let (runs, cutting) = (Runs::default(), proxy.clone());
-        let app = scene.app(scene.layer(), move |scene, lease| {
-            let (first, proxy) = (runs.add() == 0, cutting.clone());
-            async move {
-                if first {
-                    proxy.cut_next(cut);
-                }
-                let committed = effect(scene, lease).await;
-                assert!(proxy.was_cut() && committed.is_err() == first, "{committed:?}");
-                if careless { Ok(()) } else { committed }
+        let app = scene.app(scene.layer(), move |scene, lease, run| async move {
+            if run == 0 {
+                proxy.cut_next(cut, "effect");
             }
+            let committed = effect(scene, lease).await;
+            assert!(proxy.was_cut() && committed.is_err() == (run == 0), "{committed:?}");
+            if careless { Ok(()) } else { committed }
         });
         let id = format!("{cut:?}-{careless}");
         let (first, again) = match (cut, careless) {
@@ -345,7 +315,7 @@ async fn a_lost_commit_answer_trusts_the_record(emulator: Emulator) {
 
 async fn a_commit_without_a_transaction_is_refused(emulator: Emulator) {
     let scene = Scene::of(&emulator).await;
-    let app = scene.app(scene.layer(), |scene, lease| async move {
+    let app = scene.app(scene.layer(), |scene, lease, _| async move {
         let completion: Completion<Datastore> = lease.completion::<Datastore>().await?;
         let good = scene.single_use();
         for bad in [
@@ -366,7 +336,7 @@ async fn a_commit_without_a_transaction_is_refused(emulator: Emulator) {
 
 async fn a_renewed_lease_commits(emulator: Emulator) {
     let scene = Scene::of(&emulator).await;
-    let app = scene.app(scene.layer().lease(LEASE), |scene, lease| async move {
+    let app = scene.app(scene.layer().lease(LEASE), |scene, lease, _| async move {
         // Wait for a renewal, so that the claim's first version is outdated.
         let version =
             async || scene.store.read(lease.key()).await.map(|stored| stored.map(|found| found.version));

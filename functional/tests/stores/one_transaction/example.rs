@@ -1,6 +1,6 @@
 //! Kills the example `one_transaction` at random moments.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use functional::process::Instance;
@@ -9,10 +9,9 @@ use serde_json::json;
 use sqlx::Connection as _;
 use sqlx::sqlite::SqliteConnectOptions;
 
-use super::sql_server::fresh;
+use super::sql_server::TestDb;
 use super::{client, report};
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::wait_until;
 
 /// Returns the status, or `None` if the process was killed.
 async fn pay(service: &Instance, order: &str) -> Option<u16> {
@@ -29,21 +28,10 @@ async fn payments(database: &Path) -> i64 {
     sqlx::query_scalar("SELECT count(*) FROM payments").fetch_one(&mut connection).await.unwrap()
 }
 
-/// A database file that is deleted on drop.
-struct File(PathBuf);
-
-impl Drop for File {
-    fn drop(&mut self) {
-        for end in ["", "-wal", "-shm"] {
-            let _ = std::fs::remove_file(format!("{}{end}", self.0.display()));
-        }
-    }
-}
-
 #[tokio::test]
 async fn the_example_pays_each_order_once_despite_sigkill() {
-    let database = File(std::env::temp_dir().join(fresh("payments")).with_extension("db"));
-    let variables = [("DATABASE", database.0.to_str().unwrap()), ("LEASE_SECONDS", "3")];
+    let database = TestDb::<sqlx::Sqlite>::new();
+    let variables = [("DATABASE", database.file().to_str().unwrap()), ("LEASE_SECONDS", "3")];
     let start = async || Instance::start("one_transaction", "the example", &variables).await;
     let orders = functional::by_suite(5, 20_u32);
     for killed in 0..orders {
@@ -58,14 +46,10 @@ async fn the_example_pays_each_order_once_despite_sigkill() {
         }
         service.process.kill_9().await;
         let service = start().await;
-        let acked = async {
-            while !matches!(pay(&service, &order).await, Some(200 | 204)) {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, acked).await.expect("the push is acked");
+        wait_until("the push is acked", 50, async || matches!(pay(&service, &order).await, Some(200 | 204)))
+            .await;
         assert_eq!(pay(&service, &order).await, Some(204));
     }
-    assert_eq!(payments(&database.0).await, i64::from(orders));
+    assert_eq!(payments(database.file()).await, i64::from(orders));
     report::test("sqlite", "the_example_pays_each_order_once_despite_sigkill");
 }

@@ -4,16 +4,15 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::post;
 use functional::firestore::{DATABASE, Native};
 use pushonce::store::{Backend as _, BoxError};
-use pushonce::{Ack, CommitError, Failure, IdempotentLayer, Lease};
+use pushonce::{CommitError, IdempotentLayer, Lease};
 use pushonce_datastore::firestore::v1::precondition::ConditionType;
 use pushonce_datastore::firestore::v1::write::Operation;
 use pushonce_datastore::firestore::{CommitExt as _, Firestore, TryCommitExt as _, v1};
-use pushonce_testing::own::reported::{DUPLICATE, RAN, ROLLED_BACK, Runs, push};
+use pushonce_testing::own::reported::{DUPLICATE, RAN, ROLLED_BACK, push};
 
-use super::proxy::{Cut, Proxy};
+use crate::cutting_proxy::{Cut, Proxy};
 
 /// A service whose store connects to `host`. Its handler gets the number of the run.
 fn app<W>(
@@ -25,12 +24,7 @@ where
     W: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
     let layer = IdempotentLayer::new("orders", Arc::new(native.builder(host).build().unwrap()));
-    let (native, runs) = (native.clone(), Runs::default());
-    let handler = move |lease: Lease| {
-        let work = work(native.clone(), lease, runs.add());
-        async move { work.await.map(|()| Ack).map_err(Failure::from) }
-    };
-    Router::new().route("/", post(handler).layer(layer))
+    super::router(native.clone(), layer, work)
 }
 
 async fn counts(native: &Native) -> Vec<usize> {
@@ -113,9 +107,9 @@ async fn a_replaced_holder_commits_nothing() {
 async fn a_commit_without_a_response_counts_once() {
     for cut in [Cut::Before, Cut::Silent] {
         let native = Native::start();
-        let proxy = Arc::new(Proxy::start(native.host.clone(), b"counters").await);
-        proxy.cut_next(cut);
-        let host = proxy.address.to_string();
+        let proxy = Proxy::start(native.host.clone()).await;
+        proxy.cut_next(cut, "counters");
+        let host = proxy.host();
         let app =
             app(&native, &host, async |native, lease, _| Ok(lease.commit(native.increment("stock")).await?));
         push(&app, "m").await;

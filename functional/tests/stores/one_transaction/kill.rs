@@ -24,6 +24,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use super::client;
 use super::report;
 use super::sql::{Scene, Transactional};
+use crate::support::wait_until;
 
 /// Set in the child process: the URL and the table of its database.
 const URL: &str = "PUSHONCE_TEST_KILLED_URL";
@@ -233,12 +234,8 @@ async fn delivered<DB: Transactional>(
         assert_eq!(service.ended().await.signal(), Some(9), "{id}: {step:?}");
     }
     let service = Service::start(test, scene, url, None).await;
-    let acked = async {
-        while !matches!(service.push(id, how).await, Some(200 | 204)) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, acked).await.expect("the push is acked");
+    wait_until("the push is acked", 100, async || matches!(service.push(id, how).await, Some(200 | 204)))
+        .await;
     assert_eq!(service.push(id, how).await, Some(204), "{id}");
     scene.effects(id).await
 }

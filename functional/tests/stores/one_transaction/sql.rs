@@ -7,20 +7,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
-use axum::routing::post;
 use pushonce::store::Force;
 use pushonce::store::record::{Ended, Id, State};
 use pushonce::store::{BoxError, Record, Swap};
-use pushonce::{Ack, Failure, IdempotentLayer, IntoKey as _, Lease, lock};
+use pushonce::{Completion, IdempotentLayer, Lease, lock};
 use pushonce_sql::{CommitExt as _, Sql, TryCommitExt as _};
 use pushonce_testing::Push;
 use sqlx::{MySql, Pool, Postgres, Sqlite, Transaction};
 use tokio::sync::oneshot;
 
 use super::sql_server::{Server, TestDb};
-use pushonce_testing::own::reported::{
-    DUPLICATE, MISUSE, RAN, RAN_LOUDLY, ROLLED_BACK, Runs, UNAVAILABLE, push,
-};
+use crate::support::key;
+use pushonce_testing::own::reported::{DUPLICATE, MISUSE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
 
 /// A third of the lease must be enough for a claim on a busy machine.
 const LEASE: Duration = Duration::from_secs(3);
@@ -68,7 +66,7 @@ impl<DB: Transactional> Scene<DB> {
     /// Runs the statements in `first` on each new connection.
     async fn of(db: TestDb<DB>, connections: u32, first: &'static [&'static str]) -> Arc<Self> {
         let pool = db.pool_with(connections, first);
-        let sql = Arc::new(Sql::builder(pool.clone()).table(&db.table).build().unwrap());
+        let sql = Arc::new(db.store_on(pool.clone()));
         sql.create_table().await.unwrap();
         // Without a primary key, so that a repeated effect is visible.
         db.run("CREATE TABLE {table}_effects (name VARCHAR(99) NOT NULL)").await;
@@ -83,26 +81,17 @@ impl<DB: Transactional> Scene<DB> {
 
     pub(crate) fn app<F, W>(self: &Arc<Self>, layer: IdempotentLayer, work: F) -> Router
     where
-        F: Fn(Arc<Self>, Lease) -> W + Clone + Send + Sync + 'static,
+        F: FnOnce(Arc<Self>, Lease, u32) -> W + Clone + Send + Sync + 'static,
         W: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let scene = self.clone();
-        let handler = move |lease: Lease| {
-            let work = work(scene.clone(), lease);
-            async move { work.await.map(|()| Ack).map_err(Failure::from) }
-        };
-        Router::new().route("/", post(handler).layer(layer))
+        super::router(self.clone(), layer, work)
     }
 
-    pub(crate) async fn begin(&self) -> Result<Transaction<'static, DB>, BoxError> {
+    async fn begin(&self) -> Result<Transaction<'static, DB>, BoxError> {
         Ok(self.pool.begin_with(DB::BEGIN).await?)
     }
 
-    pub(crate) async fn run_in(
-        &self,
-        tx: &mut Transaction<'static, DB>,
-        statement: &str,
-    ) -> Result<(), BoxError> {
+    async fn run_in(&self, tx: &mut Transaction<'static, DB>, statement: &str) -> Result<(), BoxError> {
         DB::run(tx, &statement.replace("{table}", &self.db.table)).await?;
         Ok(())
     }
@@ -116,14 +105,44 @@ impl<DB: Transactional> Scene<DB> {
         self.run_in(tx, &statement).await
     }
 
+    /// Begins a transaction with the effect of a message.
+    async fn begin_effect(&self, lease: &Lease) -> Result<Transaction<'static, DB>, BoxError> {
+        let mut tx = self.begin().await?;
+        self.insert(&mut tx, lease).await?;
+        Ok(tx)
+    }
+
+    /// The same, with the key's completion. Keep the completion until the transaction has ended.
+    async fn begin_completed(
+        &self,
+        lease: &Lease,
+    ) -> Result<(Completion<Sql<DB>>, Transaction<'static, DB>), BoxError> {
+        let completion = lease.completion::<Sql<DB>>().await?;
+        let mut tx = self.begin_effect(lease).await?;
+        completion.execute(&mut tx).await?;
+        Ok((completion, tx))
+    }
+
     /// How often the effect of a message was committed.
     pub(crate) async fn effects(&self, id: &str) -> u64 {
         self.db.run(&format!("UPDATE {{table}}_effects SET name = name WHERE name = '{id}'")).await
     }
 
     pub(crate) async fn state_of(&self, id: &str) -> Option<(State, Ended, u32)> {
-        let stored = self.store.read(&("orders", id).into_key().unwrap()).await.unwrap()?;
+        let stored = self.store.read(&key(id)).await.unwrap()?;
         Some((stored.record.state, stored.record.ended, stored.record.runs))
+    }
+
+    /// Checks that the first delivery is rolled back, and that the second commits the only effect.
+    async fn assert_retry_commits(self: &Arc<Self>, app: &Router) {
+        assert_eq!(push(app, "m").await, ROLLED_BACK);
+        self.assert_commits(app).await;
+    }
+
+    /// Checks that the next delivery runs, and commits the only effect.
+    async fn assert_commits(self: &Arc<Self>, app: &Router) {
+        assert_eq!(push(app, "m").await, RAN);
+        self.is_done_once(app).await;
     }
 
     async fn is_done_once(self: &Arc<Self>, app: &Router) {
@@ -133,6 +152,31 @@ impl<DB: Transactional> Scene<DB> {
         );
         assert_eq!(push(app, "m").await, DUPLICATE);
         assert_eq!(self.effects("m").await, 1);
+    }
+
+    /// Pushes a message, and gives its key to a new holder once the handler has begun. Checks that the handler
+    /// commits nothing.
+    async fn assert_fenced_out(&self, app: Router, has_begun: oneshot::Receiver<()>, case: &str) {
+        let old_holder = tokio::spawn(async move { push(&app, "m").await });
+        has_begun.await.unwrap();
+        // The lease is renewed, so only an operator can free the key.
+        assert!(self.store.reset(&key("m"), Force::Yes).await.is_ok());
+        let (go, gone) = oneshot::channel::<()>();
+        let (holds, held) = signal();
+        let store = self.store.clone();
+        let work = async move {
+            holds();
+            Ok(gone.await?)
+        };
+        let new_holder = tokio::spawn(async move { lock(key("m"), &store).wait(PATIENCE).run(work).await });
+        assert_eq!(old_holder.await.unwrap(), UNAVAILABLE, "{case}");
+        held.await.unwrap();
+        // The record still belongs to the new holder.
+        assert_eq!(self.state_of("m").await, Some((State::Claimed, Ended::Unknown, 1)));
+        assert_eq!(self.effects("m").await, 0);
+        go.send(()).unwrap();
+        new_holder.await.unwrap().unwrap();
+        assert_eq!(self.effects("m").await, 0);
     }
 
     /// Waits until another holder has the key.
@@ -162,16 +206,12 @@ impl<DB: Transactional> Drop for Scene<DB> {
 }
 
 pub(crate) async fn effect<DB: Transactional>(scene: Arc<Scene<DB>>, lease: Lease) -> Result<(), BoxError> {
-    let mut tx = scene.begin().await?;
-    scene.insert(&mut tx, &lease).await?;
+    let tx = scene.begin_effect(&lease).await?;
     Ok(lease.commit(tx).await?)
 }
 
 async fn by_hand<DB: Transactional>(scene: Arc<Scene<DB>>, lease: Lease) -> Result<(), BoxError> {
-    let completion = lease.completion::<Sql<DB>>().await?;
-    let mut tx = scene.begin().await?;
-    scene.insert(&mut tx, &lease).await?;
-    completion.execute(&mut tx).await?;
+    let (_completion, tx) = scene.begin_completed(&lease).await?;
     Ok(tx.commit().await?)
 }
 
@@ -188,42 +228,30 @@ fn signal() -> (impl Fn() + Clone + Send + Sync + 'static, oneshot::Receiver<()>
 async fn an_effect_and_its_key_are_committed_together<DB: Transactional>() {
     for hand in [false, true] {
         let scene = Scene::<DB>::new().await;
-        let app = scene.app(scene.layer(), move |scene, lease| async move {
+        let app = scene.app(scene.layer(), move |scene, lease, _| async move {
             if hand { by_hand(scene, lease).await } else { effect(scene, lease).await }
         });
-        assert_eq!(push(&app, "m").await, RAN);
-        scene.is_done_once(&app).await;
+        scene.assert_commits(&app).await;
     }
 }
 
 /// Each run fails after one more step, and the last one commits the key too.
 async fn each_step_is_committed_once<DB: Transactional>() {
-    let (scene, runs) = (Scene::<DB>::new().await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let run = runs.add();
-        async move {
-            for number in 0..3 {
-                let work = async |_| {
-                    let mut tx = scene.begin().await?;
-                    scene.insert(&mut tx, &lease).await?;
-                    Ok::<_, BoxError>((tx, run))
-                };
-                assert_eq!(lease.run_step_in_transaction(format!("step {number}"), work).await?, number);
-                if run == number {
-                    return Err("later".into());
-                }
+    let scene = Scene::<DB>::new().await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        for number in 0..3 {
+            let work = async |_| scene.begin_effect(&lease).await.map(|tx| (tx, run));
+            assert_eq!(lease.run_step_in_transaction(format!("step {number}"), work).await?, number);
+            if run == number {
+                return Err("later".into());
             }
-            // One run can commit several steps and the key.
-            for name in ["last", "very last"] {
-                let work = async |_| {
-                    let mut tx = scene.begin().await?;
-                    scene.insert(&mut tx, &lease).await?;
-                    Ok::<_, BoxError>((tx, ()))
-                };
-                lease.run_step_in_transaction(name, work).await?;
-            }
-            effect(scene.clone(), lease.clone()).await
         }
+        // One run can commit several steps and the key.
+        for name in ["last", "very last"] {
+            let work = async |_| scene.begin_effect(&lease).await.map(|tx| (tx, ()));
+            lease.run_step_in_transaction(name, work).await?;
+        }
+        effect(scene.clone(), lease.clone()).await
     });
     for effects in 1..=3 {
         assert_eq!(push(&app, "m").await, ROLLED_BACK);
@@ -234,71 +262,49 @@ async fn each_step_is_committed_once<DB: Transactional>() {
 
 /// With one connection, which the transaction has.
 async fn a_large_value_is_committed_with_its_step<DB: Transactional>() {
-    let (scene, runs) = (Scene::<DB>::of(TestDb::new(), 1, &[]).await, Runs::default());
-    let app = scene.app(scene.layer().lease(PATIENCE), move |scene, lease| {
-        let is_first = runs.add() == 0;
-        async move {
-            let work = async |_| {
-                let mut tx = scene.begin().await?;
-                scene.insert(&mut tx, &lease).await?;
-                Ok::<_, BoxError>((tx, "€".repeat(100_000)))
-            };
-            assert!(lease.try_commit_step("large", work).await? == "€".repeat(100_000));
-            if is_first { Err("later".into()) } else { effect(scene.clone(), lease.clone()).await }
-        }
+    let scene = Scene::<DB>::of(TestDb::new(), 1, &[]).await;
+    let app = scene.app(scene.layer().lease(PATIENCE), |scene, lease, run| async move {
+        let work = async |_| scene.begin_effect(&lease).await.map(|tx| (tx, "€".repeat(100_000)));
+        assert!(lease.try_commit_step("large", work).await? == "€".repeat(100_000));
+        if run == 0 { Err("later".into()) } else { effect(scene.clone(), lease.clone()).await }
     });
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     assert_eq!((push(&app, "m").await, scene.effects("m").await), (RAN, 2));
 }
 
 async fn a_sql_rollback_is_nacked_despite_a_success<DB: Transactional>() {
-    let (scene, runs) = (Scene::<DB>::new().await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let first = runs.add() == 0;
-        async move {
-            if !first {
-                return effect(scene, lease).await;
-            }
-            let completion = lease.completion::<Sql<DB>>().await?;
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            completion.execute(&mut tx).await?;
-            tx.rollback().await?;
-            Ok(())
+    let scene = Scene::<DB>::new().await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        if run > 0 {
+            return effect(scene, lease).await;
         }
+        let (_completion, tx) = scene.begin_completed(&lease).await?;
+        tx.rollback().await?;
+        Ok(())
     });
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     assert_eq!(scene.state_of("m").await, Some((State::Released, Ended::Failed, 1)));
     assert_eq!(scene.effects("m").await, 0);
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_commits(&app).await;
 }
 
 async fn a_dropped_transaction_is_nacked<DB: Transactional>() {
-    let (scene, runs) = (Scene::<DB>::new().await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let first = runs.add() == 0;
-        async move {
-            if !first {
-                return by_hand(scene, lease).await;
-            }
-            let completion = lease.completion::<Sql<DB>>().await?;
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            completion.execute(&mut tx).await?;
-            Ok(())
+    let scene = Scene::<DB>::new().await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        if run > 0 {
+            return by_hand(scene, lease).await;
         }
+        let (_completion, _tx) = scene.begin_completed(&lease).await?;
+        Ok(())
     });
-    assert_eq!(push(&app, "m").await, ROLLED_BACK);
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_retry_commits(&app).await;
 }
 
 async fn a_constraint_violation_is_nacked<DB: Transactional>() {
     if !DB::DEFERS {
         return no_constraint_fails_at_the_commit::<DB>().await;
     }
-    let (scene, runs) = (Scene::<DB>::new().await, Runs::default());
+    let scene = Scene::<DB>::new().await;
     scene
         .db
         .run(
@@ -306,43 +312,34 @@ async fn a_constraint_violation_is_nacked<DB: Transactional>() {
              DEFERRABLE INITIALLY DEFERRED)",
         )
         .await;
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let parent = if runs.add() == 0 { 9 } else { 0 };
-        async move {
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            scene.run_in(&mut tx, &format!("INSERT INTO {{table}}_children VALUES ({parent})")).await?;
-            let _ = lease.commit(tx).await;
-            Ok(())
-        }
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        let parent = if run == 0 { 9 } else { 0 };
+        let mut tx = scene.begin_effect(&lease).await?;
+        scene.run_in(&mut tx, &format!("INSERT INTO {{table}}_children VALUES ({parent})")).await?;
+        let _ = lease.commit(tx).await;
+        Ok(())
     });
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     assert_eq!((scene.effects("m").await, scene.state_of("m").await.map(|found| found.2)), (0, Some(1)));
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_commits(&app).await;
 }
 
 /// In MariaDB, a constraint fails with its statement, not at the commit.
 async fn no_constraint_fails_at_the_commit<DB: Transactional>() {
-    let (scene, runs) = (Scene::<DB>::new().await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let parent = if runs.add() == 0 { 0 } else { 9 };
-        async move {
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            scene.run_in(&mut tx, &format!("INSERT INTO {{table}}_parents VALUES ({parent})")).await?;
-            Ok(lease.commit(tx).await?)
-        }
+    let scene = Scene::<DB>::new().await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        let parent = if run == 0 { 0 } else { 9 };
+        let mut tx = scene.begin_effect(&lease).await?;
+        scene.run_in(&mut tx, &format!("INSERT INTO {{table}}_parents VALUES ({parent})")).await?;
+        Ok(lease.commit(tx).await?)
     });
-    assert_eq!(push(&app, "m").await, ROLLED_BACK);
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_retry_commits(&app).await;
 }
 
 async fn an_error_after_the_commit_is_acked_and_logged<DB: Transactional>() {
     for hand in [false, true] {
         let scene = Scene::<DB>::new().await;
-        let app = scene.app(scene.layer(), move |scene, lease| async move {
+        let app = scene.app(scene.layer(), move |scene, lease, _| async move {
             let committed = if hand { by_hand(scene, lease).await } else { effect(scene, lease).await };
             committed?;
             Err("after the commit".into())
@@ -356,55 +353,26 @@ async fn a_replaced_holder_is_fenced_out_in_its_transaction<DB: Transactional>()
     for (hand, careless) in [(false, false), (false, true), (true, false)] {
         let scene = Scene::<DB>::new().await;
         let (begun, has_begun) = signal();
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease| {
-            let begun = begun.clone();
-            async move {
-                begun();
-                scene.until_taken(&lease).await;
-                let ended = if hand { by_hand(scene, lease).await } else { effect(scene, lease).await };
-                if careless { Ok(()) } else { ended }
-            }
+        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+            begun();
+            scene.until_taken(&lease).await;
+            let ended = if hand { by_hand(scene, lease).await } else { effect(scene, lease).await };
+            if careless { Ok(()) } else { ended }
         });
-        let old_holder = tokio::spawn(async move { push(&app, "m").await });
-        has_begun.await.unwrap();
-        // The lease is renewed, so only an operator can free the key.
-        let key = ("orders", "m").into_key().unwrap();
-        assert!(scene.store.reset(&key, Force::Yes).await.is_ok());
-        let (go, gone) = oneshot::channel::<()>();
-        let (holds, held) = signal();
-        let store = scene.store.clone();
-        let work = async move {
-            holds();
-            Ok(gone.await?)
-        };
-        let new_holder =
-            tokio::spawn(async move { lock(("orders", "m"), &store).wait(PATIENCE).run(work).await });
-        assert_eq!(old_holder.await.unwrap(), UNAVAILABLE, "{hand} {careless}");
-        held.await.unwrap();
-        // The record still belongs to the new holder.
-        assert_eq!(scene.state_of("m").await, Some((State::Claimed, Ended::Unknown, 1)));
-        assert_eq!(scene.effects("m").await, 0);
-        go.send(()).unwrap();
-        new_holder.await.unwrap().unwrap();
+        scene.assert_fenced_out(app, has_begun, &format!("{hand} {careless}")).await;
     }
 }
 
 async fn a_rival_waits_for_the_row_lock_of_the_commit<DB: Transactional>() {
     let scene = Scene::<DB>::new().await;
     let (executed, is_executed) = signal();
-    let app = scene.app(scene.layer().lease(LEASE), move |scene, lease| {
-        let executed = executed.clone();
-        async move {
-            let completion = lease.completion::<Sql<DB>>().await?;
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            completion.execute(&mut tx).await?;
-            executed();
-            // After the lease, only the row lock protects the key.
-            lease.lost().await;
-            tokio::time::sleep(LEASE).await;
-            Ok(tx.commit().await?)
-        }
+    let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+        let (_completion, tx) = scene.begin_completed(&lease).await?;
+        executed();
+        // After the lease, only the row lock protects the key.
+        lease.lost().await;
+        tokio::time::sleep(LEASE).await;
+        Ok(tx.commit().await?)
     });
     let pushed = app.clone();
     let holder = tokio::spawn(async move { push(&pushed, "m").await });
@@ -427,20 +395,18 @@ async fn a_rival_waits_for_the_row_lock_of_the_commit<DB: Transactional>() {
 
 async fn a_lease_can_commit_only_once<DB: Transactional>() {
     let scene = Scene::<DB>::new().await;
-    let app = scene.app(scene.layer(), |scene, lease| async move {
+    let app = scene.app(scene.layer(), |scene, lease, _| async move {
         effect(scene.clone(), lease.clone()).await?;
         effect(scene, lease).await.expect_err("the lease was committed before");
         Ok(())
     });
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_commits(&app).await;
 }
 
 async fn a_transaction_of_another_store_is_rolled_back<DB: Transactional>() {
     let scene = Scene::<DB>::new().await;
-    let app = scene.app(IdempotentLayer::new("orders", Store::memory()), |scene, lease| async move {
-        let mut tx = scene.begin().await?;
-        scene.insert(&mut tx, &lease).await?;
+    let app = scene.app(IdempotentLayer::new("orders", Store::memory()), |scene, lease, _| async move {
+        let tx = scene.begin_effect(&lease).await?;
         let _ = lease.commit(tx).await;
         Ok(())
     });
@@ -452,9 +418,8 @@ async fn a_renewal_during_the_transaction_does_not_fence_out<DB: Transactional>(
     let scene = Scene::<DB>::of(TestDb::new(), 20, &[]).await;
     // Renewals run every second, so the commits come just before and after them.
     let one = async |delay: u64| {
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease| async move {
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
+        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+            let tx = scene.begin_effect(&lease).await?;
             tokio::time::sleep(Duration::from_millis(delay)).await;
             Ok(lease.commit(tx).await?)
         });
@@ -476,12 +441,11 @@ async fn a_renewal_during_the_transaction_does_not_fence_out<DB: Transactional>(
 
 async fn a_claim_rewritten_before_the_transaction_commits<DB: Transactional>() {
     let scene = Scene::<DB>::new().await;
-    let app = scene.app(scene.layer(), |scene, lease| async move {
+    let app = scene.app(scene.layer(), |scene, lease, _| async move {
         rewrite(&scene, &lease).await?;
         effect(scene, lease).await
     });
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_commits(&app).await;
 }
 
 /// Rewrites the claim, like the undo of a failed take-over.
@@ -495,13 +459,8 @@ async fn rewrite<DB: Transactional>(scene: &Scene<DB>, lease: &Lease) -> Result<
 
 /// The transaction stays open for longer than a third of the default lease.
 async fn a_transaction_longer_than_a_renewal_commits<DB: Transactional>() {
-    let first: &[&str] = match DB::SHORT {
-        "postgres" => &["SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ"],
-        "mariadb" => &["SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ"],
-        _ => &[],
-    };
-    let scene = Scene::<DB>::of(TestDb::new(), 5, first).await;
-    let app = scene.app(scene.layer(), |scene, lease| async move {
+    let scene = Scene::<DB>::of(TestDb::new(), 5, DB::REPEATABLE_READ).await;
+    let app = scene.app(scene.layer(), |scene, lease, _| async move {
         let token = async || Ok::<_, BoxError>(scene.store.read(lease.key()).await?.unwrap().record.token);
         let claimed = token().await?;
         tokio::time::sleep(Duration::from_secs(4)).await;
@@ -517,8 +476,7 @@ async fn a_transaction_longer_than_a_renewal_commits<DB: Transactional>() {
         completion.execute(&mut tx).await?;
         Ok(tx.commit().await?)
     });
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_commits(&app).await;
 }
 
 async fn a_claim_rewritten_outside_the_snapshot_is_nacked<DB: Transactional>() {
@@ -526,23 +484,15 @@ async fn a_claim_rewritten_outside_the_snapshot_is_nacked<DB: Transactional>() {
         // SQLite has one writer at a time.
         return a_claim_rewritten_before_the_transaction_commits::<DB>().await;
     }
-    let first: &[&str] = match DB::SHORT {
-        "postgres" => &["SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ"],
-        _ => &["SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ"],
-    };
-    let (scene, runs) = (Scene::<DB>::of(TestDb::new(), 5, first).await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let first = runs.add() == 0;
-        async move {
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            // This read creates the snapshot.
-            scene.run_in(&mut tx, "SELECT name FROM {table}_effects").await?;
-            if first {
-                rewrite(&scene, &lease).await?;
-            }
-            Ok(lease.commit(tx).await?)
+    let scene = Scene::<DB>::of(TestDb::new(), 5, DB::REPEATABLE_READ).await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        let mut tx = scene.begin_effect(&lease).await?;
+        // This read creates the snapshot.
+        scene.run_in(&mut tx, "SELECT name FROM {table}_effects").await?;
+        if run == 0 {
+            rewrite(&scene, &lease).await?;
         }
+        Ok(lease.commit(tx).await?)
     });
     match push(&app, "m").await {
         // MySQL updates the current row, not that of the snapshot.
@@ -556,85 +506,53 @@ async fn a_claim_rewritten_outside_the_snapshot_is_nacked<DB: Transactional>() {
 async fn a_holder_replaced_during_its_transaction_is_fenced_out<DB: Transactional>() {
     // If the snapshot hides the new holder, the database only reports a conflict.
     let levels: [&[&str]; 2] = match DB::SHORT {
-        "postgres" => [&[], &["SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ"]],
+        "postgres" => [&[], DB::REPEATABLE_READ],
         _ => [&["SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"], &[]],
     };
     for level in levels {
         let scene = Scene::<DB>::of(TestDb::new(), 5, level).await;
         let (begun, has_begun) = signal();
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease| {
-            let begun = begun.clone();
-            async move {
-                let mut tx = scene.begin().await?;
-                scene.insert(&mut tx, &lease).await?;
-                scene.run_in(&mut tx, "SELECT name FROM {table}_effects").await?;
-                begun();
-                scene.until_taken(&lease).await;
-                Ok(lease.commit(tx).await?)
-            }
+        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+            let mut tx = scene.begin_effect(&lease).await?;
+            scene.run_in(&mut tx, "SELECT name FROM {table}_effects").await?;
+            begun();
+            scene.until_taken(&lease).await;
+            Ok(lease.commit(tx).await?)
         });
-        let old_holder = tokio::spawn(async move { push(&app, "m").await });
-        has_begun.await.unwrap();
-        // The lease is renewed, so only an operator can free the key.
-        let key = ("orders", "m").into_key().unwrap();
-        assert!(scene.store.reset(&key, Force::Yes).await.is_ok());
-        let (go, gone) = oneshot::channel::<()>();
-        let store = scene.store.clone();
-        let new_holder = tokio::spawn(async move {
-            lock(("orders", "m"), &store).wait(PATIENCE).run(async move { Ok(gone.await?) }).await
-        });
-        assert_eq!(old_holder.await.unwrap(), UNAVAILABLE, "{level:?}");
-        assert_eq!(scene.state_of("m").await, Some((State::Claimed, Ended::Unknown, 1)));
-        go.send(()).unwrap();
-        new_holder.await.unwrap().unwrap();
-        assert_eq!(scene.effects("m").await, 0);
+        scene.assert_fenced_out(app, has_begun, &format!("{level:?}")).await;
     }
 }
 
 async fn one_connection_is_enough<DB: Transactional>() {
     let scene = Scene::<DB>::of(TestDb::new(), 1, &[]).await;
-    let runs = Runs::default();
-    let app = scene.app(scene.layer().lease(LEASE), move |scene, lease| {
-        let first = runs.add() == 0;
-        async move {
-            let completion = lease.completion::<Sql<DB>>().await?;
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            completion.execute(&mut tx).await?;
-            if !first {
-                tx.commit().await?;
-            }
-            Ok(())
+    let app = scene.app(scene.layer().lease(LEASE), |scene, lease, run| async move {
+        let (_completion, tx) = scene.begin_completed(&lease).await?;
+        if run > 0 {
+            tx.commit().await?;
         }
+        Ok(())
     });
-    assert_eq!(push(&app, "m").await, ROLLED_BACK);
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_retry_commits(&app).await;
 }
 
 async fn an_aborted_transaction_commits_nothing<DB: Transactional>() {
-    let (scene, runs) = (Scene::<DB>::new().await, Runs::default());
-    let app = scene.app(scene.layer(), move |scene, lease| {
-        let first = runs.add() == 0;
-        async move {
-            let mut tx = scene.begin().await?;
-            scene.insert(&mut tx, &lease).await?;
-            if first {
-                // The handler ignores the failed statement.
-                match DB::ENDS {
-                    Some(statement) => drop(scene.run_in(&mut tx, statement).await.unwrap_err()),
-                    None => deadlock(&scene, &mut tx).await,
-                }
+    let scene = Scene::<DB>::new().await;
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
+        let mut tx = scene.begin_effect(&lease).await?;
+        if run == 0 {
+            // The handler ignores the failed statement.
+            match DB::ENDS {
+                Some(statement) => drop(scene.run_in(&mut tx, statement).await.unwrap_err()),
+                None => deadlock(&scene, &mut tx).await,
             }
-            let _ = lease.commit(tx).await;
-            Ok(())
         }
+        let _ = lease.commit(tx).await;
+        Ok(())
     });
     let answer = push(&app, "m").await;
     assert_eq!((answer, scene.effects("m").await), (ROLLED_BACK, 0));
     assert_eq!(scene.state_of("m").await, Some((State::Released, Ended::Failed, 1)));
-    assert_eq!(push(&app, "m").await, RAN);
-    scene.is_done_once(&app).await;
+    scene.assert_commits(&app).await;
 }
 
 /// Makes a deadlock. The database rolls back the handler's transaction, which has changed fewer rows.
@@ -657,34 +575,16 @@ async fn deadlock<DB: Transactional>(scene: &Arc<Scene<DB>>, tx: &mut Transactio
     waits.await.unwrap().unwrap();
 }
 
-macro_rules! on_all {
-    ($($test:ident)+) => {
-        on_all!(@ postgres Postgres $($test)+);
-        on_all!(@ sqlite Sqlite $($test)+);
-        on_all!(@ mariadb MySql $($test)+);
-    };
-    (@ $server:ident $db:ident $($test:ident)+) => {
-        mod $server {
-            $(
-                #[tokio::test]
-                async fn $test() {
-                    super::$test::<sqlx::$db>().await;
-                    functional::report::test(stringify!($server), stringify!($test));
-                }
-            )+
-        }
-    };
-}
-
 mod without_sqlite {
     use super::*;
 
     // SQLite has one writer at a time, so no other holder can write during the transaction.
-    on_all!(@ postgres Postgres a_holder_replaced_during_its_transaction_is_fenced_out);
-    on_all!(@ mariadb MySql a_holder_replaced_during_its_transaction_is_fenced_out);
+    on_databases!([postgres: Postgres, mariadb: MySql] {
+        a_holder_replaced_during_its_transaction_is_fenced_out
+    });
 }
 
-on_all! {
+on_databases!([postgres: Postgres, sqlite: Sqlite, mariadb: MySql] {
     an_effect_and_its_key_are_committed_together
     each_step_is_committed_once
     a_large_value_is_committed_with_its_step
@@ -702,4 +602,4 @@ on_all! {
     a_transaction_longer_than_a_renewal_commits
     one_connection_is_enough
     an_aborted_transaction_commits_nothing
-}
+});

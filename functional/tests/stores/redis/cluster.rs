@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, OnceLock};
 
+use pushonce::lock;
 use pushonce::store::Backend;
-use pushonce::{RunError, Skip, lock};
 use pushonce_redis::Redis;
 
 use crate::redis::redis_server::{RedisCluster, RedisServer};
-use crate::redis::{assert_transient, at, existing, fresh, key, name, record, report, store_at, written};
+use crate::redis::{
+    assert_duplicate, assert_transient, at, existing, fresh, key, name, record, report, store_and_prefix,
+    store_at, written,
+};
 
 /// The cluster that tests share if they don't damage it.
 pub(crate) fn shared() -> &'static RedisCluster {
@@ -24,8 +27,7 @@ fn redirects(node: &RedisServer, how: &str) -> u64 {
 #[tokio::test]
 async fn a_moving_slot_is_followed() {
     let cluster = RedisCluster::start();
-    let prefix = fresh();
-    let store = Redis::builder(cluster.url()).prefix(&prefix).build().unwrap();
+    let (store, prefix) = store_and_prefix(cluster.url());
     let moving = name(&prefix, &key("po-1"));
     let slot = cluster.nodes[0].ask::<u16>(&["CLUSTER", "KEYSLOT", &moving]).to_string();
     let (from, to) = cluster.owner_and_other(&moving);
@@ -64,8 +66,7 @@ async fn a_lost_script_is_reloaded_on_every_node() {
     for text in ["a", "b", "c", "d", "e", "f"] {
         let work = work.clone();
         lock(key(text), &store).run(async move { work() }).await.unwrap();
-        let again = lock(key(text), &store).run(async { Ok(()) }).await.unwrap_err();
-        assert!(matches!(again, RunError::Skipped(Skip::Duplicate { .. })), "{again:?}");
+        assert_duplicate(&store, &key(text)).await;
     }
     report::test("redis-cluster", "a_lost_script_is_reloaded_on_every_node");
 }
@@ -78,7 +79,7 @@ async fn a_failed_node_affects_only_its_own_keys() {
     let store = build();
     let out = &cluster.nodes[2];
     let (theirs, others): (Vec<_>, Vec<_>) = (0..20)
-        .map(|text| key(&text.to_string()))
+        .map(|text| key(text.to_string()))
         .partition(|key| cluster.owner_and_other(&name(&prefix, key)).0.port == out.port);
     assert!(!theirs.is_empty() && !others.is_empty());
     for key in theirs.iter().chain(&others) {

@@ -4,14 +4,14 @@ use pushonce::Store;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pushonce::lock;
 use pushonce::store::Backend;
 use pushonce::store::record::State;
-use pushonce::{RunError, Skip, lock};
 
 use crate::redis::cluster;
 use crate::redis::forwarder::{Cut, Forwarder};
 use crate::redis::redis_server::RedisServer;
-use crate::redis::{assert_transient, at, existing, key, record, report, written};
+use crate::redis::{assert_duplicate, assert_transient, at, existing, key, record, report, written};
 
 const SHORT: Duration = Duration::from_secs(1);
 
@@ -95,8 +95,7 @@ async fn a_handler_runs_once_whichever_answer_is_lost() {
             tokio::time::sleep(Duration::from_millis(20)).await;
             stored = existing(&*store, &key("po-1")).await;
         }
-        let again = lock(key("po-1"), &store).run(async { Ok(()) }).await.unwrap_err();
-        assert!(matches!(again, RunError::Skipped(Skip::Duplicate { .. })), "{again:?}");
+        assert_duplicate(&store, &key("po-1")).await;
     }
     report::test("redis", "a_handler_runs_once_whichever_answer_is_lost");
 }

@@ -7,10 +7,9 @@ use futures_util::future::join_all;
 use pushonce::store::Backend as _;
 use pushonce::store::{Standing, StoreError, Swap, Version};
 use pushonce::{Skip, lock};
-use pushonce_redis::Redis;
 
 use crate::redis::redis_server::RedisServer;
-use crate::redis::{at, existing, fresh, key, name, record, report, shared, store_at, written};
+use crate::redis::{at, existing, key, name, record, report, shared, store_and_prefix, store_at, written};
 
 /// Sends a command to the shared server without the store.
 async fn ask<T: redis::FromRedisValue>(command: &[&str]) -> T {
@@ -21,8 +20,7 @@ async fn ask<T: redis::FromRedisValue>(command: &[&str]) -> T {
 
 #[tokio::test]
 async fn a_record_is_a_hash_with_document_token_and_server_time() {
-    let prefix = fresh();
-    let store = Redis::builder(shared()).prefix(&prefix).build().unwrap();
+    let (store, prefix) = store_and_prefix(shared());
     let version = written(store.swap(&key("po-1"), None, &record(0xab)).await);
     assert_eq!(version, Version::text(format!("{:032x}", 0xab)));
     let hash: BTreeMap<String, String> = ask(&["HGETALL", &name(&prefix, &key("po-1"))]).await;
@@ -37,8 +35,7 @@ async fn a_record_is_a_hash_with_document_token_and_server_time() {
 
 #[tokio::test]
 async fn each_write_sets_the_expiry_anew() {
-    let prefix = fresh();
-    let store = Redis::builder(shared()).prefix(&prefix).build().unwrap();
+    let (store, prefix) = store_and_prefix(shared());
     let (key, left) = (key("po-1"), |name: String| async move { ask::<i64>(&["PTTL", &name]).await });
     // `record` was written by a clock in 2023.
     let first = written(store.swap(&key, None, &record(1)).await);
@@ -51,8 +48,7 @@ async fn each_write_sets_the_expiry_anew() {
 
 #[tokio::test]
 async fn braces_in_a_key_do_not_choose_its_slot() {
-    let prefix = fresh();
-    let store = Redis::builder(shared()).prefix(&prefix).build().unwrap();
+    let (store, prefix) = store_and_prefix(shared());
     let mut slots = std::collections::BTreeSet::new();
     for text in ["{same}1", "{same}2", "{same}3", "{same}4", "}{", "{}"] {
         let _ = written(store.swap(&key(text), None, &record(1)).await);
@@ -70,8 +66,7 @@ async fn braces_in_a_key_do_not_choose_its_slot() {
 
 #[tokio::test]
 async fn an_unreadable_record_is_corrupt_not_absent() {
-    let prefix = fresh();
-    let store = Redis::builder(shared()).prefix(&prefix).build().unwrap();
+    let (store, prefix) = store_and_prefix(shared());
     let other = written(store.swap(&key("other"), None, &record(1)).await);
     let others: String = ask(&["HGET", &name(&prefix, &key("other")), "document"]).await;
     let complete: &[&str] = &["document", &others, "token", "01", "written_us", "1"];
@@ -83,7 +78,7 @@ async fn an_unreadable_record_is_corrupt_not_absent() {
         &["HSET", "document", &others, "token", "01", "written_us", "today"],
         &[&["HSET"], complete].concat(),
     ] {
-        let key = key(&format!("{fields:?}"));
+        let key = key(format!("{fields:?}"));
         let name = name(&prefix, &key);
         let _: redis::Value = ask(&[&[fields[0], &name], &fields[1..]].concat()).await;
         for _ in 0..2 {
@@ -99,9 +94,8 @@ async fn an_unreadable_record_is_corrupt_not_absent() {
 
 #[tokio::test]
 async fn an_unreadable_record_fails_only_its_own_write() {
-    let prefix = fresh();
-    let store = Redis::builder(shared()).prefix(&prefix).build().unwrap();
-    let keys: Vec<_> = (0..16).map(|text| key(&text.to_string())).collect();
+    let (store, prefix) = store_and_prefix(shared());
+    let keys: Vec<_> = (0..16).map(|text| key(text.to_string())).collect();
     let _: redis::Value = ask(&["SET", &name(&prefix, &keys[10]), "text"]).await;
     // The first writes are sent alone, and the others together.
     let answers = join_all(keys.iter().map(|key| async { store.swap(key, None, &record(1)).await })).await;
@@ -173,8 +167,7 @@ async fn every_call_is_one_round_trip() {
 
 #[tokio::test]
 async fn ages_use_the_servers_clock_and_are_never_negative() {
-    let prefix = fresh();
-    let store = Redis::builder(shared()).prefix(&prefix).build().unwrap();
+    let (store, prefix) = store_and_prefix(shared());
     let _ = written(store.swap(&key("po-1"), None, &record(1)).await);
     let young = existing(&store, &key("po-1")).await.age;
     assert!(young < Duration::from_secs(60), "{young:?}, though the record says 2023");

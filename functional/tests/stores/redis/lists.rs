@@ -5,22 +5,16 @@ use std::collections::BTreeSet;
 use pushonce::IntoKey;
 use pushonce::store::Backend as _;
 use pushonce::store::record::{Record, State};
-use pushonce::store::{Filter, Listing, Page, StoreError};
+use pushonce::store::{Filter, Page, StoreError};
 use pushonce_redis::Redis;
 
 use crate::redis::redis_server::RedisServer;
-use crate::redis::{cluster, fresh, key, name, record, report, written};
+use crate::redis::{cluster, fresh, key, name, record, report, store_and_prefix, written};
+use crate::support::list_keys;
 
 /// Lists all matching keys in pages, and checks that no page exceeds its limit.
 async fn all(store: &Redis, filter: &Filter, limit: usize) -> BTreeSet<String> {
-    let (mut found, mut page) = (BTreeSet::new(), Page { after: None, limit });
-    loop {
-        let Listing { found: some, next } = store.list(filter, &page).await.unwrap();
-        assert!(some.len() <= limit, "{} of at most {limit}", some.len());
-        found.extend(some.into_iter().map(|found| found.key));
-        let Some(next) = next else { return found };
-        page.after = Some(next);
-    }
+    list_keys(store, filter, limit).await.into_iter().collect()
 }
 
 async fn lists(server: &str, url: String) {
@@ -65,8 +59,7 @@ async fn pages_list_every_key_within_their_limit() {
 #[tokio::test]
 async fn an_unreadable_record_does_not_hide_others() {
     let server = RedisServer::start(&[]);
-    let prefix = fresh();
-    let store = Redis::builder(server.url()).prefix(&prefix).build().unwrap();
+    let (store, prefix) = store_and_prefix(server.url());
     let _ = written(store.swap(&key("good"), None, &record(1)).await);
     let _ = written(store.swap(&key("newer"), None, &Record { format: 200, ..record(2) }).await);
     let _: u8 = server.ask(&["HSET", &name(&prefix, &key("foreign")), "colour", "blue"]);

@@ -18,19 +18,21 @@ mod timers;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
+use pushonce::Key;
 use pushonce::store::record::{Id, Record};
-use pushonce::store::{StoreError, Stored, Swap, Version};
-use pushonce::{IntoKey, Key};
+use pushonce::store::{StoreError, Swap, Version};
 use pushonce_redis::{Redis, RedisBuilder};
 
+use crate::support::{assert_duplicate, existing, key};
+
 /// The URL of the shared server.
-fn shared() -> String {
+pub(crate) fn shared() -> String {
     let url = std::env::var("PUSHONCE_TEST_REDIS").ok().filter(|url| !url.is_empty());
     url.expect("set PUSHONCE_TEST_REDIS=redis://host:port of a server that does not evict")
 }
 
 /// A unique prefix.
-fn fresh() -> String {
+pub(crate) fn fresh() -> String {
     format!("t-{:016x}", RandomState::new().hash_one(0))
 }
 
@@ -38,12 +40,14 @@ fn at(url: impl Into<String>) -> RedisBuilder {
     Redis::builder(url).prefix(fresh())
 }
 
-fn store_at(url: impl Into<String>) -> Store {
-    Arc::new(at(url).build().unwrap()).into()
+/// A store and its prefix, for a test that also reads or writes its records directly.
+fn store_and_prefix(url: impl Into<String>) -> (Redis, String) {
+    let prefix = fresh();
+    (Redis::builder(url).prefix(&prefix).build().unwrap(), prefix)
 }
 
-fn key(text: &str) -> Key {
-    ("orders", text).into_key().unwrap()
+fn store_at(url: impl Into<String>) -> Store {
+    Arc::new(at(url).build().unwrap()).into()
 }
 
 /// A new claim that is kept for 100 seconds.
@@ -64,12 +68,8 @@ fn written(swap: Result<Swap, StoreError>) -> Version {
     }
 }
 
-async fn existing(store: &dyn pushonce::store::Backend, key: &Key) -> Stored {
-    store.read(key).await.unwrap().expect("the key has a record")
-}
-
 /// The Redis key of a record.
-fn name(prefix: &str, key: &Key) -> String {
+pub(crate) fn name(prefix: &str, key: &Key) -> String {
     let name = key.stored_name(256);
     format!("{prefix}:{{{}}}{}", &name[..4], &name[4..])
 }

@@ -2,22 +2,18 @@
 
 use std::sync::Arc;
 
+use pushonce::lock;
 use pushonce::store::Backend;
 use pushonce::store::record::{Record, State};
 use pushonce::store::{Standing, Swap};
-use pushonce::{RunError, Skip, lock};
 use pushonce_redis::Redis;
 use tokio::sync::oneshot;
 
 use crate::redis::forwarder::Forwarder;
 use crate::redis::redis_server::RedisServer;
-use crate::redis::{assert_transient, at, existing, fresh, key, record, report, store_at, written};
-
-/// Checks that the key's success is recorded.
-async fn is_done(store: &pushonce::Store, text: &str) {
-    let again = lock(key(text), store).run(async { Ok(()) }).await.unwrap_err();
-    assert!(matches!(again, RunError::Skipped(Skip::Duplicate { .. })), "{again:?}");
-}
+use crate::redis::{
+    assert_duplicate, assert_transient, at, existing, fresh, key, record, report, store_at, written,
+};
 
 #[tokio::test]
 async fn a_flushed_script_is_reloaded_during_a_run() {
@@ -29,7 +25,7 @@ async fn a_flushed_script_is_reloaded_during_a_run() {
         Ok(())
     };
     lock(key("po-1"), &store).run(work).await.unwrap();
-    is_done(&store, "po-1").await;
+    assert_duplicate(&store, &key("po-1")).await;
     let () = server.ask(&["SCRIPT", "FLUSH"]);
     let _ = written(store.swap(&key("po-2"), None, &record(1)).await);
     report::test("redis", "a_flushed_script_is_reloaded_during_a_run");
@@ -45,7 +41,7 @@ async fn a_restart_with_persistence_does_not_disturb_a_run() {
         Ok(())
     };
     lock(key("po-1"), &store).run(work).await.unwrap();
-    is_done(&store, "po-1").await;
+    assert_duplicate(&store, &key("po-1")).await;
     report::test("redis", "a_restart_with_persistence_does_not_disturb_a_run");
 }
 
@@ -76,7 +72,7 @@ async fn a_holder_whose_claim_was_lost_is_fenced_out() {
     second.await.unwrap().unwrap();
     let record = existing(&*store, &key("po-1")).await.record;
     assert_eq!(record.state, State::Done);
-    is_done(&store, "po-1").await;
+    assert_duplicate(&store, &key("po-1")).await;
     report::test("redis", "a_holder_whose_claim_was_lost_is_fenced_out");
 }
 
@@ -144,7 +140,7 @@ async fn a_failover_does_not_disturb_a_run() {
         Ok(())
     };
     lock(key("po-1"), &store).run(work).await.unwrap();
-    is_done(&store, "po-1").await;
+    assert_duplicate(&store, &key("po-1")).await;
     report::test("redis-failover", "a_failover_does_not_disturb_a_run");
 }
 

@@ -1,7 +1,6 @@
 //! Errors for servers that can't keep records and for invalid URLs.
 
 use std::io::Write as _;
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,6 +8,7 @@ use pushonce::store;
 use pushonce::store::Backend as _;
 use pushonce_redis::Redis;
 
+use crate::login::certificates::Certificates;
 use crate::redis::fake_redis::FakeRedis;
 use crate::redis::redis_server::RedisServer;
 use crate::redis::{assert_refused, assert_transient, at, existing, key, record, report, shared, written};
@@ -123,7 +123,7 @@ async fn a_wrong_database_or_kind_of_server_is_refused() {
     let numbered = at(cluster.url().replace('?', "/1?")).build().unwrap();
     assert_refused(&numbered.check().await.unwrap_err(), "no database of that number");
     let single = at(cluster.url().replace("?cluster=true", "")).build().unwrap();
-    let keys: Vec<_> = (0..40).map(|text| key(&text.to_string())).collect();
+    let keys: Vec<_> = (0..40).map(|text| key(text.to_string())).collect();
     let writes = keys.iter().map(|key| async { single.swap(key, None, &record(1)).await });
     let errors: Vec<_> = join_all(writes).await.into_iter().filter_map(Result::err).collect();
     assert!((1..40).contains(&errors.len()), "{errors:?}");
@@ -149,50 +149,23 @@ async fn tls_to_a_plain_port_is_an_error() {
 
 #[tokio::test]
 async fn a_private_certificate_needs_its_root() {
-    let files = std::path::PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(crate::redis::fresh());
-    std::fs::create_dir_all(&files).unwrap();
-    let file = |name: &str| files.join(name).to_str().unwrap().to_owned();
-    // A self-signed certificate.
-    let made = Command::new("openssl")
-        .args([
-            "req",
-            "-x509",
-            "-newkey",
-            "ec",
-            "-pkeyopt",
-            "ec_paramgen_curve:prime256v1",
-            "-nodes",
-            "-days",
-            "2",
-        ])
-        .args([
-            "-subj",
-            "/CN=test",
-            "-addext",
-            "subjectAltName=IP:127.0.0.1",
-            "-addext",
-            "basicConstraints=critical,CA:FALSE",
-        ])
-        .args(["-keyout", &file("key"), "-out", &file("pem")])
-        .output()
-        .expect("openssl must be installed");
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    let files = Certificates::self_signed();
     let server = RedisServer::start(&[]);
     let tls = functional::process::free_port().to_string();
     for (name, value) in [
-        ("tls-cert-file", &*file("pem")),
-        ("tls-key-file", &file("key")),
-        ("tls-ca-cert-file", &file("pem")),
+        ("tls-cert-file", &*files.path("pem")),
+        ("tls-key-file", &files.path("key")),
+        ("tls-ca-cert-file", &files.path("pem")),
         ("tls-auth-clients", "no"),
     ] {
         let _: redis::Value = server.ask(&["CONFIG", "SET", name, value]);
     }
     let _: redis::Value = server.ask(&["CONFIG", "SET", "tls-port", &tls]);
     let url = format!("rediss://127.0.0.1:{tls}");
-    let store = Redis::new(format!("{url}?ca={}", file("pem"))).unwrap();
+    let store = Redis::new(format!("{url}?ca={}", files.path("pem"))).unwrap();
     let _ = written(store.swap(&key("po-1"), None, &record(1)).await);
     let by_builder =
-        Redis::builder(&url).root_certificate(std::fs::read(file("pem")).unwrap()).build().unwrap();
+        Redis::builder(&url).root_certificate(std::fs::read(files.path("pem")).unwrap()).build().unwrap();
     by_builder.check().await.unwrap();
     assert_refused(&Redis::new(&url).unwrap().check().await.unwrap_err(), "signed by a trusted authority");
     report::test("redis", "a_private_certificate_needs_its_root");

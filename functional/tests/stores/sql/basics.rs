@@ -6,7 +6,6 @@ use pushonce::IntoKey as _;
 use pushonce::store::Backend as _;
 use pushonce::store::record::Id;
 use pushonce::store::{Standing, StoreError, Swap, Version};
-use pushonce_sql::Sql;
 
 use crate::sql::server::{Server, TestDb, key, record, written};
 
@@ -42,13 +41,13 @@ async fn a_purge_uses_the_servers_clock<DB: Server>(db: TestDb<DB>) {
         let _ = written(store.swap(&key, None, &record).await.unwrap());
     }
     assert_eq!(store.purge_expired(10).await.unwrap(), 0);
-    db.run(&format!("UPDATE {{table}} SET expires_at = {}", DB::from_now(-1))).await;
+    super::expire(&db).await;
     assert_eq!(store.purge_expired(10).await.unwrap(), 3);
 }
 
 async fn ages_do_not_depend_on_the_sessions_time_zone<DB: Server>(db: TestDb<DB>) {
     let key = key();
-    let store = |zone| Sql::builder(db.pool_with(1, zone)).table(&db.table).build().unwrap();
+    let store = |zone| db.store_on(db.pool_with(1, zone));
     let (east, west) = (store(DB::EAST), store(DB::WEST));
     let _ = written(east.swap(&key, None, &record(1)).await.unwrap());
     for store in [&east, &west] {

@@ -7,7 +7,7 @@ use pushonce_core::store::Completes as _;
 use pushonce_sql::Sql;
 use sqlx::{MySql, Postgres, Sqlite};
 
-use crate::sql::proxy::Proxy;
+use crate::cutting_proxy::Proxy;
 use crate::sql::server::{Server, TestDb, key, mysql_url, record, written};
 
 /// Runs each test twice. It gets a function that opens a store.
@@ -130,8 +130,8 @@ async fn one_write_wins_each_version_in_mixed_batches<DB: Server>(db: &TestDb<DB
 }
 
 async fn concurrent_calls_are_batched<DB: Server>(db: &TestDb<DB>, open: Open<DB>) {
-    let proxy = Proxy::start(db.server()).await;
-    let (store, keys) = (open(&db.at(proxy.port)), keys(1000));
+    let (proxy, through) = Proxy::before(db).await;
+    let (store, keys) = (open(&through), keys(1000));
     store.check().await.unwrap();
     let seen = write_all(&store, &keys, None, 1).await;
     write_all(&store, &keys, Some(&seen), 2).await;
@@ -149,7 +149,7 @@ async fn concurrent_calls_are_batched<DB: Server>(db: &TestDb<DB>, open: Open<DB
 async fn no_call_waits_for_a_locked_row<DB: Server>(db: &TestDb<DB>, open: Open<DB>) {
     let (store, locked, others, next) = (open(db), key(), keys(20), record(3));
     let seen = written(store.swap(&locked, None, &record(1)).await.unwrap());
-    db.run(&format!("UPDATE {{table}} SET expires_at = {}", DB::from_now(-1))).await;
+    super::expire(db).await;
     let mut handler = db.pool(1).begin().await.unwrap();
     assert!(store.swap_in(&mut handler, &locked, &seen, &record(2)).await.unwrap());
 
@@ -205,12 +205,11 @@ async fn a_rejected_row_fails_only_its_own_write<DB: Server>(db: &TestDb<DB>, op
 #[tokio::test]
 async fn mysql_works_unbatched_with_a_binary_log_of_statements() {
     let db = TestDb::<MySql>::on(&mysql_url(true));
-    let pool = db.pool_with(2, &["SET binlog_format = 'STATEMENT'"]);
-    let (store, keys) = (Sql::builder(pool).table(&db.table).build().unwrap(), keys(10));
+    let (store, keys) = (db.store_on(db.pool_with(2, &["SET binlog_format = 'STATEMENT'"])), keys(10));
     store.create_table().await.unwrap();
     let seen = write_all(&store, &keys, None, 1).await;
     write_all(&store, &keys, Some(&seen), 2).await;
-    db.run(&format!("UPDATE {{table}} SET expires_at = {}", MySql::from_now(-1))).await;
+    super::expire(&db).await;
     assert_eq!(store.purge_expired(100).await.unwrap(), keys.len());
 }
 

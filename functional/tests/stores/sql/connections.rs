@@ -17,8 +17,9 @@ use sqlx::{Executor as _, MySql, Pool, Sqlite};
 use tokio::net::TcpListener;
 use tokio::sync::Barrier;
 
-use crate::sql::proxy::{Fate, Proxy};
+use crate::cutting_proxy::{Cut, Proxy};
 use crate::sql::server::{Server, TestDb, key, record, written};
+use crate::support::wait_until;
 
 on! {
     each [
@@ -29,8 +30,7 @@ on! {
         a_call_without_a_connection_is_a_transient_error
         a_store_can_be_built_without_a_runtime
     ]
-    postgres [
-        a_write_is_not_lost_in_a_transaction_that_a_handler_gave_up
+    networked [
         many_calls_reuse_the_pools_connections
         a_write_with_a_lost_answer_is_found_by_its_token
         a_write_cut_off_before_the_server_is_absent
@@ -39,6 +39,9 @@ on! {
         a_call_dropped_at_a_lock_returns_its_connection
         a_deadlock_is_a_transient_error
         a_broken_idle_connection_is_replaced_before_use
+    ]
+    postgres [
+        a_write_is_not_lost_in_a_transaction_that_a_handler_gave_up
     ]
     sqlite [
         a_write_is_not_lost_in_a_transaction_that_a_handler_gave_up
@@ -46,23 +49,11 @@ on! {
     ]
     mariadb [
         a_rollback_on_release_ends_a_transaction_that_a_handler_gave_up
-        many_calls_reuse_the_pools_connections
-        a_write_with_a_lost_answer_is_found_by_its_token
-        a_write_cut_off_before_the_server_is_absent
-        a_silent_connection_times_out_and_is_replaced
-        a_store_works_once_its_server_starts
-        a_call_dropped_at_a_lock_returns_its_connection
-        a_deadlock_is_a_transient_error
-        a_broken_idle_connection_is_replaced_before_use
         a_connection_that_hangs_on_return_is_replaced
     ]
 }
 
 const LONG: Duration = Duration::from_secs(60);
-
-fn on<DB: Server>(db: &TestDb<DB>, pool: Pool<DB>) -> Sql<DB> {
-    Sql::builder(pool).table(&db.table).build().unwrap()
-}
 
 /// Reads until the store answers.
 async fn found<DB: Server>(store: &Sql<DB>) -> Option<Stored> {
@@ -95,7 +86,7 @@ async fn a_rollback_on_release_ends_a_transaction_that_a_handler_gave_up(db: Tes
 }
 
 async fn write_after_transactions_that_were_given_up<DB: Server>(db: &TestDb<DB>, pool: Pool<DB>) {
-    let (store, other) = (on(db, pool.clone()), db.store());
+    let (store, other) = (db.store_on(pool.clone()), db.store());
     for most in 1..10 {
         // The only connection is open, and back in the pool.
         drop(pool.acquire().await.unwrap());
@@ -119,7 +110,7 @@ async fn write_after_transactions_that_were_given_up<DB: Server>(db: &TestDb<DB>
 }
 
 async fn ten_handlers_run_at_once_on_two_connections<DB: Server>(db: TestDb<DB>) {
-    let store: Store = Arc::new(on(&db, db.pool(2))).into();
+    let store: Store = Arc::new(db.store_on(db.pool(2))).into();
     let all = Arc::new(Barrier::new(10));
     let runs = (0..10).map(|at| {
         let all = all.clone();
@@ -132,7 +123,7 @@ async fn ten_handlers_run_at_once_on_two_connections<DB: Server>(db: TestDb<DB>)
 
 async fn a_dropped_call_returns_its_connection<DB: Server>(db: TestDb<DB>) {
     let pool = db.pool(2);
-    let store = on(&db, pool.clone());
+    let store = db.store_on(pool.clone());
     let _ = written(store.swap(&key(), None, &record(1)).await.unwrap());
     for at in 0..100 {
         let (key, record) = (("orders", format!("po-{at}")).into_key().unwrap(), record(1));
@@ -156,21 +147,17 @@ async fn a_dropped_call_returns_its_connection<DB: Server>(db: TestDb<DB>) {
         let mut run = Box::pin(lock(name.clone(), &store).run(async { Ok(()) }));
         let _ = poll_fn(|context| Poll::Ready(run.as_mut().poll(context).is_ready())).await;
         drop(run);
-        let ended = async {
-            while !matches!(
-                lock(name.clone(), &store).run(async { Ok(()) }).await,
-                Err(RunError::Skipped(Skip::Duplicate { .. }))
-            ) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+        let is_duplicate = async || {
+            let again = lock(name.clone(), &store).run(async { Ok(()) }).await;
+            matches!(again, Err(RunError::Skipped(Skip::Duplicate { .. })))
         };
-        tokio::time::timeout(LONG, ended).await.expect("the run goes on without its caller");
+        wait_until("the run ends without its caller", 5, is_duplicate).await;
     }
 }
 
 async fn store_calls_do_not_starve_the_handlers<DB: Server>(db: TestDb<DB>) {
     let pool = db.pool(1);
-    let store = on(&db, pool.clone());
+    let store = db.store_on(pool.clone());
     let (reads, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     // A reader always waits for the only connection.
     let readers = join_all((0..8).map(|_| async {
@@ -193,7 +180,7 @@ async fn store_calls_do_not_starve_the_handlers<DB: Server>(db: TestDb<DB>) {
 
 async fn a_dropped_waiter_does_not_block_the_pool<DB: Server>(db: TestDb<DB>) {
     let pool = db.pool(1);
-    let store = on(&db, pool.clone());
+    let store = db.store_on(pool.clone());
     assert!(store.read(&key()).await.unwrap().is_none());
     for stay in [0, 1, 4] {
         let key = key();
@@ -236,44 +223,32 @@ async fn a_store_can_be_built_without_a_runtime<DB: Server>(db: TestDb<DB>) {
     assert!(store.read(&key()).await.unwrap().is_none());
 }
 
-/// The same database through a proxy.
-async fn behind<DB: Server>(db: &TestDb<DB>) -> (Proxy, TestDb<DB>) {
-    let proxy = Proxy::start(db.server()).await;
-    let through = db.at(proxy.port);
-    (proxy, through)
-}
-
 async fn many_calls_reuse_the_pools_connections<DB: Server>(db: TestDb<DB>) {
-    let (proxy, through) = behind(&db).await;
+    let (proxy, through) = Proxy::before(&db).await;
     // Like sqlx's default pool, it tests a connection before each use.
     let pool = through.pool(5);
     let (store, filter, page) =
-        (on(&through, pool.clone()), store::Filter::default(), store::Page::default());
+        (through.store_on(pool.clone()), store::Filter::default(), store::Page::default());
     for _ in 0..20 {
         // Lists are not batched, so each takes a connection.
         let lists = join_all((0..64).map(|_| store.list(&filter, &page))).await;
         assert!(lists.into_iter().all(|list| list.unwrap().found.is_empty()));
     }
     // The pool must finish opening a connection that a call no longer needs, or it would never grow under load.
-    let opened = async {
-        while pool.size() < 5 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(LONG, opened).await.expect("the pool is full");
+    wait_until("the pool is full", 5, async || pool.size() >= 5).await;
     // Under load, a few connections may be lost with the calls that opened them.
     assert!(proxy.connections() < 64, "{} were opened", proxy.connections());
 }
 
 async fn a_write_with_a_lost_answer_is_found_by_its_token<DB: Server>(db: TestDb<DB>) {
-    let (proxy, through) = behind(&db).await;
+    let (proxy, through) = Proxy::before(&db).await;
     assert_eq!(proxy.connections(), 0);
     let store = through.store();
     let mut seen = None;
     for token in 1..=3 {
-        proxy.next(Fate::CutAfter, Id::from_bits(token).to_string());
+        proxy.cut_next(Cut::After, Id::from_bits(token).to_string());
         let error = store.swap(&key(), seen.as_ref(), &record(token)).await.unwrap_err();
-        assert!(proxy.met() && error.is_transient() && error.may_have_written(), "{error:?}");
+        assert!(proxy.was_cut() && error.is_transient() && error.may_have_written(), "{error:?}");
         let stored = store.read(&key()).await.unwrap().unwrap();
         assert_eq!(stored.record.token, Id::from_bits(token));
         seen = Some(stored.version);
@@ -281,51 +256,51 @@ async fn a_write_with_a_lost_answer_is_found_by_its_token<DB: Server>(db: TestDb
 }
 
 async fn a_write_cut_off_before_the_server_is_absent<DB: Server>(db: TestDb<DB>) {
-    let (proxy, through) = behind(&db).await;
+    let (proxy, through) = Proxy::before(&db).await;
     let store = through.store();
     assert!(store.read(&key()).await.unwrap().is_none());
-    proxy.next(Fate::CutBefore, Id::from_bits(1).to_string());
+    proxy.cut_next(Cut::Before, Id::from_bits(1).to_string());
     let error = store.swap(&key(), None, &record(1)).await.unwrap_err();
     // The store can't see whether the write arrived.
-    assert!(proxy.met() && error.is_transient() && error.may_have_written(), "{error:?}");
+    assert!(proxy.was_cut() && error.is_transient() && error.may_have_written(), "{error:?}");
     assert!(store.read(&key()).await.unwrap().is_none());
-    proxy.next(Fate::CutBefore, "po-1");
+    proxy.cut_next(Cut::Before, "po-1");
     let error = store.read(&key()).await.unwrap_err();
-    assert!(proxy.met() && nothing_written(&error), "{error:?}");
+    assert!(proxy.was_cut() && nothing_written(&error), "{error:?}");
     let _ = written(store.swap(&key(), None, &record(1)).await.unwrap());
 }
 
 async fn a_silent_connection_times_out_and_is_replaced<DB: Server>(db: TestDb<DB>) {
-    let (proxy, through) = behind(&db).await;
+    let (proxy, through) = Proxy::before(&db).await;
     let builder = Sql::builder(through.pool(1)).table(&db.table);
     let store = builder.request_timeout(Duration::from_secs(2)).build().unwrap();
     assert!(found(&store).await.is_none());
-    proxy.next(Fate::Hold, Id::from_bits(1).to_string());
+    proxy.cut_next(Cut::Hold, Id::from_bits(1).to_string());
     let error = store.swap(&key(), None, &record(1)).await.unwrap_err();
-    assert!(proxy.met() && error.is_transient() && error.may_have_written(), "{error:?}");
+    assert!(proxy.was_cut() && error.is_transient() && error.may_have_written(), "{error:?}");
     // The pool's only connection was replaced.
     assert!(found(&store).await.is_none());
-    proxy.next(Fate::Hold, "po-1");
+    proxy.cut_next(Cut::Hold, "po-1");
     let error = store.read(&key()).await.unwrap_err();
-    assert!(proxy.met() && nothing_written(&error), "{error:?}");
+    assert!(proxy.was_cut() && nothing_written(&error), "{error:?}");
     assert!(found(&store).await.is_none());
 }
 
 async fn a_connection_that_hangs_on_return_is_replaced(db: TestDb<MySql>) {
     // The driver's ping before a connection returns to the pool.
     const PING: [u8; 5] = [1, 0, 0, 0, 14];
-    let (proxy, through) = behind(&db).await;
+    let (proxy, through) = Proxy::before(&db).await;
     let limit = Duration::from_millis(500);
     let builder = Sql::builder(through.pool(1)).table(&db.table);
     let store = builder.acquire_timeout(limit).request_timeout(limit).build().unwrap();
-    proxy.next(Fate::Hold, PING);
+    proxy.cut_next(Cut::Hold, PING);
     let read = async {
         while let Err(error) = store.read(&key()).await {
             assert!(nothing_written(&error), "{error:?}");
         }
     };
     tokio::time::timeout(LONG / 4, read).await.expect("the pool's only connection comes free again");
-    assert!(proxy.met() && proxy.connections() > 1);
+    assert!(proxy.was_cut() && proxy.connections() > 1);
 }
 
 async fn a_store_works_once_its_server_starts<DB: Server>(db: TestDb<DB>) {
@@ -339,18 +314,16 @@ async fn a_store_works_once_its_server_starts<DB: Server>(db: TestDb<DB>) {
     ] {
         assert!(nothing_written(&error), "nothing was sent: {error:?}");
     }
-    let _proxy = Proxy::on(TcpListener::bind(("127.0.0.1", port)).await.unwrap(), db.server());
+    let _proxy = Proxy::on(TcpListener::bind(("127.0.0.1", port)).await.unwrap(), db.server().to_string());
     assert!(found(&store).await.is_none());
 }
 
 async fn a_call_dropped_at_a_lock_returns_its_connection<DB: Server>(db: TestDb<DB>) {
     let seen = written(db.store().swap(&key(), None, &record(1)).await.unwrap());
-    let others = db.pool(1);
-    let mut transaction = others.begin().await.unwrap();
-    DB::run(&mut transaction, &super::block_updates(&db)).await.unwrap();
+    let transaction = super::block_updates(&db).await;
 
     let pool = db.pool(1);
-    let store = on(&db, pool.clone());
+    let store = db.store_on(pool.clone());
     assert!(found(&store).await.is_some());
     for _ in 0..3 {
         let (key, next) = (key(), record(2));
@@ -397,7 +370,7 @@ async fn a_deadlock_is_a_transient_error<DB: Server>(db: TestDb<DB>) {
 }
 
 async fn a_broken_idle_connection_is_replaced_before_use<DB: Server>(db: TestDb<DB>) {
-    let (proxy, through) = behind(&db).await;
+    let (proxy, through) = Proxy::before(&db).await;
     let store = store::connect(&format!("{}&connections=1", through.url)).unwrap();
     assert!(store.read(&key()).await.unwrap().is_none());
     assert_eq!(proxy.connections(), 1);
@@ -409,8 +382,7 @@ async fn a_broken_idle_connection_is_replaced_before_use<DB: Server>(db: TestDb<
 }
 
 async fn a_locked_file_is_a_transient_error(db: TestDb<Sqlite>) {
-    let pool = db.pool_with(1, &["PRAGMA busy_timeout = 50"]);
-    let store = on(&db, pool);
+    let store = db.store_on(db.pool_with(1, &["PRAGMA busy_timeout = 50"]));
     let seen = written(store.swap(&key(), None, &record(1)).await.unwrap());
     let others = db.pool(1);
     let writing = others.begin_with("BEGIN IMMEDIATE").await.unwrap();

@@ -15,6 +15,7 @@ use sqlx::{MySql, Postgres, Sqlite};
 use crate::sql::private::Private;
 use crate::sql::report;
 use crate::sql::server::{Server, TestDb, key, record, written};
+use crate::support::{assert_duplicate, wait_until};
 
 /// Set in a child process: the URL of its database.
 const CHILD: &str = "PUSHONCE_TEST_SQL_CHILD";
@@ -34,12 +35,7 @@ async fn a_success_survives_a_mariadb_crash() {
 async fn a_success_survives_a_server_crash<DB: Server>(server: Private) {
     let db = TestDb::<DB>::of(&server.url(), "pushonce");
     let store = store::connect(&db.url).unwrap();
-    let table = db.store();
-    // The server may listen before it is ready.
-    while let Err(error) = table.create_table().await {
-        assert!(error.is_transient(), "{error:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    super::create_table_when_ready(&db.store()).await;
     let held = written(store.swap(&key(), None, &record(1)).await.unwrap());
     let server = Arc::new(Mutex::new(server));
     for round in 0..3 {
@@ -96,8 +92,7 @@ async fn a_success_survives_sigkill() {
         // A new store on the same file must see all successes.
         let store = store::connect(&db.url).unwrap();
         for (round, at) in (0..=round).flat_map(|round| (0..KEYS).map(move |at| (round, at))) {
-            let ran = lock(name(round.to_string(), at), &store).run(async { Ok(()) }).await;
-            assert!(matches!(ran, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{round}-{at}: {ran:?}");
+            assert_duplicate(&store, &name(round.to_string(), at).into_key().unwrap()).await;
         }
     }
     report::test("sqlite", NAME);
@@ -148,8 +143,7 @@ async fn killed_writers_do_not_damage_the_file() {
     assert!(done.len() > 9, "only {} were done before the kills", done.len());
     let store = store::connect(&db.url).unwrap();
     for name in &done {
-        let ran = lock(("orders", name), &store).run(async { Ok(()) }).await;
-        assert!(matches!(ran, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{name}: {ran:?}");
+        assert_duplicate(&store, &("orders", name).into_key().unwrap()).await;
     }
     let sound = sqlx::query_scalar::<_, String>("PRAGMA integrity_check").fetch_one(&db.pool(1)).await;
     assert_eq!(sound.unwrap(), "ok");
@@ -183,11 +177,7 @@ async fn a_key_runs_again_after_its_holders_lease_expires() {
     let claimed = pushonce::store::Record { lease: Duration::from_millis(100), ..record(1) };
     let held = ("orders", "po-1").into_key().unwrap();
     let _ = written(store.swap(&held, None, &claimed).await.unwrap());
-    let ran = async {
-        while lock(&held, &store).run(async { Ok(()) }).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), ran).await.expect("the lease expires");
+    wait_until("the lease expires", 20, async || lock(&held, &store).run(async { Ok(()) }).await.is_ok())
+        .await;
     report::test("sqlite", "sql::crashes::a_key_runs_again_after_its_holders_lease_expires");
 }

@@ -5,24 +5,24 @@ use std::time::Duration;
 use pushonce::IntoKey as _;
 use pushonce::store;
 use pushonce::store::Backend as _;
-use pushonce_sql::Sql;
 use sqlx::{MySql, Postgres, Sqlite};
 
 use crate::sql::private::Private;
-use crate::sql::refusal;
 use crate::sql::server::{Server, TestDb, fresh, key, record, written};
+use crate::sql::{assert_refused, refusal};
 
 on! {
-    each []
-    postgres [
+    networked [
         a_lock_timeout_wrote_nothing
         a_read_only_session_wrote_nothing
         a_killed_session_may_have_written
         a_missing_database_or_role_is_refused
+        errors_never_show_a_password
+    ]
+    postgres [
         a_database_without_utf8_is_refused
         sql_ascii_holds_any_key
         the_check_refuses_asynchronous_commits
-        errors_never_show_a_password
     ]
     sqlite [
         a_read_only_database_is_refused
@@ -30,11 +30,6 @@ on! {
         the_check_refuses_unsynchronized_writes
     ]
     mariadb [
-        a_lock_timeout_wrote_nothing
-        a_read_only_session_wrote_nothing
-        a_killed_session_may_have_written
-        a_missing_database_or_role_is_refused
-        errors_never_show_a_password
         the_check_refuses_a_server_that_does_not_flush
         the_check_refuses_a_session_without_autocommit
         an_expired_password_or_a_locked_account_is_refused
@@ -44,11 +39,9 @@ on! {
 /// The settings of the session make it fail while another transaction holds the row.
 async fn a_lock_timeout_wrote_nothing<DB: Server>(db: TestDb<DB>) {
     let seen = written(db.store().swap(&key(), None, &record(1)).await.unwrap());
-    let others = db.pool(1);
-    let mut transaction = others.begin().await.unwrap();
-    DB::run(&mut transaction, &super::block_updates(&db)).await.unwrap();
+    let transaction = super::block_updates(&db).await;
     for first in DB::IMPATIENT {
-        let store = Sql::builder(db.pool_with(1, first)).table(&db.table).build().unwrap();
+        let store = db.store_on(db.pool_with(1, first));
         let error = store.swap(&key(), Some(&seen), &record(2)).await.unwrap_err();
         assert!(error.is_transient() && !error.may_have_written(), "{first:?}: {error:?}");
     }
@@ -59,7 +52,7 @@ async fn a_lock_timeout_wrote_nothing<DB: Server>(db: TestDb<DB>) {
 // As after a failover.
 async fn a_read_only_session_wrote_nothing<DB: Server>(db: TestDb<DB>) {
     let seen = written(db.store().swap(&key(), None, &record(1)).await.unwrap());
-    let store = Sql::builder(db.pool_with(1, DB::READ_ONLY)).table(&db.table).build().unwrap();
+    let store = db.store_on(db.pool_with(1, DB::READ_ONLY));
     let error = store.swap(&key(), Some(&seen), &record(2)).await.unwrap_err();
     assert!(error.is_transient() && !error.may_have_written(), "{error:?}");
     assert_eq!(db.store().read(&key()).await.unwrap().unwrap().version, seen);
@@ -68,9 +61,7 @@ async fn a_read_only_session_wrote_nothing<DB: Server>(db: TestDb<DB>) {
 // The session may have ended after its commit.
 async fn a_killed_session_may_have_written<DB: Server>(db: TestDb<DB>) {
     let seen = written(db.store().swap(&key(), None, &record(1)).await.unwrap());
-    let others = db.pool(1);
-    let mut transaction = others.begin().await.unwrap();
-    DB::run(&mut transaction, &super::block_updates(&db)).await.unwrap();
+    let transaction = super::block_updates(&db).await;
     let store = db.store();
     assert!(store.read(&key()).await.unwrap().is_some());
     let (key, next) = (key(), record(2));
@@ -90,8 +81,7 @@ async fn a_missing_database_or_role_is_refused<DB: Server>(db: TestDb<DB>) {
     let bare = db.url.split('?').next().unwrap();
     let (server, _) = bare.rsplit_once('/').unwrap();
     let nowhere = store::connect(&format!("{server}/nowhere_{}", db.table)).unwrap();
-    let text = refusal(&nowhere.check().await.unwrap_err());
-    assert!(text.contains("check the name of the database"), "{text}");
+    assert_refused(&nowhere.check().await.unwrap_err(), "check the name of the database");
     let user = fresh("u");
     let unknown_user = format!("{}://{user}:pa55w0rd@{}/x", bare.split(':').next().unwrap(), db.server());
     let unknown_user = store::connect(&unknown_user).unwrap();
@@ -127,12 +117,10 @@ async fn a_database_without_utf8_is_refused(db: TestDb<Postgres>) {
     let elsewhere =
         TestDb::<Postgres>::of(&format!("{}/{latin}", bare.rsplit_once('/').unwrap().0), "pushonce");
     let store = elsewhere.store();
-    let text = refusal(&store.check().await.unwrap_err());
-    assert!(text.contains("server_encoding is LATIN1"), "{text}");
+    assert_refused(&store.check().await.unwrap_err(), "server_encoding is LATIN1");
     store.create_table().await.unwrap();
     let euro = ("orders", "\u{20ac}").into_key().unwrap();
-    let text = refusal(&store.swap(&euro, None, &record(1)).await.unwrap_err());
-    assert!(text.contains("must have the encoding UTF8"), "{text}");
+    assert_refused(&store.swap(&euro, None, &record(1)).await.unwrap_err(), "must have the encoding UTF8");
     drop((store, elsewhere));
     db.run(&format!("DROP DATABASE {latin} WITH (FORCE)")).await;
 }
@@ -149,32 +137,27 @@ async fn sql_ascii_holds_any_key(db: TestDb<Postgres>) {
 }
 
 async fn the_check_refuses_asynchronous_commits(db: TestDb<Postgres>) {
-    let pool = db.pool_with(1, &["SET synchronous_commit = off"]);
-    let text = refusal(&Sql::builder(pool).table(&db.table).build().unwrap().check().await.unwrap_err());
-    assert!(text.contains("may lose acknowledged writes: synchronous_commit is off"), "{text}");
+    let error = db.store_on(db.pool_with(1, &["SET synchronous_commit = off"])).check().await.unwrap_err();
+    assert_refused(&error, "may lose acknowledged writes: synchronous_commit is off");
 }
 
 async fn the_check_refuses_unsynchronized_writes(db: TestDb<Sqlite>) {
     const LESS: &[&str] = &["PRAGMA synchronous = NORMAL"];
     const FULL: &[&str] = &["PRAGMA synchronous = FULL"];
     for (first, says) in [(LESS, true), (FULL, false)] {
-        let pool = db.pool_with(1, first);
-        let checked = Sql::builder(pool).table(&db.table).build().unwrap().check().await;
+        let checked = db.store_on(db.pool_with(1, first)).check().await;
         assert_eq!(checked.is_err(), says, "{checked:?}");
         if let Err(error) = checked {
-            let text = refusal(&error);
-            assert!(text.contains("synchronous is below FULL"), "{text}");
+            assert_refused(&error, "synchronous is below FULL");
         }
     }
 }
 
 async fn a_read_only_database_is_refused(db: TestDb<Sqlite>) {
-    let pool = db.pool_with(1, &["PRAGMA query_only = 1"]);
-    let store = Sql::builder(pool).table(&db.table).build().unwrap();
+    let store = db.store_on(db.pool_with(1, &["PRAGMA query_only = 1"]));
     assert!(store.read(&key()).await.unwrap().is_none());
     for error in [store.swap(&key(), None, &record(1)).await.unwrap_err(), store.check().await.unwrap_err()] {
-        let text = refusal(&error);
-        assert!(text.contains("the file and its folder are writable"), "{text}");
+        assert_refused(&error, "the file and its folder are writable");
     }
 }
 
@@ -185,8 +168,8 @@ async fn a_file_that_is_not_a_database_is_refused(_: TestDb<Sqlite>) {
         "This is a letter, not a database. It is long enough that SQLite looks at its header.",
     )
     .unwrap();
-    let text = refusal(&store::connect(&db.url).unwrap().check().await.unwrap_err());
-    assert!(text.contains("the file and its folder are writable"), "{text}");
+    let error = store::connect(&db.url).unwrap().check().await.unwrap_err();
+    assert_refused(&error, "the file and its folder are writable");
 }
 
 async fn the_check_refuses_a_server_that_does_not_flush(_: TestDb<MySql>) {
@@ -194,22 +177,15 @@ async fn the_check_refuses_a_server_that_does_not_flush(_: TestDb<MySql>) {
     let server = Private::mariadb();
     let db = TestDb::<MySql>::of(&server.url(), "pushonce");
     let store = db.store();
-    while let Err(error) = store.create_table().await {
-        assert!(error.is_transient(), "{error:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    super::create_table_when_ready(&store).await;
     store.check().await.unwrap();
     db.run("SET GLOBAL innodb_flush_log_at_trx_commit = 2").await;
-    let text = refusal(&store.check().await.unwrap_err());
-    assert!(text.contains("innodb_flush_log_at_trx_commit is not 1"), "{text}");
+    assert_refused(&store.check().await.unwrap_err(), "innodb_flush_log_at_trx_commit is not 1");
     db.run("SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL sync_binlog = 0").await;
-    let text = refusal(&store.check().await.unwrap_err());
-    assert!(text.contains("sync_binlog is not 1"), "{text}");
+    assert_refused(&store.check().await.unwrap_err(), "sync_binlog is not 1");
 }
 
 async fn the_check_refuses_a_session_without_autocommit(db: TestDb<MySql>) {
-    let pool = db.pool_with(1, &["SET autocommit = 0"]);
-    let store = Sql::builder(pool).table(&db.table).build().unwrap();
-    let text = refusal(&store.check().await.unwrap_err());
-    assert!(text.contains("autocommit is off"), "{text}");
+    let store = db.store_on(db.pool_with(1, &["SET autocommit = 0"]));
+    assert_refused(&store.check().await.unwrap_err(), "autocommit is off");
 }

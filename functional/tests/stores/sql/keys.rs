@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 
+use pushonce::Key;
 use pushonce::store::Backend as _;
-use pushonce::store::Page;
-use pushonce::{IntoKey as _, Key};
+use pushonce::store::Filter;
 
 use crate::sql::server::{Server, TestDb, record, written};
+use crate::support::{assert_round_trips, key, list_keys};
 
 on! {
     each [
@@ -60,18 +61,12 @@ fn texts() -> Vec<String> {
 }
 
 fn keys() -> Vec<Key> {
-    texts().iter().map(|text| ("orders", text).into_key().unwrap()).collect()
+    texts().iter().map(key).collect()
 }
 
 async fn every_key_round_trips_and_distinct_keys_stay_distinct<DB: Server>(db: TestDb<DB>) {
     let (store, keys) = (db.store(), keys());
-    for (token, key) in (1..).zip(&keys) {
-        let _ = written(store.swap(key, None, &record(token)).await.unwrap());
-    }
-    for (token, key) in (1..).zip(&keys) {
-        let read = store.read(key).await.unwrap().unwrap().record;
-        assert_eq!(read, record(token), "{:?}", key.stored_name(255));
-    }
+    assert_round_trips(&store, &keys, record).await;
     assert_eq!(keys.iter().map(|key| key.stored_name(255)).collect::<HashSet<_>>().len(), keys.len());
 }
 
@@ -86,16 +81,5 @@ async fn a_list_has_every_key_in_byte_order<DB: Server>(db: TestDb<DB>) {
         .iter()
         .map(|key| if key.to_string().len() > 131_072 { key.stored_name(1500) } else { key.to_string() })
         .collect();
-    let mut found = Vec::new();
-    let mut page = Page { after: None, limit: 7 };
-    loop {
-        let listing = store.list(&Default::default(), &page).await.unwrap();
-        assert!(listing.found.len() <= 7);
-        found.extend(listing.found.into_iter().map(|found| found.key));
-        page.after = listing.next;
-        if page.after.is_none() {
-            break;
-        }
-    }
-    assert_eq!(found, expected);
+    assert_eq!(list_keys(&store, &Filter::default(), 7).await, expected);
 }

@@ -2,24 +2,32 @@
 //!
 //! `PUSHONCE_TEST_POSTGRES` and `PUSHONCE_TEST_MYSQL` name two servers by URL; SQLite needs none.
 
+use std::time::Duration;
+
 use functional::{private_sql as private, report, sql as server};
+use pushonce_sql::Sql;
+use server::{Server, TestDb};
+use sqlx::Transaction;
 
 /// Makes one test per function and server. Each function gets a database with an empty table.
+///
+/// `each` means all three databases, and `networked` means PostgreSQL and MariaDB.
 macro_rules! on {
     (
-        each [$($each:ident)*]
+        $(each [$($each:ident)*])?
+        $(networked [$($networked:ident)*])?
         $(postgres [$($postgres:ident)*])?
         $(sqlite [$($sqlite:ident)*])?
         $(mariadb [$($mariadb:ident)*])?
     ) => {
         mod postgres {
-            on!(@tests sqlx::Postgres, $($each)* $($($postgres)*)?);
+            on!(@tests sqlx::Postgres, $($($each)*)? $($($networked)*)? $($($postgres)*)?);
         }
         mod sqlite {
-            on!(@tests sqlx::Sqlite, $($each)* $($($sqlite)*)?);
+            on!(@tests sqlx::Sqlite, $($($each)*)? $($($sqlite)*)?);
         }
         mod mariadb {
-            on!(@tests sqlx::MySql, $($each)* $($($mariadb)*)?);
+            on!(@tests sqlx::MySql, $($($each)*)? $($($networked)*)? $($($mariadb)*)?);
         }
     };
     (@tests $database:ty, $($name:ident)*) => {
@@ -39,7 +47,6 @@ mod crashes;
 mod faults;
 mod keys;
 mod pooler;
-mod proxy;
 mod purge;
 mod races;
 mod recovery;
@@ -55,9 +62,32 @@ fn refusal(error: &pushonce::store::StoreError) -> String {
     error.to_string()
 }
 
-/// A statement that makes an update of the store wait for its transaction. A row lock doesn't.
-fn block_updates<DB: server::Server>(db: &server::TestDb<DB>) -> String {
+/// Checks that a retry can't fix the error, and that the error names this cause or remedy.
+#[track_caller]
+fn assert_refused(error: &pushonce::store::StoreError, expected: &str) {
+    let text = refusal(error);
+    assert!(text.contains(expected), "{text}");
+}
+
+/// Begins a transaction that makes an update of the store wait. A row lock doesn't.
+async fn block_updates<DB: Server>(db: &TestDb<DB>) -> Transaction<'static, DB> {
     // Locks the gap at the end of the index.
     let gap = "SELECT 1 FROM {table} FORCE INDEX (expires_at) WHERE expires_at > '9000-01-01' FOR UPDATE";
-    if DB::SHORT == "mariadb" { gap } else { DB::HOLD }.replace("{table}", &db.table)
+    let statement = if DB::SHORT == "mariadb" { gap } else { DB::HOLD }.replace("{table}", &db.table);
+    let mut transaction = db.pool(1).begin().await.unwrap();
+    DB::run(&mut transaction, &statement).await.unwrap();
+    transaction
+}
+
+/// Makes every record expire.
+async fn expire<DB: Server>(db: &TestDb<DB>) {
+    db.run(&format!("UPDATE {{table}} SET expires_at = {}", DB::from_now(-1))).await;
+}
+
+/// Retries transient errors, because a new server may listen before it is ready.
+async fn create_table_when_ready<DB: Server>(store: &Sql<DB>) {
+    while let Err(error) = store.create_table().await {
+        assert!(error.is_transient(), "{error:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }

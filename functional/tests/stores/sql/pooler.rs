@@ -8,11 +8,10 @@ use pushonce_sql::Pooler;
 use pushonce_sql::Sql;
 use sqlx::Postgres;
 
-use crate::sql::proxy::Proxy;
+use crate::cutting_proxy::Proxy;
 use crate::sql::server::{Server as _, TestDb, fresh, key, pgbouncer_url, record, written};
 
 on! {
-    each []
     postgres [
         a_direct_connection_keeps_its_prepared_statements
         pgbouncer_needs_no_flag_and_its_sessions_stay_unchanged
@@ -35,8 +34,8 @@ fn kinds(sent: &[Vec<u8>]) -> Vec<char> {
 }
 
 async fn each_call_is_one_message_and_leaves_nothing_behind(db: TestDb<Postgres>) {
-    let proxy = Proxy::start(db.server()).await;
-    let pool = db.at(proxy.port).pool(1);
+    let (proxy, through) = Proxy::before(&db).await;
+    let pool = through.pool(1);
     let store = Sql::builder(pool.clone()).table(&db.table).pooler(Pooler::Transaction).build().unwrap();
     assert!(store.read(&key()).await.unwrap().is_none());
     drop(pool.acquire().await.unwrap());
@@ -97,7 +96,7 @@ async fn special_characters_in_keys_are_escaped(db: TestDb<Postgres>) {
 
 async fn a_direct_connection_keeps_its_prepared_statements(db: TestDb<Postgres>) {
     let pool = db.pool_with(1, Postgres::EAST);
-    Sql::builder(pool.clone()).table(&db.table).build().unwrap().read(&key()).await.unwrap();
+    db.store_on(pool.clone()).read(&key()).await.unwrap();
     let prepared = "SELECT FROM pg_prepared_statements WHERE current_setting('TimeZone') <> 'UTC'";
     assert_eq!(sqlx::raw_sql(prepared).fetch_all(&pool).await.unwrap().len(), 1);
 }
@@ -118,9 +117,7 @@ async fn pgbouncer_needs_no_flag_and_its_sessions_stay_unchanged(admin: TestDb<P
          AND current_setting('transaction_isolation') = 'read committed')",
     )
     .await;
-    for store in
-        [Sql::from_url(&pooled.url).unwrap(), Sql::builder(pool.clone()).table(&db.table).build().unwrap()]
-    {
+    for store in [Sql::from_url(&pooled.url).unwrap(), db.store_on(pool.clone())] {
         store.check().await.unwrap();
         let seen = written(store.swap(&key(), None, &record(1)).await.unwrap());
         let _ = written(store.swap(&key(), Some(&seen), &record(2)).await.unwrap());
@@ -145,6 +142,6 @@ async fn pgbouncer_needs_no_flag_and_its_sessions_stay_unchanged(admin: TestDb<P
 #[tokio::test]
 async fn a_login_that_pgbouncer_rejects_is_permanent() {
     let url = format!("postgres://unknown:wrong@{}", pgbouncer_url().split_once('@').unwrap().1);
-    let text = super::refusal(&pushonce::store::connect(&url).unwrap().check().await.unwrap_err());
-    assert!(text.contains("check the user, the password"), "{text}");
+    let error = pushonce::store::connect(&url).unwrap().check().await.unwrap_err();
+    super::assert_refused(&error, "check the user, the password");
 }

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, poll_fn};
 use pushonce::IntoKey as _;
-use pushonce::store::Backend as _;
+use pushonce::store::Backend;
 use pushonce::store::record::State;
 use pushonce::store::{Filter, Page, Standing, StoreError, Swap};
 use pushonce_core::store::{Commits as _, Completes as _};
 use pushonce_sql::Sql;
 
+use crate::sql::expire;
 use crate::sql::server::{Server, TestDb, key, record, written};
+use crate::support::wait_until;
 
 on! {
     each [
@@ -41,8 +43,8 @@ async fn fill<DB: Server>(db: &TestDb<DB>, count: usize) {
     }
 }
 
-async fn expire<DB: Server>(db: &TestDb<DB>) {
-    db.run(&format!("UPDATE {{table}} SET expires_at = {}", DB::from_now(-1))).await;
+async fn count(store: &dyn Backend) -> usize {
+    store.list(&Filter::default(), &Page::default()).await.unwrap().found.len()
 }
 
 async fn a_purge_keeps_a_key_with_a_new_claim<DB: Server>(db: TestDb<DB>) {
@@ -134,10 +136,9 @@ async fn a_short_lived_instance_purges_with_its_first_write<DB: Server>(db: Test
     let store =
         Sql::builder(db.pool(2)).table(&db.table).purge_every(Duration::from_secs(3600)).build().unwrap();
     let store = pushonce::Store::new(store);
-    let count = async || store.list(&Filter::default(), &Page::default()).await.unwrap().found.len();
-    assert_eq!(count().await, 3);
+    assert_eq!(count(&*store).await, 3);
     pushonce::lock(key(), &store).run(async { Ok(()) }).await.unwrap();
-    let purged = async { while count().await != 1 {} };
+    let purged = async { while count(&*store).await != 1 {} };
     tokio::time::timeout(LONG, purged).await.expect("only the new record is left");
 }
 
@@ -145,20 +146,14 @@ async fn the_background_purge_ends_with_its_store<DB: Server>(db: TestDb<DB>) {
     fill(&db, 3).await;
     expire(&db).await;
     let (pool, reader) = (db.pool(2), db.store());
-    let looked = || async { reader.list(&Filter::default(), &Page::default()).await.unwrap().found.len() };
-    assert_eq!(looked().await, 3);
+    assert_eq!(count(&reader).await, 3);
     drop(pool.acquire().await.unwrap());
     let before = settled().await;
 
     let builder = Sql::builder(pool.clone()).table(&db.table).purge_every(Duration::from_secs(1));
     let store = builder.build().unwrap();
     assert!(store.read(&key()).await.unwrap().is_none());
-    let gone = async {
-        while looked().await > 0 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(LONG, gone).await.expect("the records are purged");
+    wait_until("the records are purged", 20, async || count(&reader).await == 0).await;
     drop(store);
     let ended = async { while settled().await > before {} };
     tokio::time::timeout(LONG, ended).await.expect("the purge task ends with its store");
@@ -228,12 +223,7 @@ async fn one_round_clears_any_backlog(db: TestDb<sqlx::Postgres>) {
     wait_until_left(&db, 1).await;
 }
 
-async fn wait_until_left<DB: Server>(db: &TestDb<DB>, count: usize) {
+async fn wait_until_left<DB: Server>(db: &TestDb<DB>, left: usize) {
     let reader = db.store();
-    let purged = async {
-        while reader.list(&Filter::default(), &Page::default()).await.unwrap().found.len() != count {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(LONG, purged).await.expect("the expired records are purged");
+    wait_until("the expired records are purged", 100, async || count(&reader).await == left).await;
 }

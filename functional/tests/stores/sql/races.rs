@@ -139,10 +139,8 @@ async fn a_key_runs_once_when_serializable<DB: Server>(db: TestDb<DB>) {
 
 /// A run retries conflicts that the database reports, so its caller sees no error.
 async fn a_key_runs_once<DB: Server>(db: &TestDb<DB>, isolation: &'static [&'static str]) {
-    let stores: Vec<Store> = (0..4)
-        .map(|_| db.pool_with(4, isolation))
-        .map(|pool| Store::new(Sql::builder(pool).table(&db.table).build().unwrap()))
-        .collect();
+    let stores: Vec<Store> =
+        (0..4).map(|_| db.pool_with(4, isolation)).map(|pool| Store::new(db.store_on(pool))).collect();
     for round in 0..ROUNDS / 10 {
         let ran = Arc::new(AtomicUsize::new(0));
         let neighbours = neighbours(round);

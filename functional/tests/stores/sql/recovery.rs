@@ -9,27 +9,20 @@ use pushonce::{IntoKey as _, Store};
 use sqlx::Postgres;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::sql::proxy::{Fate, Proxy};
+use crate::cutting_proxy::{Cut, Proxy};
 use crate::sql::server::{Server, TestDb, key, record, with_query, written};
 
 on! {
-    each []
-    postgres [
+    networked [
         silently_dropped_connections_fail_no_call
         the_first_calls_after_a_stall_succeed
         waiting_calls_cause_no_pings
         a_message_after_a_pause_takes_two_round_trips
         a_dead_connection_costs_no_message
         a_read_creates_the_table_after_an_unfinished_check
-        a_read_only_server_gets_few_logins
     ]
-    mariadb [
-        silently_dropped_connections_fail_no_call
-        the_first_calls_after_a_stall_succeed
-        waiting_calls_cause_no_pings
-        a_message_after_a_pause_takes_two_round_trips
-        a_dead_connection_costs_no_message
-        a_read_creates_the_table_after_an_unfinished_check
+    postgres [
+        a_read_only_server_gets_few_logins
     ]
 }
 
@@ -62,8 +55,8 @@ const PAUSE: Duration = Duration::from_millis(1500);
 
 /// A store whose connection is open, with its statements prepared.
 async fn warm<DB: Server>(db: &TestDb<DB>) -> (Proxy, Store) {
-    let proxy = Proxy::start(db.server()).await;
-    let store = store::connect(&with_query(&db.at(proxy.port).url, "connections=1")).unwrap();
+    let (proxy, through) = Proxy::before(db).await;
+    let store = store::connect(&with_query(&through.url, "connections=1")).unwrap();
     pushonce::lock("first", &store).run(async { Ok(()) }).await.unwrap();
     (proxy, store)
 }
@@ -88,20 +81,20 @@ async fn a_message_after_a_pause_takes_two_round_trips<DB: Server>(db: TestDb<DB
 
 async fn a_dead_connection_costs_no_message<DB: Server>(db: TestDb<DB>) {
     let (proxy, store) = warm(&db).await;
-    for fate in [Fate::CutBefore, Fate::CutAfter, Fate::Hold] {
-        let (key, runs) = (format!("{fate:?}"), std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0)));
+    for cut in [Cut::Before, Cut::After, Cut::Hold] {
+        let (key, runs) = (format!("{cut:?}"), std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0)));
         // The first delivery runs, and the second is its duplicate.
         for is_first in [true, false] {
             sleep(PAUSE).await;
-            proxy.next(fate, [b'e']);
+            proxy.cut_next(cut, [b'e']);
             let runs = runs.clone();
             let work = async move { Ok(runs.fetch_add(1, std::sync::atomic::Ordering::SeqCst)) };
             match pushonce::lock(&*key, &store).run(work).await {
-                Ok(earlier_runs) => assert!(is_first && earlier_runs == 0, "{fate:?}"),
+                Ok(earlier_runs) => assert!(is_first && earlier_runs == 0, "{cut:?}"),
                 Err(pushonce::RunError::Skipped(pushonce::Skip::Duplicate { .. })) => assert!(!is_first),
-                Err(error) => panic!("{fate:?}: {error:?}"),
+                Err(error) => panic!("{cut:?}: {error:?}"),
             }
-            assert!(proxy.met());
+            assert!(proxy.was_cut());
         }
     }
 }
@@ -122,8 +115,8 @@ async fn the_first_calls_after_a_stall_succeed<DB: Server>(db: TestDb<DB>) {
 }
 
 async fn waiting_calls_cause_no_pings<DB: Server>(db: TestDb<DB>) {
-    let proxy = Proxy::start(db.server()).await;
-    let store = store::connect(&format!("{}&connections=1", db.at(proxy.port).url)).unwrap();
+    let (proxy, through) = Proxy::before(&db).await;
+    let store = store::connect(&format!("{}&connections=1", through.url)).unwrap();
     list_at_once(&store, 1).await;
     proxy.take_sent();
     list_at_once(&store, 10).await;

@@ -7,10 +7,8 @@ use pushonce_sql::Sql;
 use pushonce_sql::schema;
 use sqlx::Sqlite;
 
-use crate::sql::refusal;
 use crate::sql::server::{Server, TestDb, key, record, written};
-
-static KEY: std::sync::OnceLock<Key> = std::sync::OnceLock::new();
+use crate::sql::{assert_refused, refusal};
 
 on! {
     each [
@@ -19,7 +17,7 @@ on! {
         several_stores_can_create_the_table_at_once
         a_missing_column_is_refused_with_the_sql_to_run
     ]
-    postgres [
+    networked [
         a_missing_table_is_refused_with_the_sql_to_run
         a_role_needs_no_ddl_rights
         the_check_refuses_a_read_only_role
@@ -27,12 +25,6 @@ on! {
     ]
     sqlite [
         sqlite_creates_its_file_and_its_table
-    ]
-    mariadb [
-        a_missing_table_is_refused_with_the_sql_to_run
-        a_role_needs_no_ddl_rights
-        the_check_refuses_a_read_only_role
-        a_table_may_be_in_a_schema
     ]
 }
 
@@ -53,7 +45,7 @@ async fn the_first_message_creates_a_missing_table<DB: Server>(db: TestDb<DB>) {
 async fn a_missing_table_is_refused_with_the_sql_to_run<DB: Server>(db: TestDb<DB>) {
     let role = db.role("SELECT, INSERT, UPDATE, DELETE").await;
     db.run("DROP TABLE {table}").await;
-    let store = Sql::builder(role.pool(2)).table(&db.table).build().unwrap();
+    let store = db.store_on(role.pool(2));
     for error in [
         store.read(&key()).await.unwrap_err(),
         store.swap(&key(), None, &record(1)).await.unwrap_err(),
@@ -118,7 +110,7 @@ async fn a_missing_column_is_refused_with_the_sql_to_run<DB: Server>(db: TestDb<
 
 async fn a_role_needs_no_ddl_rights<DB: Server>(db: TestDb<DB>) {
     let role = db.role("SELECT, INSERT, UPDATE, DELETE").await;
-    let store = Sql::builder(role.pool(2)).table(&db.table).build().unwrap();
+    let store = db.store_on(role.pool(2));
     store.check().await.unwrap();
     let _ = written(store.swap(&key(), None, &record(1)).await.unwrap());
     assert_eq!(store.purge_expired(1).await.unwrap(), 0);
@@ -129,11 +121,10 @@ async fn a_role_needs_no_ddl_rights<DB: Server>(db: TestDb<DB>) {
 
 async fn the_check_refuses_a_read_only_role<DB: Server>(db: TestDb<DB>) {
     let role = db.role("SELECT").await;
-    let store = Sql::builder(role.pool(2)).table(&db.table).build().unwrap();
+    let store = db.store_on(role.pool(2));
     assert!(store.read(&key()).await.unwrap().is_none());
     for error in [store.check().await.unwrap_err(), store.swap(&key(), None, &record(1)).await.unwrap_err()] {
-        let text = refusal(&error);
-        assert!(text.contains("grant the role SELECT, INSERT, UPDATE"), "{text}");
+        assert_refused(&error, "grant the role SELECT, INSERT, UPDATE");
     }
     db.drop_role(role).await;
 }
@@ -154,12 +145,13 @@ async fn a_table_may_be_in_a_schema<DB: Server>(db: TestDb<DB>) {
 }
 
 async fn sqlite_creates_its_file_and_its_table(db: TestDb<Sqlite>) {
+    let key = key();
     // Several stores at once, like processes that start together.
     for _ in 0..20 {
         let db = TestDb::<Sqlite>::new();
         let stores: Vec<_> = (0..4).map(|_| pushonce::store::connect(&db.url).unwrap()).collect();
         assert!(!db.file().exists(), "building a store creates no file");
-        for read in join_all(stores.iter().map(|store| store.read(KEY.get_or_init(key)))).await {
+        for read in join_all(stores.iter().map(|store| store.read(&key))).await {
             assert!(read.unwrap().is_none());
         }
     }
@@ -169,7 +161,6 @@ async fn sqlite_creates_its_file_and_its_table(db: TestDb<Sqlite>) {
         "{nowhere:?}"
     );
     let locked = pushonce::store::connect("sqlite:///proc/orders.db").unwrap();
-    let text = refusal(&locked.check().await.unwrap_err());
-    assert!(text.contains("the file and its folder are writable"), "{text}");
+    assert_refused(&locked.check().await.unwrap_err(), "the file and its folder are writable");
     drop(db);
 }

@@ -1,14 +1,12 @@
 //! Grants, character sets and modes of a server that the store must not depend on.
 
 use pushonce::store::{Backend as _, Record};
-use pushonce_sql::Sql;
 use pushonce_testing::own::log::Log;
 use sqlx::{MySql, Postgres};
 
 use crate::sql::server::{TestDb, fresh, key, record, with_query, written};
 
 on! {
-    each []
     postgres [
         only_a_new_table_is_closed_to_the_public
     ]
@@ -50,7 +48,7 @@ async fn the_charset_of_a_url_does_not_change_a_record(db: TestDb<MySql>) {
 
 async fn the_modes_of_a_session_do_not_break_writes(db: TestDb<MySql>) {
     for setting in [&["SET sql_mode = 'ORACLE'"], &["SET completion_type = 'CHAIN'"]] {
-        let store = Sql::builder(db.pool_with(1, setting)).table(&db.table).build().unwrap();
+        let store = db.store_on(db.pool_with(1, setting));
         store.check().await.unwrap();
         let keys = ["a", "b", "c", "d", "e"].map(|name| pushonce::IntoKey::into_key(fresh(name)).unwrap());
         let next = record(1);

@@ -9,7 +9,7 @@ use pushonce_core::store::{Commits as _, Completes as _};
 use pushonce_sql::Sql;
 use sqlx::{MySql, Postgres, Transaction};
 
-use crate::sql::proxy::{Fate, Proxy};
+use crate::cutting_proxy::{Cut, Proxy};
 use crate::sql::server::{Server, TestDb, key, record, written};
 
 on! {
@@ -20,16 +20,16 @@ on! {
         a_records_age_starts_at_its_statement
         a_closed_pool_is_a_transient_error
     ]
-    postgres [
+    networked [
         a_commit_with_a_lost_answer_is_uncertain
         a_commit_cut_off_before_the_server_is_uncertain
+    ]
+    postgres [
         a_failed_transaction_accepts_no_swap
         a_serialization_failure_wrote_nothing
         a_constraint_violation_at_commit_wrote_nothing
     ]
     mariadb [
-        a_commit_with_a_lost_answer_is_uncertain
-        a_commit_cut_off_before_the_server_is_uncertain
         a_rolled_back_transaction_accepts_no_swap
     ]
 }
@@ -128,42 +128,32 @@ async fn a_records_age_starts_at_its_statement<DB: Server>(db: TestDb<DB>) {
 
 async fn a_closed_pool_is_a_transient_error<DB: Server>(db: TestDb<DB>) {
     let pool = db.pool(1);
-    let store = Sql::builder(pool.clone()).table(&db.table).build().unwrap();
+    let store = db.store_on(pool.clone());
     assert!(store.read(&key()).await.unwrap().is_none());
     pool.close().await;
     let error = store.swap(&key(), None, &record(1)).await.unwrap_err();
     assert!(error.is_transient() && !error.may_have_written(), "{error:?}");
 }
 
-/// A transaction through a proxy that contains a swap and is ready to commit.
-async fn ready_to_commit<DB: Server>(db: &TestDb<DB>, store: &Sql<DB>) -> (Proxy, Transaction<'static, DB>) {
-    let seen = begun(store).await;
-    let proxy = Proxy::start(db.server()).await;
-    let mut transaction = db.at(proxy.port).pool(1).begin().await.unwrap();
+/// Cuts the commit of a swap from token 1 to 2, checks that its result is uncertain, and returns the stored token.
+async fn token_after_uncertain_commit<DB: Server>(db: &TestDb<DB>, cut: Cut) -> u8 {
+    let store = db.store();
+    let seen = begun(&store).await;
+    let (proxy, through) = Proxy::before(db).await;
+    let mut transaction = through.pool(1).begin().await.unwrap();
     assert!(store.swap_in(&mut transaction, &key(), &seen, &record(2)).await.unwrap());
-    (proxy, transaction)
-}
-
-fn is_uncertain(error: &StoreError) -> bool {
-    error.is_transient() && error.may_have_written()
+    proxy.cut_next(cut, "COMMIT");
+    let error = store.commit(transaction).await.unwrap_err();
+    assert!(proxy.was_cut() && error.is_transient() && error.may_have_written(), "{error:?}");
+    token(&store).await
 }
 
 async fn a_commit_with_a_lost_answer_is_uncertain<DB: Server>(db: TestDb<DB>) {
-    let store = db.store();
-    let (proxy, transaction) = ready_to_commit(&db, &store).await;
-    proxy.next(Fate::CutAfter, "COMMIT");
-    let error = store.commit(transaction).await.unwrap_err();
-    assert!(proxy.met() && is_uncertain(&error), "{error:?}");
-    assert_eq!(token(&store).await, 2);
+    assert_eq!(token_after_uncertain_commit(&db, Cut::After).await, 2);
 }
 
 async fn a_commit_cut_off_before_the_server_is_uncertain<DB: Server>(db: TestDb<DB>) {
-    let store = db.store();
-    let (proxy, transaction) = ready_to_commit(&db, &store).await;
-    proxy.next(Fate::CutBefore, "COMMIT");
-    let error = store.commit(transaction).await.unwrap_err();
-    assert!(proxy.met() && is_uncertain(&error), "{error:?}");
-    assert_eq!(token(&store).await, 1);
+    assert_eq!(token_after_uncertain_commit(&db, Cut::Before).await, 1);
 }
 
 async fn a_failed_transaction_accepts_no_swap(db: TestDb<Postgres>) {

@@ -11,7 +11,6 @@ use crate::sql::server::{Server as _, TestDb, record, written};
 const MANY: u128 = 30;
 
 on! {
-    each []
     postgres [a_locked_row_delays_no_message a_refused_row_spoils_no_other_write]
 }
 

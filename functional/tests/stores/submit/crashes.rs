@@ -1,14 +1,12 @@
 //! If a producer crashes during a submission, a retry continues with the same task.
 
-use std::thread;
 use std::time::Duration;
 
 use pushonce::layer::{End, Follow as _};
 use pushonce_submit::{SubmitError, TaskId};
 use pushonce_testing::own::fake_topic::PublishFault;
-use tokio::runtime::Builder;
 
-use crate::submit::fixture::{World, eventually, in_progress, is_conflict, replayed};
+use crate::submit::fixture::{World, crash_after, eventually, in_progress, is_conflict, replayed};
 use crate::submit::site::Site;
 use functional::on_servers;
 
@@ -35,33 +33,25 @@ enum Point {
 /// Submits `k` from another runtime that crashes at this point. Returns the tasks that it has published.
 async fn died(site: &Site, point: Point) -> Vec<TaskId> {
     let store = site.store();
-    let world = tokio::task::spawn_blocking(move || {
-        thread::spawn(move || {
-            let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-            let world = World::on(store).with(|submitter| submitter.creating_lease(CREATING_LEASE));
-            let reached = match point {
-                Point::Write(left) => {
-                    *world.store.left.lock().unwrap() = Some(left);
-                    world.store.held.clone()
-                }
-                Point::Published => {
-                    world.publisher.next(PublishFault::Hang);
-                    world.publisher.stalled.clone()
-                }
-            };
-            runtime.block_on(async {
-                tokio::select! {
-                    answer = world.charge("k").send() => panic!("it was not stopped: {answer:?}"),
-                    () = reached.notified() => {}
-                }
-            });
-            runtime.shutdown_background();
-            world
-        })
-        .join()
-        .unwrap()
+    let world = crash_after(async move || {
+        let world = World::on(store).with(|submitter| submitter.creating_lease(CREATING_LEASE));
+        let reached = match point {
+            Point::Write(left) => {
+                *world.store.left.lock().unwrap() = Some(left);
+                world.store.held.clone()
+            }
+            Point::Published => {
+                world.publisher.next(PublishFault::Hang);
+                world.publisher.stalled.clone()
+            }
+        };
+        tokio::select! {
+            answer = world.charge("k").send() => panic!("it was not stopped: {answer:?}"),
+            () = reached.notified() => {}
+        }
+        world
     });
-    world.await.unwrap().tasks()
+    world.await.tasks()
 }
 
 /// Checks that retries keep the task, and that one takes over after the creating lease.

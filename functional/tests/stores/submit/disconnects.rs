@@ -44,7 +44,7 @@ async fn a_submission_survives_its_callers_hang_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_is_released_if_the_publisher_never_answers() {
-    let world = World::on(Arc::new(Memory::new()).into());
+    let world = World::in_memory();
     world.publisher.next(PublishFault::Hang);
     hung_up(world.charge("k").send()).await;
     // The key is released after the publish timeout, not only after the creating lease.
@@ -58,7 +58,7 @@ async fn a_key_is_released_if_the_publisher_never_answers() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unpolled_submission_submits_nothing() {
-    let world = World::on(Arc::new(Memory::new()).into());
+    let world = World::in_memory();
     drop(world.charge("k").send());
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!((world.store.spaces().len(), world.tasks().len()), (0, 0));
@@ -67,8 +67,7 @@ async fn an_unpolled_submission_submits_nothing() {
 #[tokio::test(start_paused = true)]
 async fn drain_waits_for_a_submission_whose_caller_has_gone() {
     let _background = isolate_background();
-    let world = World::on(Arc::new(Memory::new()).into())
-        .with(|submitter| submitter.publish_timeout(Duration::from_secs(3)));
+    let world = World::in_memory().with(|submitter| submitter.publish_timeout(Duration::from_secs(3)));
     world.publisher.next(PublishFault::Hang);
     hung_up(world.charge("k").send()).await;
     let began = tokio::time::Instant::now();

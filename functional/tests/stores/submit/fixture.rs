@@ -5,12 +5,17 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use pushonce::Key;
+use axum::Router;
+use pushonce::store::Memory;
+use pushonce::{Key, Outcome};
 use pushonce_submit::{Submission, SubmitError, Submitted, Submitter, TaskId};
 use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::own::faulty_store::FaultyStore;
 use serde_json::json;
+use tokio::runtime::Builder;
 use tokio::sync::Notify;
+
+use crate::support::{poll, pushed};
 
 /// Long, because the machine may be busy with other tests.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -93,8 +98,22 @@ impl World {
         Self { store, publisher, submitter }
     }
 
+    pub(crate) fn in_memory() -> Self {
+        Self::on(Arc::new(Memory::new()).into())
+    }
+
     pub(crate) fn tasks(&self) -> Vec<TaskId> {
         tasks_of(&self.publisher)
+    }
+
+    /// Pushes all published messages to a worker, in order.
+    pub(crate) async fn push_to(&self, worker: &Router) -> Vec<Outcome> {
+        let mut outcomes = Vec::new();
+        for (number, message) in self.publisher.messages().iter().enumerate() {
+            outcomes
+                .push(pushed(message, &format!("submitted-{number}")).send(worker).await.outcome.unwrap());
+        }
+        outcomes
     }
 
     /// Changes the submitter's settings.
@@ -139,14 +158,17 @@ pub(crate) fn replayed(answer: &Answer) -> Option<TaskId> {
 }
 
 /// Polls until the condition returns something.
-pub(crate) async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let comes = async {
-        loop {
-            if let Some(found) = condition().await {
-                return found;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, comes).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"))
+pub(crate) async fn eventually<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
+    poll(what, PATIENCE, Duration::from_millis(50), condition).await
+}
+
+/// Runs `work` on its own runtime, and then abandons that runtime's tasks, as a crashed process does.
+pub(crate) async fn crash_after<T: Send + 'static>(work: impl AsyncFnOnce() -> T + Send + 'static) -> T {
+    let process = std::thread::spawn(move || {
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let result = runtime.block_on(work());
+        runtime.shutdown_background();
+        result
+    });
+    tokio::task::spawn_blocking(move || process.join().unwrap()).await.unwrap()
 }

@@ -3,15 +3,13 @@
 use pushonce::Store;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use pushonce::{RunError, Skip, at_most_once};
-use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
-use crate::submit::fixture::eventually;
+use crate::submit::fixture::{crash_after, eventually};
 use crate::submit::site::Site;
 use functional::on_servers;
 
@@ -77,27 +75,20 @@ async fn a_function_that_failed_is_not_run_again(site: &Site) {
 async fn a_crash_after_the_mark_is_not_run_again(site: &Site) {
     let store = site.store();
     // Another runtime, which ends while the function runs.
-    let crashed = tokio::task::spawn_blocking(move || {
-        thread::spawn(move || {
-            let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-            let (begun, begins) = oneshot::channel();
-            let work = async move {
-                begun.send(()).map_err(|()| "the receiver is gone")?;
-                std::future::pending::<()>().await;
-                Ok(())
-            };
-            runtime.block_on(async {
-                tokio::select! {
-                    ended = at_most_once(("receipts", "receipt:7"), &store).ttl(DAY).lease(LEASE).run(work) => panic!("{ended:?}"),
-                    begun = begins => begun.unwrap(),
-                }
-            });
-            runtime.shutdown_background();
-        })
-        .join()
-        .unwrap();
+    let crashed = crash_after(async move || {
+        let (begun, begins) = oneshot::channel();
+        let work = async move {
+            begun.send(()).map_err(|()| "the receiver is gone")?;
+            std::future::pending::<()>().await;
+            Ok(())
+        };
+        let once = at_most_once(("receipts", "receipt:7"), &store).ttl(DAY).lease(LEASE);
+        tokio::select! {
+            ended = once.run(work) => panic!("{ended:?}"),
+            begun = begins => begun.unwrap(),
+        }
     });
-    crashed.await.unwrap();
+    crashed.await;
     let ran = Arc::default();
     for _ in 0..2 {
         assert_eq!(operation(&site.store(), DAY, &ran).await.unwrap(), (false, None));

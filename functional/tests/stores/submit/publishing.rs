@@ -1,10 +1,8 @@
 //! After a failed publish, an immediate retry submits the same task.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use pushonce::publish::PublishError;
-use pushonce::store::Memory;
 use pushonce_submit::{SubmitError, TaskState};
 
 use crate::submit::fixture::{World, in_progress, is_conflict};
@@ -62,7 +60,7 @@ async fn a_retry_after_a_failed_publish_submits_the_same_task(site: &Site) {
 
 #[tokio::test]
 async fn a_failed_submission_without_a_key_says_so() {
-    let world = World::on(Arc::new(Memory::new()).into());
+    let world = World::in_memory();
     world.publisher.next(PublishFault::Unanswered);
     let failed = world.submitter.submit_bytes("charge", "any").send().await;
     let unanswered = |source: &PublishError| matches!(source, PublishError::Unanswered { .. });
@@ -74,7 +72,7 @@ async fn a_failed_submission_without_a_key_says_so() {
 
 #[tokio::test]
 async fn a_queue_without_a_topic_uses_the_submitters() {
-    let world = World::on(Arc::new(Memory::new()).into()).with(|submitter| submitter.queue("mail", "mails"));
+    let world = World::in_memory().with(|submitter| submitter.queue("mail", "mails"));
     for queue in ["mail", "other"] {
         world.charge(queue).queue(queue).send().await.unwrap();
     }
@@ -85,7 +83,7 @@ async fn a_queue_without_a_topic_uses_the_submitters() {
 
 #[tokio::test]
 async fn an_invalid_traceparent_is_left_out() {
-    let world = World::on(Arc::new(Memory::new()).into());
+    let world = World::in_memory();
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     for (key, text) in [("a", trace.to_owned()), ("b", "none".to_owned()), ("c", "x".repeat(5000))] {
         world.charge(key).traceparent(text).send().await.unwrap();

@@ -5,7 +5,6 @@ use pushonce::Store;
 use axum::{Router, routing::post};
 use pushonce::{IdempotentLayer, Outcome, attribute};
 use pushonce_submit::{SubmitError, Tasks};
-use pushonce_testing::Push;
 use pushonce_testing::own::fake_topic::PublishFault;
 
 use crate::submit::fixture::World;
@@ -20,16 +19,7 @@ async fn two_copies(layer: impl FnOnce(IdempotentLayer, Store) -> IdempotentLaye
     world.submitted("k").await;
     let layer = layer(IdempotentLayer::new("charge", store.clone()), store);
     let app: Router = Router::new().route("/", post(async || ()).layer(layer));
-    let messages = world.publisher.published();
-    assert_eq!(messages.len(), 2);
-    let mut outcomes = Vec::new();
-    for (number, (_, message)) in messages.into_iter().enumerate() {
-        let push = Push::bytes(message.data).id(number.to_string());
-        let attributes = message.attributes.into_iter();
-        let push = attributes.fold(push, |push, (name, value)| push.attribute(name, value));
-        outcomes.push(push.send(&app).await.outcome.unwrap());
-    }
-    outcomes.try_into().unwrap()
+    world.push_to(&app).await.try_into().expect("two messages")
 }
 
 #[tokio::test]

@@ -153,7 +153,7 @@ async fn a_worker_that_completes_beats_a_cancellation() {
 #[tokio::test]
 async fn a_redrive_restarts_failed_but_not_cancelled_tasks() {
     for why in [Why::Cancelled, Why::DeadLettered, Why::Lost] {
-        let world = World::on(Arc::new(Memory::new()).into());
+        let world = World::in_memory();
         let (id, tasks) = (world.submitted("k").await, world.submitter.tasks());
         match why {
             Why::Cancelled => assert!(matches!(tasks.cancel(id).await.unwrap(), Cancelled::Cancelled(_))),
@@ -196,7 +196,7 @@ async fn a_late_retry_keeps_the_task_as_long_as_its_key() {
 
 #[tokio::test]
 async fn only_task_ids_are_followed() {
-    let world = World::on(Arc::new(Memory::new()).into());
+    let world = World::in_memory();
     let (id, tasks) = (world.submitted("k").await.to_string(), world.submitter.tasks());
     assert!(tasks.is_id(&id));
     for other in ["", " ", "t", "somebody else's", "01890a5d-ac96-774b-bcce", &format!("{id} ")] {

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use axum::{Router, routing::post};
-use pushonce::publish::Message;
-use pushonce::store::{Memory, Record, Swap};
+use pushonce::store::{Record, Swap};
 use pushonce::{IdempotentLayer, KeyRule, Outcome, attribute, json_pointer, message_id};
 use pushonce_submit::{Cancelled, TaskId, TaskState, Why};
 use pushonce_testing::Push;
@@ -23,7 +22,7 @@ struct Shop {
 
 impl Shop {
     fn new(rule: KeyRule) -> Self {
-        let world = World::on(Arc::new(Memory::new()).into());
+        let world = World::in_memory();
         let charged = Arc::new(AtomicU32::new(0));
         let counted = charged.clone();
         let charge = async move || {
@@ -36,14 +35,7 @@ impl Shop {
 
     /// Pushes the submitted messages in order.
     async fn push_submitted(&self) -> Vec<Outcome> {
-        let messages = self.world.publisher.published();
-        let mut outcomes = Vec::new();
-        for (number, (_, Message { data, attributes, .. })) in messages.into_iter().enumerate() {
-            let push = Push::bytes(data).id(format!("submitted-{number}"));
-            let push = attributes.into_iter().fold(push, |push, (name, value)| push.attribute(name, value));
-            outcomes.push(push.send(&self.worker).await.outcome.unwrap());
-        }
-        outcomes
+        self.world.push_to(&self.worker).await
     }
 
     /// Pushes the same order from a producer that does not submit tasks.

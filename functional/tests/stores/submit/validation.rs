@@ -13,7 +13,7 @@ const YEAR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 #[tokio::test]
 async fn an_invalid_submission_leaves_no_record_and_no_message() {
-    let world = World::on(Arc::new(Memory::new()).into());
+    let world = World::in_memory();
     let long = |length: usize| "x".repeat(length);
     let refused: Vec<(&str, Submission)> = vec![
         ("key", world.charge("")),
@@ -103,7 +103,7 @@ async fn an_invalid_submitter_submits_nothing() {
 
 #[tokio::test]
 async fn inputs_and_attribute_values_are_never_shown() {
-    let world = World::on(Arc::new(Memory::new()).into());
+    let world = World::in_memory();
     let submission = world.submitter.submit_json("charge", r#""secret-1""#).attribute("name", "secret-2");
     assert!(!format!("{submission:?}").contains("secret"), "{submission:?}");
     let wrong = world.submitter.submit_json("charge", r#"{"secret-3": secret-4}"#).send().await.unwrap_err();

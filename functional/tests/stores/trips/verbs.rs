@@ -9,6 +9,7 @@ use pushonce::store::record::State;
 use pushonce::{IntoKey, Key, RunError, at_most_once, lock, mutex};
 use tokio::sync::oneshot;
 
+use crate::support::{existing, poll};
 use crate::trips::counted::Counted;
 use crate::trips::site::Site;
 use functional::on_servers;
@@ -137,12 +138,8 @@ async fn prepared(verb: Verb, case: &str, key: &Key, store: &Store) -> Holder {
             return Some((release, held));
         }
         "reclaim" => {
-            let lapses = async {
-                while store.read(key).await.unwrap().expect("the key has a record").age <= LEASE {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            };
-            tokio::time::timeout(10 * LEASE, lapses).await.expect("the lease expires");
+            let expired = async || (existing(&**store, key).await.age > LEASE).then_some(());
+            poll("the lease expires", 10 * LEASE, Duration::from_millis(50), expired).await;
         }
         "after release" => {
             // A failure doesn't release a mark, so `lock` releases the key here.
