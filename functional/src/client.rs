@@ -58,6 +58,12 @@ impl InFlight {
     }
 }
 
+/// The status and the header `pushonce-outcome`, which is empty if the response does not have it.
+pub fn status_and_outcome<B>(response: &Response<B>) -> (u16, String) {
+    let outcome = response.headers().get("pushonce-outcome").and_then(|name| name.to_str().ok());
+    (response.status().as_u16(), outcome.unwrap_or_default().to_owned())
+}
+
 /// Sends and reads JSON. An empty answer is `null`.
 pub async fn json(
     to: SocketAddr,

@@ -13,11 +13,11 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::client;
+use crate::local_server::LocalServer;
 
 /// The first pause after a failure. It doubles with each one. Cloud Tasks begins with 100 ms.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub struct FakeCloudTasks {
     pub url: String,
     queue: Arc<Queue>,
-    _serving: JoinSet<()>,
+    _server: LocalServer,
 }
 
 #[derive(Debug, Default)]
@@ -41,13 +41,11 @@ struct Queue {
 
 impl FakeCloudTasks {
     pub async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, queue) = (format!("http://{}", listener.local_addr().unwrap()), Arc::<Queue>::default());
+        let queue = Arc::<Queue>::default();
         let path = "/v2/projects/{project}/locations/{location}/queues/{queue}/tasks";
         let app = Router::new().route(path, post(create)).with_state(queue.clone());
-        let mut serving = JoinSet::new();
-        serving.spawn(async move { axum::serve(listener, app).await.unwrap() });
-        Self { url, queue, _serving: serving }
+        let server = LocalServer::start(app).await;
+        Self { url: server.url(""), queue, _server: server }
     }
 
     /// The tasks that were created, as they were sent.

@@ -1,15 +1,14 @@
 //! A fake metadata server that gives access tokens like Cloud Run's, after a list of faults.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
-use tokio::net::TcpListener;
-use tokio::task::JoinSet;
+
+use crate::local_server::LocalServer;
 
 const TOKEN: &str = r#"{"access_token":"t","expires_in":3599,"token_type":"Bearer"}"#;
 
@@ -24,25 +23,18 @@ pub enum Fault {
 
 /// Dropping it stops the server.
 #[derive(Debug)]
-pub struct FakeMetadata {
-    address: SocketAddr,
-    _serving: JoinSet<()>,
-}
+pub struct FakeMetadata(LocalServer);
 
 impl FakeMetadata {
     pub async fn start(first: impl IntoIterator<Item = Fault>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
         let first: VecDeque<_> = first.into_iter().collect();
         let app = Router::new().fallback(token).with_state(Arc::new(Mutex::new(first)));
-        let mut serving = JoinSet::new();
-        serving.spawn(async { axum::serve(listener, app).await.unwrap() });
-        Self { address, _serving: serving }
+        Self(LocalServer::start(app).await)
     }
 
     /// The value for `GCE_METADATA_HOST`.
     pub fn host(&self) -> String {
-        self.address.to_string()
+        self.0.address.to_string()
     }
 }
 

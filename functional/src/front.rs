@@ -1,7 +1,6 @@
 //! A load balancer in front of service instances, like Cloud Run's, that records their answers to pushes.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,11 +11,10 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http_body_util::BodyExt;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::client;
+use crate::local_server::LocalServer;
 use crate::process::Instance;
 
 /// The answer to one push.
@@ -40,12 +38,11 @@ impl Answer {
 /// Dropping it stops the server.
 #[derive(Debug)]
 pub struct Front {
-    at: SocketAddr,
     shared: Arc<Shared>,
-    server: JoinHandle<()>,
+    server: LocalServer,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     instances: Mutex<Vec<u16>>,
     token: Mutex<Option<String>>,
@@ -57,20 +54,9 @@ struct Shared {
 impl Front {
     /// Starts in front of these instances, which take turns.
     pub async fn of<const N: usize>(instances: [&Instance; N]) -> Self {
-        let listener = TcpListener::bind(client::local(0)).await.expect("a free port");
-        let at = listener.local_addr().expect("a bound address");
-        let shared = Arc::new(Shared {
-            instances: Mutex::default(),
-            token: Mutex::default(),
-            last: Mutex::default(),
-            turn: AtomicUsize::new(0),
-            answers: watch::Sender::new(Vec::new()),
-        });
+        let shared = Arc::<Shared>::default();
         let router = Router::new().fallback(pass).with_state(shared.clone());
-        let server = tokio::spawn(async move {
-            axum::serve(listener, router).await.expect("the front serves");
-        });
-        let front = Self { at, shared, server };
+        let front = Self { shared, server: LocalServer::start(router).await };
         front.turn_to(instances);
         front
     }
@@ -89,12 +75,12 @@ impl Front {
     /// Delivers the last push again, as Pub/Sub does after a lost ack, and returns its status.
     pub async fn repeat_last(&self) -> u16 {
         let push = self.shared.last.lock().unwrap().clone().expect("a push has come");
-        client::send(self.at, push).await.expect("the front responds").status().as_u16()
+        client::send(self.server.address, push).await.expect("the front responds").status().as_u16()
     }
 
     /// The URL of this path.
     pub fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.at)
+        self.server.url(path)
     }
 
     /// Waits until the answers meet a condition. Fails and lists them after the limit.
@@ -122,12 +108,6 @@ impl fmt::Display for Front {
     }
 }
 
-impl Drop for Front {
-    fn drop(&mut self) {
-        self.server.abort();
-    }
-}
-
 // When Pub/Sub hangs up, this future is dropped, which closes the connection to the instance.
 async fn pass(State(shared): State<Arc<Shared>>, request: Request) -> Response {
     let (mut parts, body) = request.into_parts();
@@ -147,9 +127,7 @@ async fn pass(State(shared): State<Arc<Shared>>, request: Request) -> Response {
         Ok(response) => response.map(Body::from),
         Err(_) => StatusCode::BAD_GATEWAY.into_response(),
     };
-    let outcome = response.headers().get("pushonce-outcome").and_then(|name| name.to_str().ok());
-    let answer =
-        Answer { path, status: response.status().as_u16(), outcome: outcome.unwrap_or_default().to_owned() };
-    shared.answers.send_modify(|answers| answers.push(answer));
+    let (status, outcome) = client::status_and_outcome(&response);
+    shared.answers.send_modify(|answers| answers.push(Answer { path, status, outcome }));
     response
 }

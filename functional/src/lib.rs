@@ -10,6 +10,7 @@
 //!   [`fake_pubsub`], [`fake_redis`].
 //! - A service under test: [`process`] starts it, [`front`] balances pushes between its instances, [`supplier`]
 //!   counts the effects of its handler, [`client`] sends requests, [`programs`] finds built programs.
+//! - Small tools: [`local_server`] serves a router, [`temp_dir`] holds files, [`wait`] polls.
 //! - Benchmarks: [`load`], [`subject`], [`bare`] (drivers without pushonce), [`by_hand`] (a handwritten service).
 //! - Every test on a server ends with [`report::test`], so that `make test` counts it.
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
@@ -34,6 +35,7 @@ pub mod front;
 mod guides;
 pub mod listing;
 pub mod load;
+pub mod local_server;
 pub mod markers;
 pub mod on_servers;
 #[cfg(doctest)]
@@ -56,6 +58,8 @@ mod sql_kinds;
 mod starters;
 pub mod subject;
 pub mod supplier;
+pub mod temp_dir;
+pub mod wait;
 
 pub use self::datastore_emulator as emulator;
 
@@ -67,4 +71,10 @@ pub fn root() -> std::path::PathBuf {
 /// The size of a repetition: `short` in `make test`, and `long` in `make test-long`.
 pub fn by_suite<T>(short: T, long: T) -> T {
     if std::env::var_os("PUSHONCE_TEST_LONG").is_some_and(|set| !set.is_empty()) { long } else { short }
+}
+
+/// The number in an environment variable, if the variable is set.
+pub fn number_from_env(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
 }

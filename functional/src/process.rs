@@ -1,14 +1,14 @@
 //! Starts, signals and ends a child process, and prints its log if the test fails.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
-use std::path::Path;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, StatusCode};
+use http::{Request, Response, StatusCode};
 use pushonce_core::random::number;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
@@ -20,6 +20,10 @@ use crate::client;
 /// Long, because the machine may be busy with other tests.
 const START: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
+/// How long a process may take to log its port.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The text before the port in the log of a process that calls [`listen`].
+pub const LISTENING: &str = "it listens on ";
 
 /// A child process. Dropping it kills it; if the test panics, its log is printed.
 #[derive(Debug)]
@@ -83,12 +87,20 @@ impl Process {
 
     /// The resident memory in bytes, now and at its peak.
     pub fn memory(&self) -> [u64; 2] {
+        ["VmRSS:", "VmHWM:"].map(|field| self.status(field) * 1024)
+    }
+
+    /// The number after a field of proc_pid_status(5), such as `Threads:`.
+    pub fn status(&self, field: &str) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("a running process");
-        ["VmRSS:", "VmHWM:"].map(|field| {
-            let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("Linux");
-            line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
-        })
+        let line = status.lines().find_map(|line| line.strip_prefix(field)).expect(field);
+        line.trim().trim_end_matches(" kB").parse().expect("a number")
+    }
+
+    /// The number of open file descriptors.
+    pub fn open_files(&self) -> usize {
+        std::fs::read_dir(format!("/proc/{}/fd", self.id())).expect("a running process").count()
     }
 
     /// The log so far.
@@ -105,9 +117,21 @@ impl Process {
 
     /// Waits until the log contains this text.
     pub async fn await_log(&self, limit: Duration, text: &str) {
+        self.search_log(limit, text, |log| log.contains(text).then_some(())).await;
+    }
+
+    /// Waits until the log contains this text, and returns the number after it.
+    pub async fn await_number<N: std::str::FromStr>(&self, limit: Duration, text: &str) -> N {
+        let rest = self.search_log(limit, text, |log| Some(log.split_once(text)?.1.to_owned())).await;
+        let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
+        digits.parse().unwrap_or_else(|_| panic!("{} wrote no number after {text:?}", self.name))
+    }
+
+    /// Waits until `find` returns a value for the log. `text` describes that value if the wait fails.
+    pub async fn search_log<T>(&self, limit: Duration, text: &str, find: impl Fn(&str) -> Option<T>) -> T {
         let mut log = self.log.clone();
-        match tokio::time::timeout(limit, log.wait_for(|log| log.contains(text))).await {
-            Ok(Ok(_)) => {}
+        match tokio::time::timeout(limit, log.wait_for(|log| find(log).is_some())).await {
+            Ok(Ok(log)) => find(&log).expect("the log is unchanged"),
             Ok(Err(_)) => panic!("{} ended without writing {text:?}", self.name),
             Err(_) => panic!("{} did not write {text:?} in {limit:?}", self.name),
         }
@@ -154,14 +178,27 @@ impl Instance {
     pub async fn start(program: &'static str, name: &str, variables: &[(&str, &str)]) -> Self {
         let mut arguments = program.split(' ');
         let program = arguments.next().expect("the name of a program");
-        let program =
-            tokio::task::spawn_blocking(|| crate::programs::program(program)).await.expect("the build ends");
+        let program = built(program).await;
+        let command = || {
+            let mut command = plain(&program);
+            command.args(arguments.clone());
+            command
+        };
+        Self::start_command(command, name, variables).await
+    }
+
+    /// Like [`Instance::start`], for a command that the caller builds. Each attempt gets a new command.
+    pub async fn start_command(
+        command: impl Fn() -> Command,
+        name: &str,
+        variables: &[(&str, &str)],
+    ) -> Self {
         for _ in 0..5 {
             let given =
                 variables.iter().find(|(name, _)| *name == "PORT").and_then(|(_, port)| port.parse().ok());
             let port = given.unwrap_or_else(free_port);
-            let mut command = plain(&program);
-            command.args(arguments.clone()).env("PORT", port.to_string()).envs(variables.iter().copied());
+            let mut command = command();
+            command.env("PORT", port.to_string()).envs(variables.iter().copied());
             let mut process = Process::start(name, command);
             if is_healthy(&mut process, port).await {
                 return Self { process, port };
@@ -173,10 +210,54 @@ impl Instance {
         panic!("{name} found no free port in five attempts")
     }
 
+    /// Waits until a process that calls [`listen`] has logged its port.
+    pub async fn listening(process: Process) -> Self {
+        Self { port: process.await_number(LISTEN_TIMEOUT, LISTENING).await, process }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        client::local(self.port)
+    }
+
     /// The URL of this path.
     pub fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", client::local(self.port))
+        format!("http://{}{path}", self.address())
     }
+
+    /// Sends a request. Fails if there is no response.
+    pub async fn send(&self, request: Request<Bytes>) -> Response<Bytes> {
+        client::send(self.address(), request).await.expect("a response")
+    }
+
+    /// Sends a request, and returns its status and outcome.
+    pub async fn push(&self, request: Request<Bytes>) -> (u16, String) {
+        client::status_and_outcome(&self.send(request).await)
+    }
+
+    /// Polls until the instance accepts no more connections.
+    pub async fn await_closed(&self, limit: Duration, pause: Duration) {
+        let is_closed = async || tokio::net::TcpStream::connect(self.address()).await.is_err();
+        assert!(crate::wait::until(limit, pause, is_closed).await, "{} still listens", self.process.name);
+    }
+}
+
+/// The path of a program or an example. The build doesn't block the runtime.
+pub async fn built(program: &'static str) -> PathBuf {
+    tokio::task::spawn_blocking(|| crate::programs::program(program)).await.expect("the build ends")
+}
+
+/// A [`plain`] command that runs one test of this test program. The test takes its role from the environment.
+pub fn rerun(test: &str) -> Command {
+    let mut command = plain(&std::env::current_exe().expect("a path"));
+    command.args(["--exact", test, "--nocapture"]);
+    command
+}
+
+/// Binds a free port in a child process, and logs it for [`Instance::listening`].
+pub async fn listen() -> tokio::net::TcpListener {
+    let listener = tokio::net::TcpListener::bind(client::local(0)).await.expect("a free port");
+    println!("{LISTENING}{}", listener.local_addr().expect("a bound address").port());
+    listener
 }
 
 /// A command without the settings of pushonce that this process has, for example from a developer's shell.

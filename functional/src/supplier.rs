@@ -13,9 +13,9 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinHandle;
+
+use crate::local_server::LocalServer;
 
 /// One request of a handler.
 #[derive(Debug, Clone)]
@@ -55,9 +55,8 @@ impl Effect {
 /// Dropping it stops the server.
 #[derive(Debug)]
 pub struct Supplier {
-    at: SocketAddr,
     shared: Arc<Shared>,
-    server: JoinHandle<()>,
+    server: LocalServer,
 }
 
 #[derive(Debug)]
@@ -79,8 +78,6 @@ enum Answer {
 impl Supplier {
     /// Starts a server that answers 200 to every request.
     pub async fn start() -> Self {
-        let listener = TcpListener::bind(crate::client::local(0)).await.expect("a free port");
-        let at = listener.local_addr().expect("a bound address");
         let shared = Arc::new(Shared {
             effects: watch::Sender::new(Vec::new()),
             scripted: Mutex::default(),
@@ -88,15 +85,16 @@ impl Supplier {
             at_work: AtomicUsize::new(0),
         });
         let router = Router::new().fallback(take).with_state(shared.clone());
-        let server = tokio::spawn(async move {
-            axum::serve(listener, router).await.expect("the supplier serves");
-        });
-        Self { at, shared, server }
+        Self { shared, server: LocalServer::start(router).await }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.server.address
     }
 
     /// The URL of this path.
     pub fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.at)
+        self.server.url(path)
     }
 
     /// Answers `times` requests with this status, after those that are already scripted.
@@ -168,12 +166,6 @@ impl fmt::Display for Supplier {
     }
 }
 
-impl Drop for Supplier {
-    fn drop(&mut self) {
-        self.server.abort();
-    }
-}
-
 async fn take(State(shared): State<Arc<Shared>>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let Ok(body) = body.collect().await else { return StatusCode::BAD_REQUEST.into_response() };
@@ -199,12 +191,13 @@ async fn take(State(shared): State<Arc<Shared>>, request: Request) -> Response {
     .into_response()
 }
 
-/// Counts a request until it is answered or its client hangs up.
-struct AtWork<'a>(&'a AtomicUsize);
+/// Counts a handler until it ends or is cancelled.
+#[derive(Debug)]
+pub struct AtWork<'a>(&'a AtomicUsize);
 
 impl<'a> AtWork<'a> {
     /// Also returns how many were counted before.
-    fn begin(at_work: &'a AtomicUsize) -> (usize, Self) {
+    pub fn begin(at_work: &'a AtomicUsize) -> (usize, Self) {
         (at_work.fetch_add(1, Ordering::SeqCst), Self(at_work))
     }
 }

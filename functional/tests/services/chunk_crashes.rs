@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::{Router, routing::post};
 use bytes::Bytes;
-use functional::process::{Process, plain};
+use functional::process::{Process, rerun};
 use functional::site::Site;
 use http::{Request, StatusCode};
 use pushonce::sender::IdempotencyKey;
@@ -58,8 +58,8 @@ async fn no_finished_step_runs_again_after_a_kill_at_any_store_call() {
 
 /// Returns the child's log, or `None` if it needed no more than `calls`.
 async fn kill_child(site: &Site, calls: usize) -> Option<String> {
-    let mut command = plain(&std::env::current_exe().unwrap());
-    command.args(["--exact", TEST, "--nocapture"]).envs(site.variables()).env(CALLS, calls.to_string());
+    let mut command = rerun(TEST);
+    command.envs(site.variables()).env(CALLS, calls.to_string());
     let mut child = Process::start("the child", command);
     let (status, log) = (child.ended(TIMEOUT).await, child.last_words().await);
     assert!(status.success() || status.signal() == Some(Signal::KILL.as_raw()), "{status}");

@@ -4,17 +4,15 @@ use std::process::Output;
 use std::time::Duration;
 
 use bytes::Bytes;
-use functional::client;
-use functional::process::{Instance, plain};
-use functional::programs::program;
+use functional::process::{Instance, built, plain};
+use functional::wait;
 use http::{HeaderMap, Method, Request};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 async fn demo(variables: &'static [(&'static str, &'static str)]) -> (Output, String) {
-    let program = tokio::task::spawn_blocking(|| program("demo")).await.expect("the build ends");
-    let mut command = plain(&program);
+    let mut command = plain(&built("demo").await);
     command.envs(variables.iter().copied()).kill_on_drop(true);
     let output = tokio::time::timeout(LIMIT, command.output()).await.expect("it ends").expect("it starts");
     let page = String::from_utf8(output.stdout.clone()).expect("text");
@@ -54,7 +52,7 @@ impl Answer {
 
 async fn ask(service: &Instance, method: Method, path: &str, body: &str) -> Answer {
     let request = Request::builder().method(method).uri(path).body(Bytes::from(body.to_owned())).unwrap();
-    let answer = client::send(client::local(service.port), request).await.expect("an answer");
+    let answer = service.send(request).await;
     let json = serde_json::from_slice(answer.body()).unwrap_or_default();
     Answer { status: answer.status().as_u16(), headers: answer.headers().clone(), json }
 }
@@ -66,16 +64,9 @@ async fn submit(service: &Instance, task_type: &str, input: &str, key: &str) -> 
 
 /// The task, once it is in that state.
 async fn until(service: &Instance, path: &str, state: &str) -> Answer {
-    let reached = async {
-        loop {
-            let answer = ask(service, Method::GET, path, "").await;
-            if answer.text("state") == state {
-                return answer;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, reached).await.unwrap_or_else(|_| panic!("{path} is not {state}"))
+    let get =
+        async || Some(ask(service, Method::GET, path, "").await).filter(|task| task.text("state") == state);
+    wait::poll(LIMIT, Duration::from_millis(20), get).await.unwrap_or_else(|| panic!("{path} is not {state}"))
 }
 
 #[tokio::test]

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use axum::{Router, routing::post};
 use functional::client;
-use functional::process::{Process, free_port, plain};
+use functional::process::{Process, free_port, rerun};
 use functional::pubsub::{Message, PubSub, Push};
-use functional::sql::{TestDb, fresh};
+use functional::sql::TestDb;
+use functional::temp_dir::TempDir;
+use functional::wait;
 use pushonce::publish::{Publisher, Topic};
 use pushonce::{Ack, IdempotentLayer, Lease, Outcome, Store};
 use pushonce_sql::{CommitExt as _, Sql};
@@ -18,7 +20,6 @@ use pushonce_submit::publish::CloudPubSub;
 use pushonce_testing::own::fake_topic::FakeTopic;
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::{AssertSqlSafe, PgPool, Postgres};
-use tokio::time::{sleep, timeout};
 
 const TEST: &str = "save_and_publish::each_order_is_saved_and_shipped_once";
 /// Set in a child process: its role, port, table, topic and folder of kills.
@@ -97,8 +98,8 @@ async fn serve(role: &str, port: u16, table: &str, topic: &str, kills: Kills) {
 /// Restarts the service after each kill.
 async fn supervise(settings: String) -> std::convert::Infallible {
     loop {
-        let mut command = plain(&std::env::current_exe().unwrap());
-        command.args(["--exact", TEST, "--nocapture"]).env(CHILD, &settings);
+        let mut command = rerun(TEST);
+        command.env(CHILD, &settings);
         for name in ["PUSHONCE_TEST_POSTGRES", "PUBSUB_EMULATOR_HOST"] {
             command.env(name, std::env::var(name).unwrap());
         }
@@ -118,20 +119,14 @@ async fn each_order_is_saved_and_shipped_once() {
     }
     let (pubsub, db) = (PubSub::from_env("outbox").await, TestDb::<Postgres>::ready().await);
     db.run("CREATE TABLE {table}_rows (role TEXT, name TEXT)").await;
-    let folder = std::env::temp_dir().join(fresh("kills"));
-    std::fs::create_dir(&folder).unwrap();
+    let kills = TempDir::new("kills");
     let mut services = Vec::new();
     for (role, topic) in [("saved", "orders"), ("shipped", "events")] {
         let port = free_port();
         pubsub.topic(topic).await;
         pubsub.push(role, topic, &format!("http://127.0.0.1:{port}/"), Push::new()).await;
-        let settings = format!(
-            "{role} {port} {} {} {}",
-            db.table,
-            pubsub.resource("topics", "events"),
-            folder.display()
-        );
-        services.push(supervise(settings));
+        let (events, folder) = (pubsub.resource("topics", "events"), kills.path().display());
+        services.push(supervise(format!("{role} {port} {} {events} {folder}", db.table)));
     }
     pubsub.pull_from("copies", "events").await;
     pubsub.publish_all("orders", POINTS.map(|order| Message::new(format!("{order:?}"))).into()).await;
@@ -141,17 +136,14 @@ async fn each_order_is_saved_and_shipped_once() {
         sqlx::query_scalar::<_, i64>(AssertSqlSafe(query)).fetch_one(&pool).await.unwrap()
     };
     let table = &db.table;
-    let finished = async {
-        let done = format!("SELECT COUNT(*) FROM {table} WHERE document LIKE '%\"finished\"%'");
-        while count(done.clone()).await < 18 || folder.read_dir().unwrap().count() < POINTS.len() {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    let ended = tokio::select! {
-        finished = timeout(LIMIT, finished) => finished,
+    let done = format!("SELECT COUNT(*) FROM {table} WHERE document LIKE '%\"finished\"%'");
+    let is_finished =
+        async || count(done.clone()).await >= 18 && kills.path().read_dir().unwrap().count() >= POINTS.len();
+    let has_finished = tokio::select! {
+        finished = wait::until(LIMIT, Duration::from_millis(100), is_finished) => finished,
         (never, ..) = futures_util::future::select_all(services.into_iter().map(Box::pin)) => match never {},
     };
-    ended.expect("every order is shipped");
+    assert!(has_finished, "not every order is shipped");
     assert_eq!(count(format!("SELECT COUNT(*) FROM {table}_rows")).await, 18);
     assert_eq!(count(format!("SELECT COUNT(DISTINCT (role, name)) FROM {table}_rows")).await, 18);
     // A copy may not have been delivered yet, so its id must show that it is a duplicate.
@@ -167,5 +159,4 @@ async fn each_order_is_saved_and_shipped_once() {
         pubsub.delete(subscription).await;
     }
     db.run("DROP TABLE {table}_rows").await;
-    std::fs::remove_dir_all(folder).unwrap();
 }

@@ -1,54 +1,56 @@
 //! Tests `pushonce::serve` over real sockets: its limits, its timeouts and its shutdown.
 
 use std::net::SocketAddr;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::routing::{MethodRouter, any, get, post};
+use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Json, Router};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use functional::process::Instance;
+use functional::supplier::Supplier;
 use http::StatusCode;
 use pushonce::store::Memory;
 use pushonce::{Delivery, IdempotentLayer, PubSub, Serve, serve};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::{Child, Command};
-use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Generous, because the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A running server. It is aborted at the end, because a shutdown would drain the whole test process.
-struct Running(SocketAddr, JoinHandle<()>);
+struct Running {
+    address: SocketAddr,
+    _serving: AbortOnDropHandle<()>,
+}
 
 impl Running {
-    async fn of(route: MethodRouter, layer: IdempotentLayer, set: impl FnOnce(Serve) -> Serve) -> Self {
+    /// Serves a guarded route with the default settings.
+    async fn of(route: MethodRouter) -> Self {
+        Self::start(guarded(route), |server| server).await
+    }
+
+    async fn start(app: Router, set: impl FnOnce(Serve) -> Serve) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let app = Router::new().route("/", route.layer(layer));
+        let address = listener.local_addr().unwrap();
         let server = set(serve(app).listener(listener).until(std::future::pending()));
-        Self(at, tokio::spawn(async move { server.await.unwrap() }))
-    }
-
-    async fn connect(&self) -> TcpStream {
-        TcpStream::connect(self.0).await.unwrap()
+        Self { address, _serving: AbortOnDropHandle::new(tokio::spawn(async { server.await.unwrap() })) }
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.1.abort();
-    }
+fn guarded(route: MethodRouter) -> Router {
+    Router::new().route("/", route.layer(IdempotentLayer::new("orders", Arc::new(Memory::new()))))
 }
 
-fn layer() -> IdempotentLayer {
-    IdempotentLayer::new("orders", Arc::new(Memory::new()))
+/// Opens a connection and sends these bytes.
+async fn open(address: SocketAddr, sent: impl AsRef<[u8]>) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(sent.as_ref()).await.unwrap();
+    stream
 }
 
 /// The head of a POST request with `connection: close`.
@@ -69,8 +71,7 @@ async fn answer(stream: &mut TcpStream) -> String {
 }
 
 async fn send(server: &Running, headers: &str, body: &[u8]) -> String {
-    let mut stream = server.connect().await;
-    stream.write_all(head(headers, body.len()).as_bytes()).await.unwrap();
+    let mut stream = open(server.address, head(headers, body.len())).await;
     stream.write_all(body).await.unwrap();
     answer(&mut stream).await
 }
@@ -92,13 +93,11 @@ fn attributes(count: usize) -> String {
 #[tokio::test]
 async fn healthz_answers_unless_the_app_has_that_route() {
     let asked = async |server: &Running, path: &str| {
-        let mut stream = server.connect().await;
         let head = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-        stream.write_all(head.as_bytes()).await.unwrap();
-        let answer = answer(&mut stream).await;
+        let answer = answer(&mut open(server.address, head).await).await;
         (status_and_outcome(&answer).0, answer.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned())
     };
-    let server = Running::of(post(async || ()), layer(), |server| server).await;
+    let server = Running::of(post(async || ())).await;
     for path in ["/healthz", "/health"] {
         assert_eq!(asked(&server, path).await, (200, "ok".to_owned()));
     }
@@ -110,10 +109,7 @@ async fn healthz_answers_unless_the_app_has_that_route() {
         (own.layer(deny), "/healthz", 200, "ok"),
         (Router::new().route("/{*all}", post(async || ())), "/healthz", 200, "ok"),
     ] {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let server = serve(app).listener(listener).until(std::future::pending());
-        let server = Running(at, tokio::spawn(async move { server.await.unwrap() }));
+        let server = Running::start(app, |server| server).await;
         assert_eq!(asked(&server, path).await, (status, body.to_owned()));
     }
 }
@@ -124,14 +120,14 @@ async fn a_push_with_100_attributes_as_headers_passes() {
         let whole = delivery.attributes().filter(|(_, value)| value.len() == 1024).count();
         assert_eq!((whole, delivery.data().unwrap()), (100, Bytes::from("{}")));
     });
-    let server = Running::of(handler, layer(), |server| server).await;
+    let server = Running::of(handler).await;
     assert_eq!(status_and_outcome(&send(&server, &attributes(100), b"{}").await), (200, "ran"));
     assert_eq!(status_and_outcome(&send(&server, &attributes(100), b"{}").await), (204, "duplicate"));
 }
 
 #[tokio::test]
 async fn too_many_headers_are_refused() {
-    let server = Running::of(post(async || ()), layer(), |server| server).await;
+    let server = Running::of(post(async || ())).await;
     let many = (0..300).map(|at| format!("a-{at}: b\r\n")).collect::<String>();
     assert_eq!(status_and_outcome(&send(&server, &many, b"").await).0, 431);
     let long = format!("a: {}\r\n", "v".repeat(300 * 1024));
@@ -152,7 +148,7 @@ async fn a_message_of_10_mb_passes() {
         }),
     ];
     for handler in handlers {
-        let server = Running::of(handler, layer(), |server| server).await;
+        let server = Running::of(handler).await;
         let headers = "content-type: application/json\r\n";
         assert_eq!(status_and_outcome(&send(&server, headers, body.as_bytes()).await), (200, "ran"));
     }
@@ -160,25 +156,24 @@ async fn a_message_of_10_mb_passes() {
 
 #[tokio::test]
 async fn a_connection_without_a_request_is_closed() {
-    let server =
-        Running::of(post(async || ()), layer(), |server| server.header_timeout(Duration::from_millis(100)))
-            .await;
+    let server = Running::start(guarded(post(async || ())), |server| {
+        server.header_timeout(Duration::from_millis(100))
+    })
+    .await;
     // No bytes, a possible start of HTTP/2, and half of the headers.
     for sent in ["", "P", "PRI * HTTP/2.0\r\n", "POST / HTTP/1.1\r\nhost: localhost\r\nx-goog"] {
-        let mut stream = server.connect().await;
-        stream.write_all(sent.as_bytes()).await.unwrap();
+        let mut stream = open(server.address, sent).await;
         assert!(!answer(&mut stream).await.contains(" 200 "), "{sent:?}");
     }
     // The same between two requests.
-    let mut stream = server.connect().await;
-    stream.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+    let mut stream = open(server.address, b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     assert_eq!(status_and_outcome(&answer(&mut stream).await).0, 405);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_stays_open() {
-    let server = Running::of(post(async || ()), layer(), |server| server).await;
-    let mut stream = server.connect().await;
+    let server = Running::of(post(async || ())).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     let (request, mut answer) = (b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n", [0; 1024]);
     for _ in 0..2 {
         stream.write_all(request).await.unwrap();
@@ -193,10 +188,8 @@ async fn an_idle_connection_stays_open() {
 async fn a_connection_that_reads_no_answer_is_closed() {
     let large = vec![b'x'; 64 * 1024 * 1024];
     let length = large.len();
-    let server =
-        Running::of(get(async move || large.clone()).post(async || ()), layer(), |server| server).await;
-    let mut stream = server.connect().await;
-    stream.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+    let server = Running::of(get(async move || large.clone()).post(async || ())).await;
+    let mut stream = open(server.address, b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     let mut text = Vec::new();
     // The part in the buffers of the kernel still arrives.
@@ -206,12 +199,10 @@ async fn a_connection_that_reads_no_answer_is_closed() {
 
 #[tokio::test]
 async fn announced_bodies_take_nothing_from_the_budget() {
-    let server = Running::of(post(async || ()), layer(), |server| server).await;
+    let server = Running::of(post(async || ())).await;
     let mut silent = Vec::new();
     for _ in 0..32 {
-        let mut stream = server.connect().await;
-        stream.write_all(head("", 16 * 1024 * 1024).as_bytes()).await.unwrap();
-        silent.push(stream);
+        silent.push(open(server.address, head("", 16 * 1024 * 1024)).await);
     }
     assert_eq!(
         status_and_outcome(&send(&server, "", br#"{"message":{"messageId":"m"}}"#).await),
@@ -222,9 +213,9 @@ async fn announced_bodies_take_nothing_from_the_budget() {
 #[tokio::test]
 async fn a_truncated_body_claims_no_key() {
     let memory = Arc::new(Memory::new());
-    let server = Running::of(post(async || ()), IdempotentLayer::new("orders", memory.clone()), |s| s).await;
-    let mut stream = server.connect().await;
-    stream.write_all(head("", 1000).as_bytes()).await.unwrap();
+    let route = post(async || ()).layer(IdempotentLayer::new("orders", memory.clone()));
+    let server = Running::start(Router::new().route("/", route), |server| server).await;
+    let mut stream = open(server.address, head("", 1000)).await;
     stream.write_all(br#"{"message":{"messageId":"m"}}"#).await.unwrap();
     stream.shutdown().await.unwrap();
     let text = answer(&mut stream).await;
@@ -232,107 +223,42 @@ async fn a_truncated_body_claims_no_key() {
     assert!(memory.is_empty());
 }
 
-/// A supplier that reports a request and answers when the test releases it.
-struct Supplier {
-    at: SocketAddr,
-    asked: Arc<Notify>,
-    release: Arc<Notify>,
+/// The example `orders`, and its supplier, which holds the first request.
+async fn start_orders() -> (Instance, Supplier) {
+    let supplier = Supplier::start().await;
+    supplier.hold();
+    (Instance::start("orders", "orders", &[("SUPPLIER_URL", &supplier.url("/"))]).await, supplier)
 }
 
-impl Supplier {
-    async fn start() -> Self {
-        let (asked, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (ask, released) = (asked.clone(), release.clone());
-        let router = Router::new().fallback(any(async move || {
-            ask.notify_one();
-            released.notified().await;
-        }));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        tokio::spawn(async move { axum::serve(listener, router).await });
-        Self { at, asked, release }
-    }
-}
-
-/// The example `orders` as a process.
-struct Orders {
-    child: Child,
-    at: SocketAddr,
-}
-
-impl Orders {
-    async fn start(supplier: &Supplier) -> Self {
-        let program = tokio::task::spawn_blocking(|| functional::programs::program("orders")).await.unwrap();
-        let at = functional::client::local(functional::process::free_port());
-        let mut child = Command::new(program)
-            .env("PORT", at.port().to_string())
-            .env("SUPPLIER_URL", format!("http://{}/", supplier.at))
-            .env_remove("PUSHONCE_STORE")
-            .env_remove("PUSHONCE_DISABLED")
-            .env_remove("K_SERVICE")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let up = async {
-            while TcpStream::connect(at).await.is_err() {
-                assert!(child.try_wait().unwrap().is_none(), "orders ended at once");
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, up).await.expect("orders listens");
-        Self { child, at }
-    }
-
-    async fn push(&self) -> TcpStream {
-        let body = r#"{"message":{"messageId":"m"}}"#;
-        let mut stream = TcpStream::connect(self.at).await.unwrap();
-        stream.write_all(format!("{}{body}", head("", body.len())).as_bytes()).await.unwrap();
-        stream
-    }
-
-    fn term(&self) {
-        let id = i32::try_from(self.child.id().unwrap()).unwrap();
-        kill_process(Pid::from_raw(id).unwrap(), Signal::TERM).unwrap();
-    }
-
-    /// Waits until the server accepts no more connections.
-    async fn closed(&self) {
-        let closed = async {
-            while TcpStream::connect(self.at).await.is_ok() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, closed).await.expect("the server stops accepting connections");
-    }
+/// Pushes a message, and waits until its handler has called the supplier.
+async fn begin_push(orders: &Instance, supplier: &Supplier) -> TcpStream {
+    let body = r#"{"message":{"messageId":"m"}}"#;
+    let stream = open(orders.address(), head("", body.len()) + body).await;
+    supplier.await_effects(LIMIT, |effects| !effects.is_empty()).await;
+    stream
 }
 
 #[tokio::test]
 async fn at_sigterm_running_work_ends_and_is_answered() {
-    let supplier = Supplier::start().await;
-    let mut orders = Orders::start(&supplier).await;
-    let mut idle = TcpStream::connect(orders.at).await.unwrap();
-    let mut pushed = orders.push().await;
-    supplier.asked.notified().await;
-    orders.term();
-    orders.closed().await;
+    let (mut orders, supplier) = start_orders().await;
+    let mut idle = TcpStream::connect(orders.address()).await.unwrap();
+    let mut pushed = begin_push(&orders, &supplier).await;
+    orders.process.term();
+    orders.await_closed(LIMIT, Duration::from_millis(5)).await;
     assert_eq!(answer(&mut idle).await, "");
-    supplier.release.notify_one();
+    supplier.release();
     assert_eq!(status_and_outcome(&answer(&mut pushed).await), (200, "ran"));
-    assert!(tokio::time::timeout(LIMIT, orders.child.wait()).await.unwrap().unwrap().success());
+    assert!(orders.process.ended(LIMIT).await.success());
 }
 
 #[tokio::test]
 async fn at_sigterm_endless_work_is_nacked_before_the_kill() {
-    let supplier = Supplier::start().await;
-    let mut orders = Orders::start(&supplier).await;
-    let mut pushed = orders.push().await;
-    supplier.asked.notified().await;
+    let (mut orders, supplier) = start_orders().await;
+    let mut pushed = begin_push(&orders, &supplier).await;
     let began = Instant::now();
-    orders.term();
+    orders.process.term();
     assert_eq!(status_and_outcome(&answer(&mut pushed).await), (503, "unavailable"));
-    assert!(tokio::time::timeout(LIMIT, orders.child.wait()).await.unwrap().unwrap().success());
+    assert!(orders.process.ended(LIMIT).await.success());
     let took = began.elapsed();
     assert!((Duration::from_secs(6)..Duration::from_secs(10)).contains(&took), "{took:?}");
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
+use functional::wait;
 use opentelemetry::trace::{SpanId, TracerProvider as _};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
@@ -45,21 +46,12 @@ impl Exported {
 
     /// Waits for the first span of this name that has ended.
     async fn take(&self, name: &str) -> SpanData {
-        let find = || {
+        let find = async || {
             let mut spans = self.0.lock().unwrap();
             spans.iter().position(|span| span.name == name).map(|at| spans.remove(at))
         };
-        let ended = async {
-            loop {
-                match find() {
-                    Some(span) => return span,
-                    None => tokio::time::sleep(Duration::from_millis(5)).await,
-                }
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(30), ended)
-            .await
-            .unwrap_or_else(|_| panic!("no span {name}"))
+        let ended = wait::poll(Duration::from_secs(30), Duration::from_millis(5), find).await;
+        ended.unwrap_or_else(|| panic!("no span {name}"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests the parts of `make compare`: the hand-written handler and the load generator.
 
-use functional::report;
-use functional::{by_hand, load};
+use functional::local_server::serve;
+use functional::{by_hand, load, report};
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,14 +16,6 @@ use sqlx::PgPool;
 use crate::compare::by_hand::Charge;
 use crate::compare::load::{Connection, Load, new_id};
 
-/// Serves an app until the test ends.
-async fn serve(app: Router) -> u16 {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async { axum::serve(listener, app).await });
-    port
-}
-
 #[tokio::test]
 async fn the_hand_written_handler_charges_each_message_once() {
     let pool = PgPool::connect(&std::env::var("PUSHONCE_TEST_POSTGRES").unwrap()).await.unwrap();
@@ -35,7 +27,7 @@ async fn the_hand_written_handler_charges_each_message_once() {
         let is_first = seen.fetch_add(1, Ordering::SeqCst) == 0;
         Box::pin(async move { if is_first { Err("the vendor is away".into()) } else { Ok(()) } })
     });
-    let mut connection = Connection::open(serve(by_hand::router(pool.clone(), charge)).await).await;
+    let mut connection = Connection::open(serve(by_hand::router(pool.clone(), charge)).await.port()).await;
 
     let id = new_id();
     let answers = [connection.push(id).await, connection.push(id).await, connection.push(id).await];
@@ -65,7 +57,7 @@ fn counting(ids: Arc<Mutex<Vec<String>>>) -> Router {
 async fn the_load_sends_each_message_once_and_counts_refusals() {
     for in_flight in [1, 16] {
         let ids = Arc::new(Mutex::new(Vec::new()));
-        let port = serve(counting(ids.clone())).await;
+        let port = serve(counting(ids.clone())).await.port();
 
         let loaded = Load { port, in_flight, messages: 400, time: Duration::from_secs(60) }.send().await;
 
@@ -81,7 +73,7 @@ async fn the_load_sends_each_message_once_and_counts_refusals() {
 
 #[tokio::test]
 async fn the_load_ends_when_its_time_is_over() {
-    let port = serve(counting(Arc::default())).await;
+    let port = serve(counting(Arc::default())).await.port();
 
     let loaded =
         Load { port, in_flight: 2, messages: u64::MAX, time: Duration::from_millis(50) }.send().await;
@@ -92,7 +84,7 @@ async fn the_load_ends_when_its_time_is_over() {
 #[tokio::test]
 async fn a_closed_connection_is_opened_again() {
     let closing = || async { ([("connection", "close")], "ok") };
-    let mut connection = Connection::open(serve(Router::new().route("/", post(closing))).await).await;
+    let mut connection = Connection::open(serve(Router::new().route("/", post(closing))).await.port()).await;
 
     assert_eq!([connection.push(new_id()).await, connection.push(new_id()).await], [200, 200]);
 }

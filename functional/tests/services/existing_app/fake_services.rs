@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::{Json, Router, routing::any};
-use functional::client;
+use functional::local_server;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -31,11 +30,8 @@ pub(super) struct FakeServices {
 impl FakeServices {
     /// Returns the URL.
     pub(super) async fn serve(self: Arc<Self>) -> String {
-        let listener = TcpListener::bind(client::local(0)).await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
         let app = Router::new().route("/{tenant}/{service}", any(respond)).with_state(self);
-        tokio::spawn(async { axum::serve(listener, app).await });
-        url
+        format!("http://{}", local_server::serve(app).await)
     }
 
     pub(super) async fn await_held_call(&self) {

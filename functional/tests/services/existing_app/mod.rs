@@ -10,8 +10,8 @@ use functional::client;
 use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::json;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{sleep, timeout};
+use tokio::net::TcpListener;
+use tokio::time::timeout;
 
 use self::fake_services::FakeServices;
 use self::shop::{Shop, TIMEOUT, deliver, order};
@@ -72,19 +72,13 @@ async fn sigterm_lets_an_order_finish_even_if_its_request_was_dropped() {
     for disconnects in [false, true] {
         let shop = Shop::new(FakeServices { held: "charges", ..FakeServices::default() }).await;
         let mut app = shop.start(&[]).await;
-        let address = client::local(app.port);
-        let mut request = Some(client::send_in_background(address, order("acme", 1999)));
+        let mut request = Some(client::send_in_background(app.address(), order("acme", 1999)));
         timeout(TIMEOUT, shop.services.await_held_call()).await.unwrap();
         if let Some(request) = request.take_if(|_| disconnects) {
             request.hang_up().await;
         }
         app.process.term();
-        let closed = async {
-            while TcpStream::connect(address).await.is_ok() {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(TIMEOUT, closed).await.unwrap();
+        app.await_closed(TIMEOUT, Duration::from_millis(20)).await;
         shop.services.resume.notify_one();
         if let Some(request) = request {
             assert_eq!(request.answer().await.unwrap().status(), 200);

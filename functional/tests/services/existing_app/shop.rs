@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use functional::client;
 use functional::process::Instance;
 use functional::pubsub::PubSub;
 use functional::site::Site;
+use functional::wait;
 use http::Request;
 use pushonce_testing::Push;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
 
 use super::fake_services::FakeServices;
 
@@ -60,14 +59,6 @@ pub(super) fn order(tenant: &str, cents: u32) -> Request<Bytes> {
 
 /// Delivers until the key is free and the store responds, and returns the outcome.
 pub(super) async fn deliver(app: &Instance, request: Request<Bytes>) -> String {
-    let retries = async {
-        loop {
-            let response = client::send(client::local(app.port), request.clone()).await.unwrap();
-            if response.status() != 503 {
-                return response.headers()["pushonce-outcome"].to_str().unwrap().to_owned();
-            }
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(TIMEOUT, retries).await.expect("the key stays blocked")
+    let attempt = async || Some(app.push(request.clone()).await).filter(|(status, _)| *status != 503);
+    wait::poll(TIMEOUT, Duration::from_millis(100), attempt).await.expect("the key stays blocked").1
 }

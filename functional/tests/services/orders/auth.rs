@@ -3,7 +3,7 @@
 use functional::process::Instance;
 use pushonce_testing::{Claims, KeyServer, Push};
 
-use super::{get, orders, push};
+use super::{get, orders};
 
 const AUDIENCE: &str = "https://orders.example.run.app";
 const CALLER: &str = "pusher@project.iam.gserviceaccount.com";
@@ -16,7 +16,7 @@ async fn answer(service: &Instance, token: Option<&str>) -> (u16, String) {
         if let Some(token) = token {
             message = message.header("authorization", &format!("Bearer {token}"));
         }
-        answers.push(push(service, &message).await);
+        answers.push(service.push(message.request()).await);
     }
     answers.dedup();
     let [answer] = &answers[..] else { panic!("the routes differ: {answers:?}") };

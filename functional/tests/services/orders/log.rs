@@ -10,7 +10,7 @@ use pushonce_testing::Push;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
-use super::{orders, push};
+use super::orders;
 
 const ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const SECRET: &str = "4111-1111-1111-1111";
@@ -36,7 +36,7 @@ async fn every_entry_of_a_push_joins_its_trace() {
         (plain("4").unwrapped().header("traceparent", &w3c), "4", Some("00f067aa0ba902b7")),
         (plain("5").header("traceparent", "00-0"), "5", None),
     ] {
-        assert_eq!(push(&service, &message).await, (200, "ran".to_owned()));
+        assert_eq!(service.push(message.request()).await, (200, "ran".to_owned()));
         service.process.await_log(Duration::from_secs(30), &format!("\"message\":\"ran orders:{id}\"")).await;
         let entries = entries(&service);
         let entries: Vec<_> = entries.iter().filter(|entry| entry["message_id"] == id).collect();
@@ -61,7 +61,7 @@ async fn a_filtered_log_keeps_failures_and_their_trace() {
     let service =
         orders(&[("RUST_LOG", "warn"), ("SUPPLIER_URL", "http://u:4111-1111-1111-1111@127.0.0.1:1/")]).await;
     let message = Push::bytes(SECRET).header("traceparent", &format!("00-{ID}-00f067aa0ba902b7-00"));
-    assert_eq!(push(&service, &message).await, (500, "failed".to_owned()));
+    assert_eq!(service.push(message.request()).await, (500, "failed".to_owned()));
     service.process.await_log(Duration::from_secs(30), "\"event\":\"failed\"").await;
     let entries = entries(&service);
     let failed = entries.iter().find(|entry| entry["event"] == "failed").expect("an entry");

@@ -4,11 +4,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use functional::process::plain;
-use functional::programs::program;
+use functional::process::{built, plain};
 use pushonce_testing::Push;
 
-use super::{get, orders, push};
+use super::{get, orders};
 
 const CLOUD_RUN: (&str, &str) = ("K_SERVICE", "orders");
 const MEMORY: (&str, &str) = ("PUSHONCE_STORE", "memory:");
@@ -30,7 +29,7 @@ async fn refused(program: &Path, variables: &[(&str, &str)], because: &str) {
 
 #[tokio::test]
 async fn a_wrong_setting_ends_the_start_with_one_line() {
-    let orders = tokio::task::spawn_blocking(|| program("orders")).await.expect("the build ends");
+    let orders = built("orders").await;
     let verify = ("PUSH_AUTH", "verify");
     let cases: &[(&[(&str, &str)], &str)] = &[
         (
@@ -104,7 +103,7 @@ async fn doubtful_settings_start_with_a_warning() {
 #[tokio::test]
 async fn metrics_are_served_if_the_environment_asks_for_them() {
     let service = orders(&[("PUSHONCE_METRICS", "prometheus")]).await;
-    assert_eq!(push(&service, &Push::bytes("hello")).await, (200, "ran".to_owned()));
+    assert_eq!(service.push(Push::bytes("hello").request()).await, (200, "ran".to_owned()));
     let (status, metrics) = get(&service, "/metrics").await;
     assert_eq!(status, 200);
     for line in [

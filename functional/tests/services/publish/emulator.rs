@@ -38,6 +38,13 @@ impl Site {
     }
 }
 
+/// A proxy in front of the emulator, and a publisher that connects through it.
+async fn proxied() -> (Proxy, CloudPubSub) {
+    let proxy = Proxy::start(&env::var("PUBSUB_EMULATOR_HOST").unwrap(), Speech::Streams).await.unwrap();
+    let publisher = CloudPubSub::builder().emulator(proxy.address()).build().unwrap();
+    (proxy, publisher)
+}
+
 fn ordered(data: &'static str) -> Message {
     Message { data: data.into(), ordering_key: Some("customer-7".to_owned()), ..Message::default() }
 }
@@ -92,8 +99,7 @@ async fn publishing_to_a_missing_topic_is_refused() {
 #[tokio::test]
 async fn a_lost_answer_leaves_one_message_and_a_working_key() {
     let site = Site::new("publish-answer-lost").await;
-    let proxy = Proxy::start(&env::var("PUBSUB_EMULATOR_HOST").unwrap(), Speech::Streams).await.unwrap();
-    let publisher = CloudPubSub::builder().emulator(proxy.address()).build().unwrap();
+    let (proxy, publisher) = proxied().await;
     proxy.cut_after("lost-answer");
     let error = publisher.publish(&site.topic, &ordered("lost-answer")).await.unwrap_err();
     assert!(!proxy.is_waiting(), "the proxy must have cut off the answer");
@@ -108,8 +114,7 @@ async fn a_lost_answer_leaves_one_message_and_a_working_key() {
 #[tokio::test]
 async fn a_lost_request_is_not_sent_again() {
     let site = Site::new("publish-request-lost").await;
-    let proxy = Proxy::start(&env::var("PUBSUB_EMULATOR_HOST").unwrap(), Speech::Streams).await.unwrap();
-    let publisher = CloudPubSub::builder().emulator(proxy.address()).build().unwrap();
+    let (proxy, publisher) = proxied().await;
     publisher.publish(&site.topic, &ordered("first")).await.unwrap();
     proxy.cut_before("lost-request");
     let error = publisher.publish(&site.topic, &ordered("lost-request")).await.unwrap_err();
@@ -126,18 +131,13 @@ async fn a_lost_request_is_not_sent_again() {
 #[tokio::test]
 async fn concurrent_publishes_share_one_connection() {
     let site = Site::new("publish-many").await;
-    let proxy = Proxy::start(&env::var("PUBSUB_EMULATOR_HOST").unwrap(), Speech::Streams).await.unwrap();
-    let publisher = CloudPubSub::builder().emulator(proxy.address()).build().unwrap();
+    let (proxy, publisher) = proxied().await;
     let messages: Vec<_> =
         (0..50).map(|n: usize| Message { data: n.to_string().into(), ..Message::default() }).collect();
     let published = join_all(messages.iter().map(|message| publisher.publish(&site.topic, message))).await;
     let mut ids: Vec<_> = published.into_iter().map(|id| id.unwrap().to_string()).collect();
-    let mut pulled: Vec<_> = site
-        .pulled(50)
-        .await
-        .iter()
-        .map(|message| message["messageId"].as_str().unwrap().to_owned())
-        .collect();
+    let pulled = site.pulled(50).await;
+    let mut pulled: Vec<_> = pulled.iter().map(|message| message["messageId"].as_str().unwrap()).collect();
     ids.sort();
     pulled.sort();
     assert_eq!(ids, pulled);

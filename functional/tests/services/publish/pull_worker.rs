@@ -1,12 +1,10 @@
 //! Tests the example `pull_worker` as a process with the real emulator.
 
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
+use functional::process::{Process, plain};
+use functional::temp_dir::TempDir;
 
 use crate::publish::pubsub::{Message, PubSub};
 use crate::publish::report;
@@ -18,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A topic with a subscription, and a folder for the files of the workers.
 struct Site {
     pubsub: PubSub,
-    folder: PathBuf,
+    folder: TempDir,
 }
 
 impl Site {
@@ -28,9 +26,7 @@ impl Site {
         for subscription in ["charges", "again"] {
             pubsub.pull_from(subscription, "orders").await;
         }
-        let folder = std::env::temp_dir().join(pubsub.name("folder"));
-        std::fs::create_dir(&folder).unwrap();
-        Self { pubsub, folder }
+        Self { pubsub, folder: TempDir::new(test) }
     }
 
     async fn publish(&self, message: Message) -> String {
@@ -38,72 +34,44 @@ impl Site {
     }
 
     fn worker(&self, subscription: &str, ledger: &Path) -> Worker {
-        let store = format!("sqlite://{}", self.folder.join("keys.db").display());
-        let mut child = Command::new(program("pull_worker"))
-            .env("SUBSCRIPTION", self.pubsub.resource("subscriptions", subscription))
-            .env("PUSHONCE_STORE", store)
-            .env("LEDGER", ledger)
-            .env_remove("RUST_LOG")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        Worker { child, lines, log: Vec::new() }
+        let mut command = plain(&program("pull_worker"));
+        command.env("SUBSCRIPTION", self.pubsub.resource("subscriptions", subscription));
+        command.env("PUSHONCE_STORE", self.folder.sqlite_url()).env("LEDGER", ledger);
+        Worker { process: Process::start("the worker", command), lines_read: 0 }
     }
 
     /// Sends a last order, PO-9, ends the worker, and returns its log. A nacked message would return, and be logged,
     /// before this order. It can't be checked after the end: the emulator keeps sending messages to the closed stream,
     /// where they wait for a minute.
-    async fn left_nothing(&self, mut worker: Worker) -> Vec<String> {
+    async fn left_nothing(&self, mut worker: Worker) -> String {
         self.publish(order("PO-9")).await;
         worker.says(" charged id=", 1).await;
-        worker.terminate();
+        worker.process.term();
         worker.ends().await
     }
 }
 
-impl Drop for Site {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(&self.folder));
-    }
-}
-
 struct Worker {
-    child: Child,
-    lines: Lines<BufReader<ChildStdout>>,
-    log: Vec<String>,
+    process: Process,
+    lines_read: usize,
 }
 
 impl Worker {
     /// Waits until the worker has logged a text this many times since the last wait.
     async fn says(&mut self, what: &str, times: usize) {
-        let said = tokio::time::timeout(LIMIT, async {
-            let mut left = times;
-            while left > 0 {
-                let line = self.lines.next_line().await.unwrap();
-                let line = line.unwrap_or_else(|| panic!("the worker ended: {:#?}", self.log));
-                left -= usize::from(line.contains(what));
-                self.log.push(line);
-            }
-        });
-        said.await
-            .unwrap_or_else(|_| panic!("the worker did not log {what:?} {times} times: {:#?}", self.log));
-    }
-
-    fn terminate(&self) {
-        let id = i32::try_from(self.child.id().unwrap()).unwrap();
-        kill_process(Pid::from_raw(id).unwrap(), Signal::TERM).unwrap();
+        let find = |log: &str| {
+            let unread = log.lines().enumerate().skip(self.lines_read);
+            unread.filter(|(_, line)| line.contains(what)).nth(times - 1).map(|(index, _)| index + 1)
+        };
+        self.lines_read = self.process.search_log(LIMIT, what, find).await;
     }
 
     /// Waits for the worker's end and returns its log.
-    async fn ends(mut self) -> Vec<String> {
+    async fn ends(mut self) -> String {
         self.says("stopped", 1).await;
-        let status = tokio::time::timeout(LIMIT, self.child.wait()).await.unwrap().unwrap();
-        assert!(status.success(), "{status}: {:#?}", self.log);
-        assert!(self.log.iter().any(|line| line.contains("acks_sent=true")), "{:#?}", self.log);
-        self.log
+        let (status, log) = (self.process.ended(LIMIT).await, self.process.log());
+        assert!(status.success() && log.contains("acks_sent=true"), "{status}");
+        log
     }
 }
 
@@ -111,8 +79,8 @@ fn order(number: &str) -> Message {
     Message::new(number).attribute("po_id", number)
 }
 
-fn said(log: &[String], what: &str) -> usize {
-    log.iter().filter(|line| line.contains(what)).count()
+fn said(log: &str, what: &str) -> usize {
+    log.lines().filter(|line| line.contains(what)).count()
 }
 
 /// The charged orders, sorted.
@@ -126,7 +94,7 @@ fn charged(ledger: &Path) -> Vec<String> {
 #[tokio::test]
 async fn two_copies_of_an_order_are_charged_once() {
     let site = Site::new("pull-twice").await;
-    let ledger = site.folder.join("charges.log");
+    let ledger = site.folder.path().join("charges.log");
     let mut worker = site.worker("charges", &ledger);
     site.publish(order("PO-1")).await;
     site.publish(order("PO-1")).await;
@@ -136,12 +104,12 @@ async fn two_copies_of_an_order_are_charged_once() {
     worker.says(" id=", 4).await;
     let log = site.left_nothing(worker).await;
     assert_eq!(charged(&ledger), ["PO-1", "PO-9", "note", "note"]);
-    assert_eq!([said(&log, "acked without a charge"), said(&log, "delivered again")], [1, 0], "{log:#?}");
+    assert_eq!([said(&log, "acked without a charge"), said(&log, "delivered again")], [1, 0], "{log}");
 
     // A worker on another subscription gets all messages again, and knows the charges of the first worker.
     let mut worker = site.worker("again", &ledger);
     worker.says("acked without a charge", 5).await;
-    worker.terminate();
+    worker.process.term();
     worker.ends().await;
     report::test("pubsub-emulator", "two_copies_of_an_order_are_charged_once");
 }
@@ -149,7 +117,7 @@ async fn two_copies_of_an_order_are_charged_once() {
 #[tokio::test]
 async fn a_failed_message_is_delivered_again_until_it_succeeds() {
     let site = Site::new("pull-failed").await;
-    let folder = site.folder.join("not there yet");
+    let folder = site.folder.path().join("not there yet");
     let ledger = folder.join("charges.log");
     let mut worker = site.worker("charges", &ledger);
     site.publish(order("PO-2")).await;
@@ -158,7 +126,7 @@ async fn a_failed_message_is_delivered_again_until_it_succeeds() {
     worker.says(" charged id=", 1).await;
     let log = site.left_nothing(worker).await;
     assert_eq!(charged(&ledger), ["PO-2", "PO-9"]);
-    assert_eq!([said(&log, " charged id="), said(&log, "acked without a charge")], [2, 0], "{log:#?}");
+    assert_eq!([said(&log, " charged id="), said(&log, "acked without a charge")], [2, 0], "{log}");
     report::test("pubsub-emulator", "a_failed_message_is_delivered_again_until_it_succeeds");
 }
 
@@ -166,12 +134,12 @@ async fn a_failed_message_is_delivered_again_until_it_succeeds() {
 #[tokio::test]
 async fn at_sigterm_running_work_ends_and_is_acked() {
     let site = Site::new("pull-term").await;
-    let pipe = site.folder.join("pipe");
+    let pipe = site.folder.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let mut worker = site.worker("charges", &pipe);
     site.publish(order("PO-3")).await;
     worker.says("charging", 1).await;
-    worker.terminate();
+    worker.process.term();
     worker.says("stopping", 1).await;
     let opened = pipe.clone();
     let read = tokio::task::spawn_blocking(move || charged(&opened));

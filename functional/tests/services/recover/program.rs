@@ -6,21 +6,19 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
+use functional::process::{listen, rerun};
 use http::Request;
 use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Lease};
 use pushonce_core::verbs::DEFAULT_LEASE;
 use pushonce_sql::{CommitExt as _, Sql};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use sqlx::PgPool;
-use tokio::net::TcpListener;
 use tokio::process::Command;
 
 use crate::recover::by_hand::{self, BoxError, Charge};
 use crate::recover::client;
 use crate::recover::subject::{GROUP, Subject};
 
-/// The text before the port in a subject's log.
-pub(crate) const LISTENING: &str = "it listens on ";
 /// The test that becomes the subject if the environment names a role.
 const TEST: &str = "recover::recovery::a_killed_holder_costs_seconds_and_two_attempts_at_most";
 const ROLE: &str = "PUSHONCE_TEST_RECOVER_ROLE";
@@ -29,18 +27,17 @@ pub(crate) const CONSUMER: &str = "charge";
 
 /// The command that starts this program as a subject.
 pub(crate) fn command(subject: Subject) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", TEST, "--nocapture"]).env(ROLE, subject.name());
+    let mut command = rerun(TEST);
+    command.env(ROLE, subject.name());
     command
 }
 
 /// Runs the subject that the environment names, until it is killed. Returns `false` if it names none.
-pub(crate) fn played() -> bool {
+pub(crate) async fn played() -> bool {
     let Ok(role) = std::env::var(ROLE) else { return false };
     // The process has its own group, so an interrupt of the tests would not reach it.
     set_parent_process_death_signal(Some(Signal::KILL)).unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(serve(&role)).unwrap();
+    serve(&role).await.unwrap();
     true
 }
 
@@ -49,9 +46,9 @@ async fn serve(role: &str) -> Result<(), BoxError> {
     let pool = PgPool::connect_lazy(&variable("DATABASE_URL"))?;
     let supplier = Supplier(Arc::from(variable("SUPPLIER_URL")));
     let lease = variable("LEASE_MS").parse().map_or(DEFAULT_LEASE, Duration::from_millis);
-    let listener = TcpListener::bind(client::local(0)).await?;
+    let listener = listen().await;
     // The process leads its group, so both have the same id.
-    println!("{LISTENING}{}\n{GROUP}{}", listener.local_addr()?.port(), std::process::id());
+    println!("{GROUP}{}", std::process::id());
 
     if role == Subject::ByHand.name() {
         let charge: Charge = Arc::new(move |_| {

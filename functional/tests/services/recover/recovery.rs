@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
+use functional::wait;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use pushonce_testing::{Attempt, Push, PushSimulator};
@@ -93,12 +94,8 @@ async fn recover(case: Case, round: u32, pace: Pace) -> Recovered {
 /// Waits until the lease is renewed once, since that moves its end.
 async fn await_renewal(schema: &Schema) {
     let claimed = schema.row(Subject::Pushonce, MESSAGE).await.expect("its work has begun");
-    let renewed = async {
-        while schema.row(Subject::Pushonce, MESSAGE).await.as_ref() == Some(&claimed) {
-            tokio::time::sleep(POLL).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, renewed).await.expect("a lease is renewed");
+    let is_renewed = async || schema.row(Subject::Pushonce, MESSAGE).await.as_ref() != Some(&claimed);
+    assert!(wait::until(PATIENCE, POLL, is_renewed).await, "the lease is not renewed");
 }
 
 async fn all(cases: &[Case], pace: Pace) -> Vec<Recovered> {
@@ -119,9 +116,9 @@ async fn all(cases: &[Case], pace: Pace) -> Vec<Recovered> {
 }
 
 /// The short form has a tenth of the length: a lease of 3 s and pauses from 1 s.
-#[test]
-fn a_killed_holder_costs_seconds_and_two_attempts_at_most() {
-    if program::played() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_holder_costs_seconds_and_two_attempts_at_most() {
+    if program::played().await {
         return;
     }
     let seconds = Duration::from_secs;
@@ -143,8 +140,7 @@ fn a_killed_holder_costs_seconds_and_two_attempts_at_most() {
     } else {
         vec![of(Subject::Pushonce, Some(seconds(3))), of(Subject::ByHand, None)]
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    for one in runtime.block_on(all(&cases, pace)) {
+    for one in all(&cases, pace).await {
         if one.case.subject == Subject::ByHand {
             // A killed holder leaves its row, so the next delivery is acked without any work.
             assert!(one.acked().is_some(), "{one:?}");

@@ -6,7 +6,7 @@ use pushonce_core::verbs::DEFAULT_LEASE;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Command;
 
-use crate::recover::process::Process;
+use crate::recover::process::{LISTENING, Process};
 use crate::recover::{PATIENCE, program};
 
 /// One way to handle a push.
@@ -46,7 +46,7 @@ impl Subject {
     pub(crate) async fn start(self, database: &str, supplier: &str, lease: Option<Duration>) -> Service {
         let (mut command, listening) = match self {
             Self::Peer => (peer(), "Listening at: http://127.0.0.1:"),
-            _ => (program::command(self), program::LISTENING),
+            _ => (program::command(self), LISTENING),
         };
         command.env("DATABASE_URL", database).env("SUPPLIER_URL", supplier);
         command.env("LEASE_MS", lease.map_or_else(String::new, |lease| lease.as_millis().to_string()));
@@ -58,21 +58,13 @@ impl Subject {
         // A group of its own, so that all workers can be killed together, as in a container.
         command.process_group(0);
         let process = Process::start(self.name(), command);
-        process.await_log(PATIENCE, listening).await;
-        process.await_log(PATIENCE, GROUP).await;
-        let log = process.log();
-        Service { port: number(&log, listening), group: Pid::from_raw(number(&log, GROUP)), process }
+        let port = process.await_number(PATIENCE, listening).await;
+        Service { port, group: Pid::from_raw(process.await_number(PATIENCE, GROUP).await), process }
     }
 }
 
 /// The text before the id of the process group in a subject's log.
 pub(crate) const GROUP: &str = "its process group is ";
-
-fn number<N: std::str::FromStr>(log: &str, after: &str) -> N {
-    let (_, rest) = log.split_once(after).expect("the log has this text");
-    let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
-    digits.parse().ok().unwrap_or_else(|| panic!("no number after {after:?}:\n{log}"))
-}
 
 /// gunicorn in the virtual environment of `make compare`. It ends with its parent.
 fn peer() -> Command {

@@ -3,14 +3,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use functional::wait;
 use pushonce::store::record::{Ended, State};
 
 use crate::scenarios::client;
 use crate::scenarios::front::{Answer, Front};
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{
-    SOON, Stage, by_hand, key, order, push, push_until_acked, scenarios, status_and_outcome,
-};
+use crate::scenarios::stage::{SOON, Stage, by_hand, finish, key, order, push_until_acked, scenarios};
 use crate::scenarios::supplier::Effect;
 
 scenarios! {
@@ -31,9 +30,7 @@ async fn a_killed_holder_is_taken_over_when_its_lease_lapses(stage: &Stage) {
     let (mut a, b) = tokio::join!(stage.instance("a", LEASE), stage.instance("b", LEASE));
     let front = Front::of([&a]).await;
     stage.supplier.hold();
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("charge", "orders", &front.url("/"), Push::new()).await;
-    let id = stage.pubsub.publish("orders", order("po-1")).await;
+    let id = stage.publish_to(&front, Push::new()).await;
     stage.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
     let held = stage.record(&key("messages", &id)).await;
     assert_eq!(held.record.state, State::Claimed);
@@ -58,17 +55,15 @@ async fn a_killed_holder_is_taken_over_when_its_lease_lapses(stage: &Stage) {
     let done = stage.record(&key("messages", &id)).await.record;
     assert_eq!((done.state, done.fence), (State::Done, effects[1].fence()));
     assert_ne!(done.holder, held.record.holder);
-    assert_eq!(push(&b, by_hand("/", &id)).await, (204, "duplicate".into()));
+    assert_eq!(b.push(by_hand("/", &id)).await, (204, "duplicate".into()));
 }
 
 async fn a_holder_stopped_past_its_lease_is_fenced_out(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", LEASE), stage.instance("b", LEASE));
-    stage.supplier.hold();
-    let zombie = client::send_in_background(client::local(a.port), by_hand("/", "m-1"));
-    stage.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
+    let zombie = stage.begin(&a, by_hand("/", "m-1")).await;
     a.process.stop().await;
 
-    let answers = push_until_acked(&b, SOON, || by_hand("/", "m-1")).await;
+    let answers = push_until_acked(&b).await;
     let (last, before) = answers.split_last().expect("an answer");
     assert_eq!(*last, (200, "ran".into()));
     assert!(before.iter().all(|answer| *answer == (503, "in-progress".into())));
@@ -82,7 +77,7 @@ async fn a_holder_stopped_past_its_lease_is_fenced_out(stage: &Stage) {
     stage.supplier.release();
     a.process.cont();
     // Acked, because a nack would repeat finished work.
-    assert_eq!(status_and_outcome(&zombie.answer().await.expect("an answer")), (200, "uncertain".into()));
+    assert_eq!(finish(zombie).await, (200, "uncertain".into()));
     a.process
         .await_log(
             SOON,
@@ -96,25 +91,18 @@ async fn a_holder_stopped_past_its_lease_is_fenced_out(stage: &Stage) {
 
 async fn a_late_success_is_recorded_unless_the_key_was_taken(stage: &Stage) {
     let a = stage.instance("a", LEASE).await;
-    stage.supplier.hold();
-    let slow = client::send_in_background(client::local(a.port), by_hand("/", "m-1"));
-    stage.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
+    let slow = stage.begin(&a, by_hand("/", "m-1")).await;
     // A stopped instance doesn't renew its lease.
     a.process.stop().await;
-    let lapsed = async {
-        loop {
-            let stored = stage.record(&key("messages", "m-1")).await;
-            if stored.age > stored.record.lease {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+    let has_expired = async || {
+        let stored = stage.record(&key("messages", "m-1")).await;
+        stored.age > stored.record.lease
     };
-    tokio::time::timeout(SOON, lapsed).await.expect("a lease lapses");
+    assert!(wait::until(SOON, Duration::from_millis(50), has_expired).await, "the lease does not expire");
     a.process.cont();
     stage.supplier.release();
-    assert_eq!(status_and_outcome(&slow.answer().await.expect("an answer")), (200, "ran".into()));
-    assert_eq!(push(&a, by_hand("/", "m-1")).await, (204, "duplicate".into()));
+    assert_eq!(finish(slow).await, (200, "ran".into()));
+    assert_eq!(a.push(by_hand("/", "m-1")).await, (204, "duplicate".into()));
     assert_eq!(stage.supplier.effects().len(), 1);
 }
 
@@ -122,9 +110,7 @@ async fn a_push_that_outlives_its_ack_deadline_runs_once(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", 60), stage.instance("b", 60));
     let front = Front::of([&a, &b]).await;
     stage.supplier.hold();
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("charge", "orders", &front.url("/"), Push::new().ack_deadline(5)).await;
-    let id = stage.pubsub.publish("orders", order("po-1")).await;
+    let id = stage.publish_to(&front, Push::new().ack_deadline(5)).await;
 
     // The emulator pushes again while the first push is still open.
     let nacked = |answer: &Answer| (answer.status, answer.outcome.as_str()) == (503, "in-progress");
@@ -143,16 +129,16 @@ async fn work_whose_caller_hung_up_is_recorded(stage: &Stage) {
     for (message, status, state) in [("m-1", 200, State::Done), ("m-2", 500, State::Released)] {
         let before = stage.supplier.effects().len();
         stage.supplier.hold_then(status);
-        let pushed = client::send_in_background(client::local(a.port), by_hand("/", message));
+        let pushed = client::send_in_background(a.address(), by_hand("/", message));
         stage.supplier.await_effects(SOON, |effects| effects.len() == before + 1).await;
         pushed.hang_up().await;
-        assert_eq!(push(&b, by_hand("/", message)).await, (503, "in-progress".into()), "the work must go on");
+        assert_eq!(b.push(by_hand("/", message)).await, (503, "in-progress".into()), "the work must go on");
         stage.supplier.release();
         stage.await_state(&key("messages", message), state).await;
     }
-    assert_eq!(push(&b, by_hand("/", "m-1")).await, (204, "duplicate".into()));
+    assert_eq!(b.push(by_hand("/", "m-1")).await, (204, "duplicate".into()));
     assert_eq!(stage.record(&key("messages", "m-2")).await.record.ended, Ended::Failed);
-    assert_eq!(push(&b, by_hand("/", "m-2")).await, (200, "ran".into()));
+    assert_eq!(b.push(by_hand("/", "m-2")).await, (200, "ran".into()));
     assert_eq!(stage.supplier.effects().len(), 3);
 }
 
@@ -162,8 +148,7 @@ async fn a_fleet_whose_instances_are_killed_records_every_message_once(stage: &S
         tokio::join!(stage.instance("a", LEASE), stage.instance("b", LEASE), stage.instance("c", LEASE));
     let front = Front::of([&a, &b, &c]).await;
     stage.supplier.take_time(Duration::from_millis(700), 3 * MESSAGES);
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("charge", "orders", &front.url("/"), Push::new()).await;
+    stage.push_orders_to(&front.url("/"), Push::new()).await;
     let mut ids = Vec::new();
     for _ in 0..MESSAGES {
         ids.push(stage.pubsub.publish("orders", order("po-1")).await);
@@ -196,6 +181,6 @@ async fn a_fleet_whose_instances_are_killed_records_every_message_once(stage: &S
         assert!(runs.is_sorted_by(|one, next| one.fence() < next.fence()));
     }
     for id in &ids {
-        assert_eq!(push(&c, by_hand("/", id)).await, (204, "duplicate".into()));
+        assert_eq!(c.push(by_hand("/", id)).await, (204, "duplicate".into()));
     }
 }

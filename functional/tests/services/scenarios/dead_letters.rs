@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
+use functional::local_server;
 use http::StatusCode;
 use pushonce::publish::Publisher;
 use pushonce::store::record::{Progress, State};
 use pushonce::{DeadLetter, Failure, IdempotentLayer};
 use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::Value;
-use tokio::net::TcpListener;
 
 use crate::scenarios::pubsub::{Message, PubSub, Push};
 use crate::scenarios::stage::{SOON, Stage, key, scenarios};
 
 scenarios! {
-    on both: ;
     on one:
         a_handlers_dead_letter_looks_like_pubsubs_own
 }
@@ -40,10 +39,7 @@ async fn serve(stage: &Stage) -> String {
     let app = Router::new()
         .route("/rejects", rejects)
         .route("/fails", post(async || StatusCode::INTERNAL_SERVER_ERROR));
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let at = listener.local_addr().expect("an address");
-    tokio::spawn(async move { axum::serve(listener, app).await });
-    format!("http://{at}")
+    format!("http://{}", local_server::serve(app).await)
 }
 
 async fn a_handlers_dead_letter_looks_like_pubsubs_own(stage: &Stage) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use functional::temp_dir::TempDir;
 use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -18,15 +19,23 @@ use crate::scenarios::{client, report};
 /// A push takes 100 ms on an idle machine, but the machine may be busy.
 const SOON: Duration = Duration::from_secs(30);
 
-fn passed(name: &str) {
+/// Creates the topic `orders`, and the subscription `charge`, which pushes to this path of a supplier.
+async fn subscribe(test: &str, path: &str, options: Push) -> (PubSub, Supplier) {
+    let (pubsub, endpoint) = (PubSub::from_env(test).await, Supplier::start().await);
+    pubsub.topic("orders").await;
+    pubsub.push("charge", "orders", &endpoint.url(path), options).await;
+    (pubsub, endpoint)
+}
+
+/// Deletes the subscription, and reports the test.
+async fn passed(pubsub: &PubSub, name: &str) {
+    pubsub.delete("charge").await;
     report::test("pubsub-emulator", name);
 }
 
 #[tokio::test]
 async fn a_wrapped_push_has_both_spellings_of_its_fields() {
-    let (pubsub, endpoint) = (PubSub::from_env("wrapped").await, Supplier::start().await);
-    pubsub.topic("orders").await;
-    pubsub.push("charge", "orders", &endpoint.url("/orders?token=abc"), Push::new()).await;
+    let (pubsub, endpoint) = subscribe("wrapped", "/orders?token=abc", Push::new()).await;
     let message = Message::new("{\"po\":\"€1\"}").attribute("po_id", "42").ordering_key("po-42");
     let id = pubsub.publish("orders", message).await;
 
@@ -51,15 +60,12 @@ async fn a_wrapped_push_has_both_spellings_of_its_fields() {
             },
         })
     );
-    pubsub.delete("charge").await;
-    passed("a_wrapped_push_has_both_spellings_of_its_fields");
+    passed(&pubsub, "a_wrapped_push_has_both_spellings_of_its_fields").await;
 }
 
 #[tokio::test]
 async fn an_unwrapped_push_is_the_data_with_attributes_as_headers() {
-    let (pubsub, endpoint) = (PubSub::from_env("unwrapped").await, Supplier::start().await);
-    pubsub.topic("orders").await;
-    pubsub.push("charge", "orders", &endpoint.url("/"), Push::new().unwrapped()).await;
+    let (pubsub, endpoint) = subscribe("unwrapped", "/", Push::new().unwrapped()).await;
     // The data is UTF-8, because in unwrapped pushes this emulator replaces other bytes with U+FFFD.
     let id = pubsub.publish("orders", Message::new("€\0").attribute("po_id", "42")).await;
 
@@ -67,8 +73,7 @@ async fn an_unwrapped_push_is_the_data_with_attributes_as_headers() {
     assert_eq!(push.body, "€\0");
     assert_eq!(push.header("x-goog-pubsub-message-id"), Some(id.as_str()));
     assert_eq!(push.header("po_id"), Some("42"));
-    pubsub.delete("charge").await;
-    passed("an_unwrapped_push_is_the_data_with_attributes_as_headers");
+    passed(&pubsub, "an_unwrapped_push_is_the_data_with_attributes_as_headers").await;
 }
 
 #[tokio::test]
@@ -87,16 +92,13 @@ async fn a_message_nacked_five_times_is_dead_lettered() {
     assert_eq!(dead["attributes"]["po_id"], "42");
     assert_eq!(dead["attributes"]["CloudPubSubDeadLetterSourceDeliveryCount"], "5");
     assert_eq!(endpoint.effects().len(), 5);
-    pubsub.delete("charge").await;
-    passed("a_message_nacked_five_times_is_dead_lettered");
+    passed(&pubsub, "a_message_nacked_five_times_is_dead_lettered").await;
 }
 
 #[tokio::test]
 async fn a_nacked_message_waits_for_the_retry_policy() {
-    let (pubsub, endpoint) = (PubSub::from_env("retry").await, Supplier::start().await);
-    pubsub.topic("orders").await;
     let policy = Push::new().retry(Duration::from_secs(2), Duration::from_secs(2));
-    pubsub.push("charge", "orders", &endpoint.url("/"), policy).await;
+    let (pubsub, endpoint) = subscribe("retry", "/", policy).await;
     endpoint.answer(503, 2);
     pubsub.publish("orders", Message::new("again")).await;
 
@@ -104,15 +106,12 @@ async fn a_nacked_message_waits_for_the_retry_policy() {
     // The emulator keeps to the minimum backoff from the second retry on.
     let pause = pushes[2].at - pushes[1].at;
     assert!(pause >= Duration::from_millis(1800), "the second retry came after {pause:?}");
-    pubsub.delete("charge").await;
-    passed("a_nacked_message_waits_for_the_retry_policy");
+    passed(&pubsub, "a_nacked_message_waits_for_the_retry_policy").await;
 }
 
 #[tokio::test]
 async fn an_open_push_is_repeated_at_the_ack_deadline() {
-    let (pubsub, endpoint) = (PubSub::from_env("overlap").await, Supplier::start().await);
-    pubsub.topic("orders").await;
-    pubsub.push("charge", "orders", &endpoint.url("/"), Push::new().ack_deadline(5)).await;
+    let (pubsub, endpoint) = subscribe("overlap", "/", Push::new().ack_deadline(5)).await;
     endpoint.hold();
     let id = pubsub.publish("orders", Message::new("slow")).await;
 
@@ -122,15 +121,12 @@ async fn an_open_push_is_repeated_at_the_ack_deadline() {
         assert_eq!(body["message"]["messageId"], id);
     }
     endpoint.release();
-    pubsub.delete("charge").await;
-    passed("an_open_push_is_repeated_at_the_ack_deadline");
+    passed(&pubsub, "an_open_push_is_repeated_at_the_ack_deadline").await;
 }
 
 #[tokio::test]
 async fn ordered_pushes_of_one_key_come_one_at_a_time() {
-    let (pubsub, endpoint) = (PubSub::from_env("ordered").await, Supplier::start().await);
-    pubsub.topic("orders").await;
-    pubsub.push("charge", "orders", &endpoint.url("/"), Push::new().ordered()).await;
+    let (pubsub, endpoint) = subscribe("ordered", "/", Push::new().ordered()).await;
     endpoint.hold();
     pubsub.publish("orders", Message::new("a1").ordering_key("a")).await;
     endpoint.await_effects(SOON, |effects| effects.len() == 1).await;
@@ -146,15 +142,13 @@ async fn ordered_pushes_of_one_key_come_one_at_a_time() {
     endpoint.release();
     let pushes = endpoint.await_effects(SOON, |effects| effects.len() == 3).await;
     assert_eq!(data(&pushes[2].body), b"a2");
-    pubsub.delete("charge").await;
-    passed("ordered_pushes_of_one_key_come_one_at_a_time");
+    passed(&pubsub, "ordered_pushes_of_one_key_come_one_at_a_time").await;
 }
 
 #[tokio::test]
 async fn the_test_supplier_counts_holds_and_fails_on_request() {
     let supplier = Supplier::start().await;
-    let to = supplier.url("/").parse::<http::Uri>().expect("a URL");
-    let to = client::local(to.port_u16().expect("a port"));
+    let to = supplier.address();
     let effect = |id: &str| {
         Request::post("/charge")
             .header("idempotency-key", id)
@@ -212,20 +206,18 @@ async fn a_test_process_can_be_stopped_continued_and_killed() {
 
 #[tokio::test]
 async fn the_summary_fails_if_a_server_was_not_tested() {
-    let folder = std::env::temp_dir().join(crate::scenarios::pubsub::fresh("summary"));
-    std::fs::create_dir(&folder).expect("a folder");
+    let folder = TempDir::new("summary");
     let ran = "memory\tlaw\ta\nmemory\tlaw\ta\nmemory\tlaw\tb\ndatastore-emulator\tlaw\ta\n\
                firestore-emulator\tlaw\ta\n";
-    std::fs::write(folder.join("ran"), ran).expect("written");
-    std::fs::write(folder.join("versions"), "datastore-emulator\t2.3.1\n").expect("written");
-    let summary = || {
+    std::fs::write(folder.path().join("versions"), "datastore-emulator\t2.3.1\n").expect("written");
+    let summarize = async |ran: &str| {
+        std::fs::write(folder.path().join("ran"), ran).expect("written");
         let mut summary = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/summary"));
-        summary.env("PUSHONCE_TEST_REPORT", &folder);
-        summary
+        let output = summary.env("PUSHONCE_TEST_REPORT", folder.path()).output().await.expect("it runs");
+        (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    let failed = summary().output().await.expect("it runs");
-    let text = String::from_utf8_lossy(&failed.stdout).into_owned();
-    assert!(!failed.status.success(), "{text}");
+    let (has_passed, text) = summarize(ran).await;
+    assert!(!has_passed, "{text}");
     assert!(text.contains("nothing ran against it"), "{text}");
 
     // A store whose laws did not run counts as not tested.
@@ -235,17 +227,12 @@ async fn the_summary_fails_if_a_server_was_not_tested() {
         .map(|name| format!("{name}\t{}\ta\n", if name == "pubsub-emulator" { "test" } else { "law" }))
         .collect();
     let all = format!("{ran}{rest}");
-    std::fs::write(folder.join("ran"), all.replace("firestore-emulator\tlaw", "firestore-emulator\ttest"))
-        .expect("written");
-    let failed = summary().output().await.expect("it runs");
-    let text = String::from_utf8_lossy(&failed.stdout).into_owned();
-    assert!(!failed.status.success() && text.contains("no law ran against it"), "{text}");
+    let (has_passed, text) =
+        summarize(&all.replace("firestore-emulator\tlaw", "firestore-emulator\ttest")).await;
+    assert!(!has_passed && text.contains("no law ran against it"), "{text}");
 
-    std::fs::write(folder.join("ran"), all).expect("written");
-    let passed = summary().output().await.expect("it runs");
-    let text = String::from_utf8_lossy(&passed.stdout).into_owned();
-    assert!(passed.status.success(), "{text}");
+    let (has_passed, text) = summarize(&all).await;
+    assert!(has_passed, "{text}");
     let first: Vec<_> = text.lines().next().expect("a line").split_whitespace().collect();
     assert_eq!(first, ["memory", "in", "process", "2", "laws", "0", "tests"]);
-    std::fs::remove_dir_all(&folder).expect("removed");
 }

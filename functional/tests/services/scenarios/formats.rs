@@ -7,7 +7,7 @@ use pushonce::store::Record;
 use pushonce::store::record::State;
 use serde_json::{Value, json};
 
-use crate::scenarios::stage::{Stage, by_hand, key, push, scenarios};
+use crate::scenarios::stage::{Stage, by_hand, key, scenarios};
 
 scenarios! {
     on both:
@@ -47,7 +47,7 @@ async fn records_of_the_first_version_are_understood(stage: &Stage) {
     ] {
         let before = stage.supplier.effects().len();
         plant(stage, &key("messages", name), &fresh(golden(name))).await;
-        assert_eq!(push(&a, by_hand("/", name)).await, (status, outcome.into()), "{name}");
+        assert_eq!(a.push(by_hand("/", name)).await, (status, outcome.into()), "{name}");
         let histories: Vec<_> =
             stage.supplier.effects()[before..].iter().map(|effect| effect.history().to_owned()).collect();
         assert_eq!(histories, history.map(str::to_owned).into_iter().collect::<Vec<_>>(), "{name}");
@@ -61,7 +61,7 @@ async fn unknown_fields_of_a_newer_minor_survive_a_run(stage: &Stage) {
     let key = key("messages", "m-1");
     let newer = golden("newer_minor");
     plant(stage, &key, &newer).await;
-    assert_eq!(push(&a, by_hand("/", "m-1")).await, (200, "ran".into()));
+    assert_eq!(a.push(by_hand("/", "m-1")).await, (200, "ran".into()));
     let record = stage.record(&key).await.record;
     assert_eq!(record.state, State::Done);
     assert_eq!(json!(record.format), newer["format"]);
@@ -76,7 +76,7 @@ async fn a_record_of_a_newer_major_is_never_changed(stage: &Stage) {
     plant(stage, &key, &golden("newer_major")).await;
     let before = stage.site.emulator().raw_read(&key).await;
     for _ in 0..2 {
-        assert_eq!(push(&a, by_hand("/", "m-1")).await, (503, "unavailable".into()));
+        assert_eq!(a.push(by_hand("/", "m-1")).await, (503, "unavailable".into()));
     }
     assert!(stage.supplier.effects().is_empty());
     let after = stage.site.emulator().raw_read(&key).await;

@@ -1,12 +1,11 @@
 //! Checks that a message runs once: after redelivery, on two instances at once, and over two subscriptions.
 
-use http::StatusCode;
 use pushonce::store::record::{Ended, Progress, State};
 
 use crate::scenarios::client;
 use crate::scenarios::front::{Answer, Front};
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{SOON, Stage, by_hand, key, order, push, scenarios, status_and_outcome};
+use crate::scenarios::stage::{SOON, Stage, by_hand, finish, key, order, scenarios};
 
 scenarios! {
     on both: a_message_runs_once a_message_that_comes_twice_at_once_runs_once;
@@ -20,9 +19,7 @@ scenarios! {
 async fn a_message_runs_once(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
     let front = Front::of([&a]).await;
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("charge", "orders", &front.url("/"), Push::new()).await;
-    let id = stage.pubsub.publish("orders", order("po-1")).await;
+    let id = stage.publish_to(&front, Push::new()).await;
 
     let answers = front.await_answers(SOON, |answers| !answers.is_empty()).await;
     assert_eq!(answers, [Answer { path: "/".into(), status: 200, outcome: "ran".into() }]);
@@ -38,7 +35,7 @@ async fn a_message_runs_once(stage: &Stage) {
 
     // Delivers the same message again to each instance.
     for instance in [&a, &b] {
-        assert_eq!(push(instance, by_hand("/", &id)).await, (204, "duplicate".into()));
+        assert_eq!(instance.push(by_hand("/", &id)).await, (204, "duplicate".into()));
     }
     assert_eq!(stage.supplier.effects().len(), 1);
     let after = stage.record(&key("messages", &id)).await;
@@ -51,18 +48,16 @@ async fn a_message_runs_once(stage: &Stage) {
 
 async fn a_message_that_comes_twice_at_once_runs_once(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
-    stage.supplier.hold();
-    let first = client::send_in_background(client::local(a.port), by_hand("/", "m-1"));
-    stage.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
+    let first = stage.begin(&a, by_hand("/", "m-1")).await;
 
-    let second = client::send(client::local(b.port), by_hand("/", "m-1")).await.expect("an answer");
-    assert_eq!(status_and_outcome(&second), (503, "in-progress".into()));
+    let second = b.send(by_hand("/", "m-1")).await;
+    assert_eq!(client::status_and_outcome(&second), (503, "in-progress".into()));
     let wait: u64 = second.headers()["retry-after"].to_str().expect("text").parse().expect("seconds");
     assert!((1..=31).contains(&wait), "{wait}");
 
     stage.supplier.release();
-    assert_eq!(status_and_outcome(&first.answer().await.expect("an answer")), (200, "ran".into()));
-    assert_eq!(push(&b, by_hand("/", "m-1")).await, (204, "duplicate".into()));
+    assert_eq!(finish(first).await, (200, "ran".into()));
+    assert_eq!(b.push(by_hand("/", "m-1")).await, (204, "duplicate".into()));
     assert_eq!(stage.supplier.effects().len(), 1);
 }
 
@@ -70,9 +65,7 @@ async fn a_nacked_message_runs_once_more(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
     let front = Front::of([&a, &b]).await;
     stage.supplier.answer(500, 1);
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("charge", "orders", &front.url("/"), Push::new()).await;
-    let id = stage.pubsub.publish("orders", order("po-1")).await;
+    let id = stage.publish_to(&front, Push::new()).await;
 
     let answers = front.await_answers(SOON, |answers| answers.iter().any(Answer::acks)).await;
     let outcomes: Vec<_> = answers.iter().map(|answer| (answer.status, answer.outcome.as_str())).collect();
@@ -83,7 +76,7 @@ async fn a_nacked_message_runs_once_more(stage: &Stage) {
     assert_eq!(effects[0].id(), effects[1].id(), "the supplier needs the same id to drop the repeat");
     assert!(effects[1].fence() > effects[0].fence());
     assert_eq!(stage.record(&key("messages", &id)).await.record.state, State::Done);
-    assert_eq!(push(&a, by_hand("/", &id)).await, (204, "duplicate".into()));
+    assert_eq!(a.push(by_hand("/", &id)).await, (204, "duplicate".into()));
 }
 
 async fn two_subscriptions_of_one_consumer_run_a_message_once(stage: &Stage) {
@@ -122,8 +115,7 @@ async fn two_consumers_of_one_topic_each_run_a_message(stage: &Stage) {
 async fn an_order_published_twice_runs_once_under_its_business_key(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
     let front = Front::of([&a, &b]).await;
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("by-order", "orders", &front.url("/orders"), Push::new()).await;
+    stage.push_orders_to(&front.url("/orders"), Push::new()).await;
     let first = stage.pubsub.publish("orders", order("po-1")).await;
     front.await_answers(SOON, |answers| answers.len() == 1).await;
     let second = stage.pubsub.publish("orders", order("po-1")).await;
@@ -137,7 +129,6 @@ async fn an_order_published_twice_runs_once_under_its_business_key(stage: &Stage
 
     // The default key is the message id, which differs after publishing again.
     for id in [&first, &second] {
-        let (status, outcome) = push(&a, by_hand("/", id)).await;
-        assert_eq!((StatusCode::from_u16(status).expect("a status"), &*outcome), (StatusCode::OK, "ran"));
+        assert_eq!(a.push(by_hand("/", id)).await, (200, "ran".into()));
     }
 }

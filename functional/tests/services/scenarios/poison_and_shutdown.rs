@@ -6,14 +6,10 @@ use pushonce::store::record::State;
 
 use crate::scenarios::client;
 use crate::scenarios::front::Front;
-use crate::scenarios::process::Instance;
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{
-    SOON, Stage, by_hand, key, order, push, push_until_acked, scenarios, status_and_outcome,
-};
+use crate::scenarios::stage::{SOON, Stage, by_hand, finish, key, push_until_acked, scenarios};
 
 scenarios! {
-    on both: ;
     on one:
         a_poison_message_is_dead_lettered_after_exactly_its_attempts
         work_in_flight_at_sigterm_ends_and_is_answered
@@ -27,11 +23,9 @@ async fn a_poison_message_is_dead_lettered_after_exactly_its_attempts(stage: &St
     let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
     let front = Front::of([&a, &b]).await;
     stage.supplier.answer(500, 6);
-    stage.pubsub.topic("orders").await;
     stage.pubsub.topic("dead").await;
     stage.pubsub.pull_from("dead-pull", "dead").await;
-    stage.subscribe("charge", "orders", &front.url("/"), Push::new().dead_letter("dead", 5)).await;
-    let id = stage.pubsub.publish("orders", order("po-1")).await;
+    let id = stage.publish_to(&front, Push::new().dead_letter("dead", 5)).await;
 
     let dead = stage.pubsub.pull("dead-pull", SOON).await;
     assert_eq!(dead["attributes"]["CloudPubSubDeadLetterSourceDeliveryCount"], "5");
@@ -48,43 +42,36 @@ async fn a_poison_message_is_dead_lettered_after_exactly_its_attempts(stage: &St
     assert_eq!((record.state, record.runs), (State::Released, 5));
 }
 
-async fn begin(stage: &Stage, on: &Instance) -> client::InFlight {
-    stage.supplier.hold();
-    let pushed = client::send_in_background(client::local(on.port), by_hand("/", "m-1"));
-    stage.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
-    pushed
-}
-
 async fn work_in_flight_at_sigterm_ends_and_is_answered(stage: &Stage) {
     let (mut a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
-    let pushed = begin(stage, &a).await;
+    let pushed = stage.begin(&a, by_hand("/", "m-1")).await;
     a.process.term();
     a.process.await_log(SOON, "stopping").await;
-    let refused = client::send(client::local(a.port), by_hand("/", "m-2")).await;
+    let refused = client::send(a.address(), by_hand("/", "m-2")).await;
     assert!(refused.is_err(), "a connection was accepted after SIGTERM: {refused:?}");
 
     stage.supplier.release();
-    assert_eq!(status_and_outcome(&pushed.answer().await.expect("an answer")), (200, "ran".into()));
+    assert_eq!(finish(pushed).await, (200, "ran".into()));
     assert!(a.process.ended(KILLED_AFTER).await.success());
     a.process.await_log(SOON, "\"cancelled\":false,\"left\":0").await;
-    assert_eq!(push(&b, by_hand("/", "m-1")).await, (204, "duplicate".into()));
+    assert_eq!(b.push(by_hand("/", "m-1")).await, (204, "duplicate".into()));
     assert_eq!(stage.supplier.effects().len(), 1);
 }
 
 async fn work_longer_than_the_drain_is_left_to_lapse(stage: &Stage) {
     let (mut a, b) = tokio::join!(stage.instance("a", 12), stage.instance("b", 12));
-    let pushed = begin(stage, &a).await;
+    let pushed = stage.begin(&a, by_hand("/", "m-1")).await;
     let held = stage.record(&key("messages", "m-1")).await;
     a.process.term();
     // The work is cancelled and answered, so Pub/Sub doesn't have to wait for its deadline.
-    assert_eq!(status_and_outcome(&pushed.answer().await.expect("an answer")), (503, "unavailable".into()));
+    assert_eq!(finish(pushed).await, (503, "unavailable".into()));
     assert!(a.process.ended(KILLED_AFTER).await.success());
     a.process.await_log(SOON, "\"cancelled\":true,\"left\":0").await;
 
     // Effects of cancelled work may still be under way, so its key stays held until the lease lapses.
     let left = stage.record(&key("messages", "m-1")).await;
     assert_eq!((left.record.state, left.record.fence), (held.record.state, held.record.fence));
-    let answers = push_until_acked(&b, SOON, || by_hand("/", "m-1")).await;
+    let answers = push_until_acked(&b).await;
     assert_eq!(answers.last(), Some(&(200, "ran".into())));
     assert_eq!(answers[0], (503, "in-progress".into()));
     assert_eq!(stage.supplier.effects()[1].history(), "Unknown { runs: 1 }");

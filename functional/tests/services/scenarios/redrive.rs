@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
 use functional::listing::all_pages;
+use functional::{local_server, wait};
 use pushonce::publish::Publisher;
 use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer};
 use pushonce_submit::dead_letter::{
@@ -15,13 +15,11 @@ use pushonce_submit::dead_letter::{
 use pushonce_submit::publish::CloudPubSub;
 use pushonce_submit::{Submitter, TaskId, TaskState, Tasks};
 use serde_json::json;
-use tokio::net::TcpListener;
 
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{SOON, Stage, scenarios};
+use crate::scenarios::stage::{POLL, SOON, Stage, scenarios};
 
 scenarios! {
-    on both: ;
     on one:
         a_task_dead_lettered_by_pubsub_is_redriven_once
         a_task_dead_lettered_by_its_handler_is_redriven_once
@@ -58,9 +56,7 @@ impl<'a> World<'a> {
             .dead_letters(publisher.clone(), stage.pubsub.resource("topics", "dead"));
         let receiver = receiver(stage.store.clone()).follow(tasks.clone());
         let app = Router::new().route("/charge", post(charge).layer(layer)).nest("/dead", receiver.router());
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let url = format!("http://{}", listener.local_addr().expect("an address"));
-        tokio::spawn(async move { axum::serve(listener, app).await });
+        let url = format!("http://{}", local_server::serve(app).await);
         let policy = Push::new().dead_letter("dead", 5);
         stage.subscribe("charge", "tasks", &format!("{url}/charge"), policy).await;
         stage.subscribe("dead-push", "dead", &format!("{url}/dead"), Push::new()).await;
@@ -81,16 +77,17 @@ impl<'a> World<'a> {
     }
 
     async fn await_task(&self, id: TaskId, state: TaskState) {
-        let reached = eventually(async || {
-            let task = self.tasks.get(id).await.expect("the store answers").expect("the task has a record");
-            (task.state == state).then_some(())
-        });
-        assert!(reached.await.is_some(), "the task is not {state}");
+        let task =
+            async || self.tasks.get(id).await.expect("the store answers").expect("the task has a record");
+        assert!(
+            wait::until(SOON, POLL, async || task().await.state == state).await,
+            "the task is not {state}"
+        );
     }
 
     /// Waits for the only dead letter, which can arrive after its task has failed.
     async fn only(&self) -> DeadLetterEntry {
-        let listed = eventually(async || {
+        let listed = wait::poll(SOON, POLL, async || {
             let list = async |page| self.letters.list(&page).await.map(|it| (it.found, it.next)).unwrap();
             let listed = all_pages(list).await;
             (!listed.is_empty()).then_some(listed)
@@ -136,17 +133,4 @@ async fn a_task_dead_lettered_by_its_handler_is_redriven_once(stage: &Stage) {
         Some(&*entry.attributes["task-id"]),
         "the letter has the key of its task"
     );
-}
-
-/// Repeats a look until it finds something; `None` after the time limit.
-async fn eventually<T>(look: impl AsyncFn() -> Option<T>) -> Option<T> {
-    let found = async {
-        loop {
-            if let Some(found) = look().await {
-                return found;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(SOON, found).await.ok()
 }

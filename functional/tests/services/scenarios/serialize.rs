@@ -8,10 +8,9 @@ use pushonce::store::record::State;
 use crate::scenarios::client;
 use crate::scenarios::front::{Answer, Front};
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{SOON, Stage, key, order, push, scenarios, status_and_outcome};
+use crate::scenarios::stage::{SOON, Stage, finish, key, order, scenarios};
 
 scenarios! {
-    on both: ;
     on one:
         messages_of_one_order_run_one_at_a_time
         messages_of_another_order_do_not_wait
@@ -21,8 +20,7 @@ async fn messages_of_one_order_run_one_at_a_time(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
     let front = Front::of([&a, &b]).await;
     stage.supplier.take_time(Duration::from_millis(300), 6);
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("status", "orders", &front.url("/status"), Push::new()).await;
+    stage.push_orders_to(&front.url("/status"), Push::new()).await;
     let mut ids = Vec::new();
     for _ in 0..6 {
         ids.push(stage.pubsub.publish("orders", order("po-1")).await);
@@ -41,18 +39,16 @@ async fn messages_of_one_order_run_one_at_a_time(stage: &Stage) {
 
 async fn messages_of_another_order_do_not_wait(stage: &Stage) {
     let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
-    stage.supplier.hold();
     let update = |po_id, id| order(po_id).request("/status", id, 1);
-    let first = client::send_in_background(client::local(a.port), update("po-1", "m-1"));
-    stage.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
-    assert_eq!(push(&b, update("po-2", "m-2")).await, (200, "ran".into()));
+    let first = stage.begin(&a, update("po-1", "m-1")).await;
+    assert_eq!(b.push(update("po-2", "m-2")).await, (200, "ran".into()));
     assert_eq!(stage.supplier.effects()[1].alongside, 1);
 
     // A message of the same order waits until the other instance is done.
-    let next = client::send_in_background(client::local(b.port), update("po-1", "m-3"));
+    let next = client::send_in_background(b.address(), update("po-1", "m-3"));
     stage.supplier.release();
-    assert_eq!(status_and_outcome(&first.answer().await.expect("an answer")), (200, "ran".into()));
-    assert_eq!(status_and_outcome(&next.answer().await.expect("an answer")), (200, "ran".into()));
+    assert_eq!(finish(first).await, (200, "ran".into()));
+    assert_eq!(finish(next).await, (200, "ran".into()));
     let effects = stage.supplier.effects();
     assert_eq!(
         (effects.len(), effects[2].history()),

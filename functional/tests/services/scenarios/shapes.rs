@@ -4,10 +4,9 @@ use pushonce::store::record::State;
 
 use crate::scenarios::front::{Answer, Front};
 use crate::scenarios::pubsub::{Message, Push};
-use crate::scenarios::stage::{SOON, Stage, by_hand, key, order, push, scenarios};
+use crate::scenarios::stage::{SOON, Stage, by_hand, key, order, scenarios};
 
 scenarios! {
-    on both: ;
     on one:
         an_unwrapped_push_runs_once_by_its_metadata
         a_message_without_its_business_key_is_refused
@@ -31,7 +30,7 @@ async fn an_unwrapped_push_runs_once_by_its_metadata(stage: &Stage) {
     assert!(effects.iter().all(|effect| effect.body == r#"{"po_id":"po-1"}"#), "{}", stage.supplier);
     // The same message in a wrapped push has the same id and the same order.
     for path in ["/", "/orders"] {
-        assert_eq!(push(&a, by_hand(path, &id)).await, (204, "duplicate".into()), "{path}");
+        assert_eq!(a.push(by_hand(path, &id)).await, (204, "duplicate".into()), "{path}");
     }
     assert_eq!(stage.supplier.effects().len(), 2);
 }
@@ -39,8 +38,7 @@ async fn an_unwrapped_push_runs_once_by_its_metadata(stage: &Stage) {
 async fn a_message_without_its_business_key_is_refused(stage: &Stage) {
     let a = stage.instance("a", 30).await;
     let front = Front::of([&a]).await;
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("by-order", "orders", &front.url("/orders"), Push::new()).await;
+    stage.push_orders_to(&front.url("/orders"), Push::new()).await;
     stage.pubsub.publish("orders", Message::new(r#"{"customer":7}"#)).await;
     // It is nacked and delivered again.
     let answers = front.await_answers(SOON, |answers| answers.len() == 2).await;
@@ -51,9 +49,8 @@ async fn a_message_without_its_business_key_is_refused(stage: &Stage) {
 
 async fn a_hundred_attributes_pass_as_headers(stage: &Stage) {
     let a = stage.instance("a", 30).await;
-    stage.pubsub.topic("orders").await;
     // Pushes directly to the instance, because the front has another server with other limits.
-    stage.subscribe("charge", "orders", &a.url("/orders"), Push::new().unwrapped()).await;
+    stage.push_orders_to(&a.url("/orders"), Push::new().unwrapped()).await;
     let many =
         (1..100).fold(order("po-1"), |message, n| message.attribute(&format!("a{n}"), &"v".repeat(1024)));
     stage.pubsub.publish("orders", many).await;
@@ -63,8 +60,7 @@ async fn a_hundred_attributes_pass_as_headers(stage: &Stage) {
 
 async fn a_message_of_ten_megabytes_passes(stage: &Stage) {
     let a = stage.instance("a", 30).await;
-    stage.pubsub.topic("orders").await;
-    stage.subscribe("charge", "orders", &a.url("/"), Push::new().ack_deadline(60)).await;
+    stage.push_orders_to(&a.url("/"), Push::new().ack_deadline(60)).await;
     let data = vec![b'x'; 10_000_000];
     let id = stage.pubsub.publish("orders", Message::new(&data)).await;
     stage.await_state(&key("messages", &id), State::Done).await;

@@ -1,15 +1,18 @@
 //! The set-up of a scenario: a store, the Pub/Sub emulator, a supplier, and instances of the service.
 
+use functional::wait;
 use pushonce::Store;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::Request;
 use pushonce::store::Stored;
 use pushonce::store::record::State;
 use pushonce::{IntoKey, Key};
 
+use crate::scenarios::client::InFlight;
+use crate::scenarios::front::Front;
 use crate::scenarios::process::Instance;
 use crate::scenarios::pubsub::{Message, PubSub, Push};
 use crate::scenarios::site::Site;
@@ -18,7 +21,7 @@ use crate::scenarios::{client, report};
 
 /// Generous, because the machine may be busy.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(50);
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Stage {
     scenario: &'static str,
@@ -64,22 +67,34 @@ impl Stage {
         self.subscriptions.lock().expect("no test panics with this lock").push(name);
     }
 
+    /// Creates the topic `orders`, with a subscription that pushes to this endpoint.
+    pub(crate) async fn push_orders_to(&self, endpoint: &str, options: Push) {
+        self.pubsub.topic("orders").await;
+        self.subscribe("charge", "orders", endpoint, options).await;
+    }
+
+    /// Publishes order `po-1` to a new topic whose subscription pushes to the front. Returns the message id.
+    pub(crate) async fn publish_to(&self, front: &Front, options: Push) -> String {
+        self.push_orders_to(&front.url("/"), options).await;
+        self.pubsub.publish("orders", order("po-1")).await
+    }
+
+    /// Sends the scenario's first push, and waits until the supplier holds the request of its handler.
+    pub(crate) async fn begin(&self, on: &Instance, request: Request<Bytes>) -> InFlight {
+        self.supplier.hold();
+        let pushed = client::send_in_background(on.address(), request);
+        self.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
+        pushed
+    }
+
     /// Waits until the key's record has this state, and returns it.
     pub(crate) async fn await_state(&self, key: &Key, state: State) -> Stored {
         let mut last = None;
-        let reached = async {
-            loop {
-                last = self.store.read(key).await.expect("the store answers");
-                if let Some(stored) = last.as_ref().filter(|stored| stored.record.state == state) {
-                    break stored.clone();
-                }
-                tokio::time::sleep(POLL).await;
-            }
-        };
-        match tokio::time::timeout(SOON, reached).await {
-            Ok(stored) => stored,
-            Err(_) => panic!("{key} is not {state:?} after {SOON:?}: {last:?}"),
-        }
+        let reached = wait::poll(SOON, POLL, async || {
+            last = self.store.read(key).await.expect("the store answers");
+            last.clone().filter(|stored| stored.record.state == state)
+        });
+        reached.await.unwrap_or_else(|| panic!("{key} is not {state:?} after {SOON:?}: {last:?}"))
     }
 
     pub(crate) async fn record(&self, key: &Key) -> Stored {
@@ -105,36 +120,19 @@ pub(crate) fn key(consumer: &str, text: &str) -> Key {
     (consumer, text).into_key().expect("a key")
 }
 
-/// Pushes one message directly to an instance and returns status and outcome.
-pub(crate) async fn push(to: &Instance, request: Request<Bytes>) -> (u16, String) {
-    status_and_outcome(&client::send(client::local(to.port), request).await.expect("an answer"))
+/// Waits for the response to a push, and returns its status and outcome.
+pub(crate) async fn finish(push: InFlight) -> (u16, String) {
+    client::status_and_outcome(&push.answer().await.expect("an answer"))
 }
 
-pub(crate) fn status_and_outcome(answer: &Response<Bytes>) -> (u16, String) {
-    let outcome = answer.headers().get("pushonce-outcome").and_then(|name| name.to_str().ok());
-    (answer.status().as_u16(), outcome.unwrap_or_default().to_owned())
-}
-
-/// Pushes a message until it is acked, as Pub/Sub does, and returns every answer. Fails after the limit.
-pub(crate) async fn push_until_acked(
-    to: &Instance,
-    limit: Duration,
-    message: impl Fn() -> Request<Bytes>,
-) -> Vec<(u16, String)> {
+/// Pushes message `m-1` until it is acked, as Pub/Sub does, and returns every answer.
+pub(crate) async fn push_until_acked(to: &Instance) -> Vec<(u16, String)> {
     let mut answers = Vec::new();
-    let acked = async {
-        loop {
-            let answer = push(to, message()).await;
-            let acked = matches!(answer.0, 200 | 204);
-            answers.push(answer);
-            if acked {
-                return;
-            }
-            tokio::time::sleep(POLL).await;
-        }
-    };
-    let ended = tokio::time::timeout(limit, acked).await;
-    assert!(ended.is_ok(), "not acked in {limit:?}: {answers:?}");
+    let acked = wait::until(SOON, POLL, async || {
+        answers.push(to.push(by_hand("/", "m-1")).await);
+        matches!(answers.last(), Some((200 | 204, _)))
+    });
+    assert!(acked.await, "not acked in {SOON:?}: {answers:?}");
     answers
 }
 

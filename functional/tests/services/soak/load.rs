@@ -8,6 +8,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use functional::client::status_and_outcome;
+use functional::listing::all_pages;
 use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -99,8 +101,7 @@ fn body(id: &str) -> Bytes {
 async fn push(to: &mut SendRequest<Full<Bytes>>, body: Bytes) -> (u16, String) {
     let request = Request::post("/").header("host", "localhost").header("content-type", "application/json");
     let answer = to.send_request(request.body(Full::new(body)).unwrap()).await.unwrap();
-    let outcome = answer.headers().get("pushonce-outcome").map_or("", |name| name.to_str().unwrap());
-    let result = (answer.status().as_u16(), outcome.to_owned());
+    let result = status_and_outcome(&answer);
     answer.into_body().collect().await.unwrap();
     result
 }
@@ -125,15 +126,11 @@ impl fmt::Display for Sent {
 pub(crate) async fn done(store: &str) -> usize {
     let store = connect(store).unwrap();
     let filter = Filter { prefix: "messages:".to_owned(), state: Some(State::Done) };
-    let mut page = Page { after: None, limit: 1000 };
+    let list = async |page| {
+        let listing = store.list(&filter, &Page { limit: 1000, ..page }).await.unwrap();
+        let readable = listing.found.into_iter().filter(|found| found.stored.is_ok());
+        (readable.map(|found| found.key).collect(), listing.next)
+    };
     // Redis can list a key twice.
-    let mut keys = HashSet::new();
-    loop {
-        let listing = store.list(&filter, &page).await.unwrap();
-        keys.extend(listing.found.into_iter().filter(|found| found.stored.is_ok()).map(|found| found.key));
-        match listing.next {
-            Some(next) => page.after = Some(next),
-            None => return keys.len(),
-        }
-    }
+    all_pages(list).await.into_iter().collect::<HashSet<_>>().len()
 }

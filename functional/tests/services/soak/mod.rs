@@ -4,36 +4,37 @@
 //! `PUSHONCE_SOAK_SECONDS` sets the time and `PUSHONCE_SOAK_RATE` the pushes a second for each service. The samples
 //! are written to `target/soak`.
 
-use functional::{report, server};
+use functional::process::{Instance, Process};
+use functional::server::Server;
+use functional::temp_dir::TempDir;
+use functional::{number_from_env, report};
 
 mod leak_check;
 mod load;
-mod service;
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use leak_check::judge;
+use leak_check::{Sample, judge};
 use load::{Load, Sent};
-use server::Server;
-use service::Service;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 const SMOKE: u64 = 5;
 const RATE: u64 = 100;
 /// The number of samples: enough for a graph, and rare enough to cost nothing.
 const SAMPLES: u64 = 360;
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_and_open_files_stay_flat_under_a_steady_load() {
-    let length = Duration::from_secs(number("PUSHONCE_SOAK_SECONDS").unwrap_or(SMOKE));
+    let length = Duration::from_secs(number_from_env("PUSHONCE_SOAK_SECONDS").unwrap_or(SMOKE));
     let folder = functional::root().join("target/soak");
     fs::create_dir_all(&folder).unwrap();
     let redis = Server::start("redis").await;
-    let file = Database::new();
-    let (sqlite, redis_url) = (format!("sqlite://{}", file.0.display()), redis.url());
+    let files = TempDir::new("soak");
+    let (sqlite, redis_url) = (files.sqlite_url(), redis.url());
     let (one, other) =
         tokio::join!(soak("sqlite", &sqlite, length, &folder), soak("redis", &redis_url, length, &folder));
     let failed = [one, other].concat();
@@ -44,8 +45,8 @@ async fn memory_and_open_files_stay_flat_under_a_steady_load() {
 
 /// Runs a load against a service on one store. Returns all faults.
 async fn soak(name: &str, store: &str, length: Duration, folder: &Path) -> Vec<String> {
-    let service = Service::start(name, store, folder).await;
-    let load = Load::begin(service.port, number("PUSHONCE_SOAK_RATE").unwrap_or(RATE), length);
+    let service = Instance::start("orders", name, &[("PUSHONCE_STORE", store), ("RUST_LOG", "warn")]).await;
+    let load = Load::begin(service.port, number_from_env("PUSHONCE_SOAK_RATE").unwrap_or(RATE), length);
     let began = Instant::now();
     let mut ticks = interval((length / SAMPLES as u32).max(Duration::from_millis(500)));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -58,7 +59,7 @@ async fn soak(name: &str, store: &str, length: Duration, folder: &Path) -> Vec<S
         tokio::select! {
             sent = &mut sent => break sent,
             _ = ticks.tick() => {
-                let sample = service.sample(began.elapsed());
+                let sample = sample(&service.process, began.elapsed());
                 write!(csv, "{sample}").unwrap();
                 samples.push(sample);
             }
@@ -69,8 +70,21 @@ async fn soak(name: &str, store: &str, length: Duration, folder: &Path) -> Vec<S
     println!("{name}: {verdict}");
     let mut failed = verdict.wrong;
     failed.extend(wrong(&sent, load::done(store).await));
-    failed.extend(service.end().await);
+    failed.extend(shut_down(service.process).await);
     failed.into_iter().map(|what| format!("{name}: {what}")).collect()
+}
+
+fn sample(service: &Process, at: Duration) -> Sample {
+    let files = service.open_files() as u64;
+    Sample { at, memory: service.status("VmRSS:"), threads: service.status("Threads:"), files }
+}
+
+/// Ends the service with SIGTERM, as Cloud Run does. Returns the faults: a bad exit or unexpected log lines.
+async fn shut_down(mut service: Process) -> Vec<String> {
+    service.term();
+    let (status, log) = (service.ended(SHUTDOWN_TIMEOUT).await, service.last_words().await);
+    let exit = (!status.success()).then(|| format!("the service ended with {status}"));
+    exit.into_iter().chain(log.lines().take(5).map(|line| format!("unexpected log line: {line}"))).collect()
 }
 
 /// Checks that every message was answered, ran once and is recorded as done.
@@ -83,26 +97,4 @@ fn wrong(sent: &Sent, done: usize) -> Vec<String> {
         wrong.push("no messages or no duplicates were sent".to_owned());
     }
     wrong
-}
-
-fn number(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
-}
-
-/// A SQLite file in its own folder, which is deleted on drop.
-struct Database(PathBuf);
-
-impl Database {
-    fn new() -> Self {
-        let folder = std::env::temp_dir().join(format!("pushonce-soak-{}", std::process::id()));
-        fs::create_dir(&folder).unwrap();
-        Self(folder.join("keys.db"))
-    }
-}
-
-impl Drop for Database {
-    fn drop(&mut self) {
-        let _ = self.0.parent().map(fs::remove_dir_all);
-    }
 }

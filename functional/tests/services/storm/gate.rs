@@ -1,7 +1,6 @@
 //! The load balancer in front of the instances, in the place of Cloud Run's. It also counts the answers.
 
 use std::collections::{BTreeMap, HashSet};
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -9,11 +8,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use functional::local_server::LocalServer;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
-use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
 
 use crate::storm::client;
 
@@ -30,9 +28,8 @@ const BY_HAND: &str = "/by-hand";
 /// A load balancer on its own port. It ends on drop.
 #[derive(Debug)]
 pub(crate) struct Gate {
-    at: SocketAddr,
     shared: Arc<Mutex<Counted>>,
-    server: JoinHandle<()>,
+    server: LocalServer,
 }
 
 /// The counted pushes and answers.
@@ -54,24 +51,21 @@ pub(crate) struct Counted {
 
 impl Gate {
     pub(crate) async fn open() -> Self {
-        let listener = TcpListener::bind(client::local(0)).await.unwrap();
-        let at = listener.local_addr().unwrap();
         let shared = Arc::<Mutex<Counted>>::default();
         let router = Router::new().fallback(pass).with_state(shared.clone());
-        let server = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-        Self { at, shared, server }
+        Self { shared, server: LocalServer::start(router).await }
     }
 
     /// The URL for the push subscriptions.
     pub(crate) fn url(&self) -> String {
-        format!("http://{}{PUSHES}", self.at)
+        self.server.url(PUSHES)
     }
 
     /// Pushes a message directly, without the emulator.
     pub(crate) async fn push(&self, message: crate::storm::pubsub::Message, id: &str) {
         let request = message.request(BY_HAND, id, 1);
         // The result is counted in `pass`.
-        let _ = client::send(self.at, request).await;
+        let _ = client::send(self.server.address, request).await;
     }
 
     /// Sends pushes to the instance from now on; with `None` no more.
@@ -85,12 +79,6 @@ impl Gate {
 
     pub(crate) fn counted(&self) -> MutexGuard<'_, Counted> {
         self.shared.lock().unwrap()
-    }
-}
-
-impl Drop for Gate {
-    fn drop(&mut self) {
-        self.server.abort();
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Run `make storm-short` or `make storm`. The seed is printed; `PUSHONCE_STORM_SEED` repeats the same kills and stops.
 
-use functional::{client, process, pubsub, report, site, supplier};
+use functional::{client, number_from_env, process, pubsub, report, site, supplier};
 
 use std::io::Write as _;
 use std::time::{Duration, SystemTime};
@@ -40,20 +40,15 @@ const ORDERS: u64 = 2_000;
 const STORES: &str = "datastore-emulator redis postgres s3 transaction firestore-commit proxy";
 const DEFAULT_STORE: &str = "datastore-emulator";
 
-#[test]
-fn no_message_is_lost_and_no_effect_is_made_twice() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_message_is_lost_and_no_effect_is_made_twice() {
     // This process is an instance.
-    if program::played() {
+    if program::played().await {
         return;
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(all());
-}
-
-async fn all() {
     let drawn = u64::from(SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_nanos());
-    let seed = number("PUSHONCE_STORM_SEED").unwrap_or(drawn);
-    let orders = usize::try_from(number("PUSHONCE_STORM_MESSAGES").unwrap_or(ORDERS)).unwrap();
+    let seed = number_from_env("PUSHONCE_STORM_SEED").unwrap_or(drawn);
+    let orders = usize::try_from(number_from_env("PUSHONCE_STORM_MESSAGES").unwrap_or(ORDERS)).unwrap();
     let stores = std::env::var("PUSHONCE_STORM_ON")
         .unwrap_or_else(|_| functional::by_suite(DEFAULT_STORE, STORES).to_owned());
     say(&format!("a storm over {orders} orders, PUSHONCE_STORM_SEED={seed}"));
@@ -89,10 +84,6 @@ async fn place(name: &str) -> (Site, Mode) {
         _ => Mode::Supplier,
     };
     (site, mode)
-}
-
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{variable} is {text}")))
 }
 
 fn say(text: &str) {

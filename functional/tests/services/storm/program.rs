@@ -5,10 +5,7 @@ use std::time::Duration;
 
 use pushonce::store;
 use rustix::process::{Signal, set_parent_process_death_signal};
-use tokio::net::TcpListener;
-use tokio::process::Command;
 
-use crate::storm::client;
 use crate::storm::crash_plan::{Fate, Own};
 use crate::storm::journal::{self, Line, Name};
 use crate::storm::ledger::{self, Database};
@@ -24,8 +21,6 @@ const MODE: &str = "PUSHONCE_STORM_MODE";
 const FATE: &str = "PUSHONCE_STORM_FATE";
 const SEED: &str = "PUSHONCE_STORM_SEED_OF_INSTANCE";
 const SUPPLIER: &str = "PUSHONCE_STORM_SUPPLIER";
-/// The text before the port in an instance's log.
-const LISTENING: &str = "it listens on ";
 
 /// The settings of all instances of one storm.
 #[derive(Debug, Clone)]
@@ -47,16 +42,12 @@ pub(crate) struct Instance {
 impl Settings {
     /// Starts an instance that ends in this way, and waits until it listens.
     pub(crate) async fn start(&self, name: &str, fate: Fate, seed: u64) -> Instance {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", TEST, "--nocapture"]);
-        for unwanted in ["PUSHONCE_DISABLED", "K_SERVICE", "PUSHONCE_TEST_REPORT"] {
-            command.env_remove(unwanted);
-        }
+        let mut command = process::rerun(TEST);
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.env(MODE, format!("{:?}", self.mode)).env(FATE, fate.text());
         command.env(SEED, seed.to_string()).env(SUPPLIER, &self.supplier);
-        let service = Process::start(name, command);
-        let port = listens(&service).await;
+        let process::Instance { process: service, port } =
+            process::Instance::listening(Process::start(name, command)).await;
         if self.mode != Mode::Proxy {
             return Instance { service, proxy: None, port };
         }
@@ -121,16 +112,8 @@ impl Instance {
     }
 }
 
-/// Waits for the port of the process.
-async fn listens(process: &Process) -> u16 {
-    process.await_log(crate::storm::PATIENCE, LISTENING).await;
-    let log = process.log();
-    let (_, rest) = log.split_once(LISTENING).unwrap();
-    rest.lines().next().unwrap().parse().unwrap()
-}
-
 /// Runs the instance that the environment describes. Returns `false` if it describes none.
-pub(crate) fn played() -> bool {
+pub(crate) async fn played() -> bool {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let mode = variable(MODE);
     if mode.is_empty() {
@@ -139,21 +122,16 @@ pub(crate) fn played() -> bool {
     // The process ends together with the test.
     set_parent_process_death_signal(Some(Signal::KILL)).unwrap();
     let (own, dice) = (Own::parse(&variable(FATE)), Dice::of(variable(SEED).parse().unwrap()));
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(async {
-        let url = variable("PUSHONCE_STORE");
-        let supplier = || variable(SUPPLIER).trim_start_matches("http://").parse().unwrap();
-        let app = match &*mode {
-            "Supplier" => work::service(store::connect(&url).unwrap(), supplier(), own, dice),
-            "Proxy" => proxied::service(supplier(), own, dice),
-            _ => match ledger::firestore(&url) {
-                Some(native) => transaction::service(native, own, dice),
-                None => transaction::service(Database::at(&url), own, dice),
-            },
-        };
-        let listener = TcpListener::bind(client::local(0)).await.unwrap();
-        println!("{LISTENING}{}", listener.local_addr().unwrap().port());
-        pushonce::serve(app).listener(listener).await.unwrap();
-    });
+    let url = variable("PUSHONCE_STORE");
+    let supplier = || variable(SUPPLIER).trim_start_matches("http://").parse().unwrap();
+    let app = match &*mode {
+        "Supplier" => work::service(store::connect(&url).unwrap(), supplier(), own, dice),
+        "Proxy" => proxied::service(supplier(), own, dice),
+        _ => match ledger::firestore(&url) {
+            Some(native) => transaction::service(native, own, dice),
+            None => transaction::service(Database::at(&url), own, dice),
+        },
+    };
+    pushonce::serve(app).listener(process::listen().await).await.unwrap();
     true
 }

@@ -17,7 +17,7 @@ use crate::storm::program::Settings;
 use crate::storm::pubsub::{PubSub, Push};
 use crate::storm::rng::Dice;
 use crate::storm::site::Site;
-use crate::storm::supplier::Supplier;
+use crate::storm::supplier::{Effect, Supplier};
 use crate::storm::work::{CONSUMER, Mode};
 
 /// The time between two orders.
@@ -38,10 +38,8 @@ pub(crate) async fn storm(site: &Site, mode: Mode, orders: usize, seed: u64) -> 
         faults.splice(..0, missing);
         (figures, faults)
     });
-    let (mut figures, faults) = match stormed.await {
-        Ok(figures) => figures,
-        Err(_) => panic!("{}: the final checks took longer than {LAST:?}", site.name),
-    };
+    let (mut figures, faults) =
+        stormed.await.unwrap_or_else(|_| panic!("{}: the final checks took longer than {LAST:?}", site.name));
     let more = match mode {
         Mode::Supplier => "",
         Mode::Transaction => ", transaction",
@@ -156,13 +154,9 @@ impl<'a> Storm<'a> {
     /// The order and the effect id of each effect.
     async fn effects(&self) -> Vec<(String, String)> {
         if self.mode != Mode::Transaction {
-            let order = |effect: &crate::storm::supplier::Effect| effect.header("order").unwrap().to_owned();
-            return self
-                .supplier
-                .effects()
-                .iter()
-                .map(|effect| (order(effect), effect.id().to_owned()))
-                .collect();
+            let order =
+                |effect: &Effect| (effect.header("order").unwrap().to_owned(), effect.id().to_owned());
+            return self.supplier.effects().iter().map(order).collect();
         }
         let url = url(self.site);
         let effects = match ledger::firestore(&url) {

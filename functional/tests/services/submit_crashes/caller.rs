@@ -8,13 +8,14 @@ use std::time::Instant;
 use pushonce::publish::Publisher;
 use pushonce_submit::{SubmitError, Submitted, TaskId};
 
+use crate::submit_crashes::site::Site;
 use crate::submit_crashes::{PATIENCE, pause, work};
 
 /// A caller with its answers so far.
 pub(crate) struct Caller {
-    pub(crate) store: Store,
-    pub(crate) publisher: Arc<dyn Publisher>,
-    pub(crate) topic: String,
+    store: Store,
+    publisher: Arc<dyn Publisher>,
+    topic: String,
     pub(crate) key: String,
     pub(crate) answers: Answers,
 }
@@ -30,6 +31,11 @@ pub(crate) struct Answers {
 }
 
 impl Caller {
+    pub(crate) fn new(site: &Site, publisher: Arc<dyn Publisher>, topic: &str, key: &str) -> Self {
+        let (topic, key) = (topic.to_owned(), key.to_owned());
+        Self { store: site.store(), publisher, topic, key, answers: Answers::default() }
+    }
+
     pub(crate) async fn submit(&mut self) -> Result<Submitted, SubmitError> {
         let sent = work::submit(self.store.clone(), self.publisher.clone(), &self.topic, &self.key).await;
         self.answers.ids.extend(match &sent {

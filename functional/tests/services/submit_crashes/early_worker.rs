@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pushonce::Outcome;
-use pushonce::publish::{PublishError, Publisher};
+use pushonce::publish::PublishError;
 use pushonce_submit::{SubmitError, TaskState};
 
-use crate::submit_crashes::caller::{Answers, Caller};
+use crate::submit_crashes::caller::Caller;
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
 use crate::submit_crashes::work;
@@ -29,7 +29,7 @@ enum Heard {
 
 async fn overtaken(site: &Site, answer: Heard) -> (Caller, Arc<Supplier>) {
     let supplier = Arc::new(Supplier::start().await);
-    let to = work::address(&supplier.url("/"));
+    let to = supplier.address();
     let worker = work::worker(site.store(), to);
     // It responds only after the worker has handled the message.
     let seen = supplier.clone();
@@ -42,12 +42,7 @@ async fn overtaken(site: &Site, answer: Heard) -> (Caller, Arc<Supplier>) {
             Heard::Nothing => Err(PublishError::Unanswered { what: "cut off".to_owned(), source: None }),
         }
     });
-    (caller(site, publisher), supplier)
-}
-
-pub(crate) fn caller(site: &Site, publisher: Arc<dyn Publisher>) -> Caller {
-    let (topic, key) = (work::TOPIC.to_owned(), "po-1".to_owned());
-    Caller { store: site.store(), publisher, topic, key, answers: Answers::default() }
+    (Caller::new(site, publisher, work::TOPIC, "po-1"), supplier)
 }
 
 async fn work_done_before_the_publish_returns_is_a_success(site: &Site) {

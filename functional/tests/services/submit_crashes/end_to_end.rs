@@ -8,11 +8,10 @@ use futures_util::future::join_all;
 use pushonce_submit::publish::CloudPubSub;
 use pushonce_submit::{TaskState, Tasks};
 
-use crate::submit_crashes::caller::{Answers, Caller};
+use crate::submit_crashes::caller::Caller;
 use crate::submit_crashes::front::{Answer, Front};
 use crate::submit_crashes::point::{KEYS, Point, TASKS};
-use crate::submit_crashes::process::{Instance, Process};
-use crate::submit_crashes::program::{self, Role};
+use crate::submit_crashes::program::{Role, kill_at, start_worker};
 use crate::submit_crashes::pubsub::{PubSub, Push};
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::storm::states;
@@ -42,25 +41,25 @@ async fn killed_at_every_step(site: &Site, key: String) {
     let front = Front::of([]).await;
     pubsub.topic("tasks").await;
     pubsub.push("work", "tasks", &front.url("/"), Push::new()).await;
-    let topic = format!("projects/pushonce/topics/{}", pubsub.name("tasks"));
+    let topic = pubsub.resource("topics", "tasks");
 
     // The worker handles the message of the third producer, and is killed before it can update the task.
-    let mut worker = instance(site, &supplier, Some(Point::AfterDone)).await;
+    let mut worker = start_worker(site, &supplier, Some(Point::AfterDone)).await;
     front.turn_to([&worker]);
     for point in Point::ALL.into_iter().filter(|point| point.is_of_submission()) {
         let producer = Role::Producer { key: &key, topic: &topic };
-        kill_at(point, &mut producer.start(site, &supplier.url("/"), Some(point))).await;
+        kill_at(point, &mut producer.start(site, &supplier, Some(point))).await;
     }
     let publisher = Arc::new(CloudPubSub::from_env().unwrap());
-    let mut caller = Caller { store: site.store(), publisher, topic, key, answers: Answers::default() };
+    let mut caller = Caller::new(site, publisher, &topic, &key);
     let accepted = caller.accepted(work::free(site)).await;
     assert!(!accepted.duplicate, "the task is not marked as completed yet: {accepted:?}");
 
     kill_at(Point::AfterDone, &mut worker.process).await;
-    let mut next = instance(site, &supplier, Some(Point::BetweenMoves)).await;
+    let mut next = start_worker(site, &supplier, Some(Point::BetweenMoves)).await;
     front.turn_to([&next]);
     kill_at(Point::BetweenMoves, &mut next.process).await;
-    let last = instance(site, &supplier, None).await;
+    let last = start_worker(site, &supplier, None).await;
     front.turn_to([&last]);
     // Both messages must be acked now, because no earlier delivery was.
     let acked = |answers: &[Answer]| answers.iter().filter(|answer| answer.acks()).count() >= 2;
@@ -76,14 +75,4 @@ async fn killed_at_every_step(site: &Site, key: String) {
     assert_eq!((caller.answers.ids.len(), caller.answers.late), (1, 0), "{:?}", caller.answers);
     assert_eq!(work::effects(&supplier).len(), 1, "{supplier}");
     pubsub.delete("work").await;
-}
-
-async fn instance(site: &Site, supplier: &Supplier, point: Option<Point>) -> Instance {
-    let process = Role::Worker.start(site, &supplier.url("/"), point);
-    Instance { port: program::port(&process).await, process }
-}
-
-async fn kill_at(point: Point, process: &mut Process) {
-    process.await_log(PATIENCE, &point.announcement()).await;
-    process.kill_9().await;
 }

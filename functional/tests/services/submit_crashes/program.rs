@@ -7,13 +7,12 @@ use pushonce::publish::Publisher;
 use pushonce::store;
 use pushonce_submit::SubmitError;
 use pushonce_submit::publish::CloudPubSub;
-use tokio::process::Command;
 
 use crate::submit_crashes::point::{Point, publisher_up_to, store_up_to};
-use crate::submit_crashes::process::Process;
+use crate::submit_crashes::process::{Instance, Process, listen, rerun};
 use crate::submit_crashes::site::Site;
-use crate::submit_crashes::work;
-use crate::submit_crashes::{client, pause};
+use crate::submit_crashes::supplier::Supplier;
+use crate::submit_crashes::{PATIENCE, pause, work};
 
 /// The test that takes the role if the environment names one.
 const TEST: &str = "submit_crashes::storm::no_kill_makes_a_second_task";
@@ -22,7 +21,6 @@ const POINT: &str = "PUSHONCE_TEST_CRASH_POINT";
 const KEY: &str = "PUSHONCE_TEST_CRASH_KEY";
 const TOPIC: &str = "PUSHONCE_TEST_CRASH_TOPIC";
 const SUPPLIER: &str = "PUSHONCE_TEST_CRASH_SUPPLIER";
-const LISTENING: &str = "it listens on ";
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Role<'a> {
@@ -36,39 +34,31 @@ pub(crate) enum Role<'a> {
 
 impl Role<'_> {
     /// Starts a process that stops at this point.
-    pub(crate) fn start(self, site: &Site, supplier: &str, point: Option<Point>) -> Process {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", TEST, "--nocapture"]).envs(site.variables()).env(SUPPLIER, supplier);
-        for unwanted in ["PUSHONCE_DISABLED", "K_SERVICE", "PUSHONCE_TEST_REPORT"] {
-            command.env_remove(unwanted);
-        }
+    pub(crate) fn start(self, site: &Site, supplier: &Supplier, point: Option<Point>) -> Process {
+        let mut command = rerun(TEST);
+        command.envs(site.variables()).env(SUPPLIER, supplier.address().to_string());
         if let Some(point) = point {
             command.env(POINT, point.name());
         }
-        let name = match self {
-            Self::Submitter { key } => {
-                command.env(ROLE, "submitter").env(KEY, key).env(TOPIC, work::TOPIC);
-                "submitter"
-            }
-            Self::Producer { key, topic } => {
-                command.env(ROLE, "producer").env(KEY, key).env(TOPIC, topic);
-                "producer"
-            }
-            Self::Worker => {
-                command.env(ROLE, "worker");
-                "worker"
-            }
+        let (name, submission) = match self {
+            Self::Submitter { key } => ("submitter", vec![(KEY, key), (TOPIC, work::TOPIC)]),
+            Self::Producer { key, topic } => ("producer", vec![(KEY, key), (TOPIC, topic)]),
+            Self::Worker => ("worker", Vec::new()),
         };
+        command.env(ROLE, name).envs(submission);
         Process::start(&point.map_or_else(|| name.to_owned(), |point| format!("{name} {point}")), command)
     }
 }
 
-/// Waits for the port of a worker.
-pub(crate) async fn port(worker: &Process) -> u16 {
-    worker.await_log(crate::submit_crashes::PATIENCE, LISTENING).await;
-    let log = worker.log();
-    let (_, rest) = log.split_once(LISTENING).unwrap();
-    rest.lines().next().unwrap().parse().unwrap()
+/// Starts a worker that stops at this point, and waits until it listens.
+pub(crate) async fn start_worker(site: &Site, supplier: &Supplier, point: Option<Point>) -> Instance {
+    Instance::listening(Role::Worker.start(site, supplier, point)).await
+}
+
+/// Waits until the process has stopped at this point, and kills it.
+pub(crate) async fn kill_at(point: Point, process: &mut Process) {
+    process.await_log(PATIENCE, &point.announcement()).await;
+    process.kill_9().await;
 }
 
 /// Runs the role that the environment names. Returns `false` if it names none.
@@ -84,11 +74,9 @@ async fn play(role: &str) {
     let point = Point::named(&variable(POINT));
     let store: Store = store::connect(&variable("PUSHONCE_STORE")).unwrap();
     let store = store_up_to(point, store);
-    let supplier = work::address(&variable(SUPPLIER));
+    let supplier = variable(SUPPLIER).parse().unwrap();
     if role == "worker" {
-        let listener = tokio::net::TcpListener::bind(client::local(0)).await.unwrap();
-        println!("{LISTENING}{}", listener.local_addr().unwrap().port());
-        let serving = pushonce::serve(work::worker(store, supplier)).listener(listener);
+        let serving = pushonce::serve(work::worker(store, supplier)).listener(listen().await);
         return serving.until(std::future::pending()).await.unwrap();
     }
     let publisher: Arc<dyn Publisher> =

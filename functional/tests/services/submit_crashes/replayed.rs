@@ -2,10 +2,10 @@
 
 use pushonce::Outcome;
 
-use crate::submit_crashes::PATIENCE;
-use crate::submit_crashes::early_worker::{caller, ended};
+use crate::submit_crashes::caller::Caller;
+use crate::submit_crashes::early_worker::ended;
 use crate::submit_crashes::point::Point;
-use crate::submit_crashes::program::Role;
+use crate::submit_crashes::program::{Role, kill_at};
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
 use crate::submit_crashes::work;
@@ -19,12 +19,10 @@ on_servers! {
 
 async fn a_dead_producers_finished_task_is_replayed_at_once(site: &Site) {
     let supplier = Supplier::start().await;
-    let to = work::address(&supplier.url("/"));
-    let mut caller = caller(site, work::topic(to));
+    let to = supplier.address();
+    let mut caller = Caller::new(site, work::topic(to), work::TOPIC, "po-1");
     let producer = Role::Submitter { key: &caller.key };
-    let mut producer = producer.start(site, &supplier.url("/"), Some(Point::AfterPublish));
-    producer.await_log(PATIENCE, &Point::AfterPublish.announcement()).await;
-    producer.kill_9().await;
+    kill_at(Point::AfterPublish, &mut producer.start(site, &supplier, Some(Point::AfterPublish))).await;
     let push = work::pushes(&supplier).remove(0);
     assert_eq!(push.send(&work::worker(site.store(), to)).await.outcome, Some(Outcome::Ran));
     ended(&mut caller, &supplier).await;

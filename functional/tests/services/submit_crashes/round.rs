@@ -10,13 +10,13 @@ use pushonce::{IntoKey as _, Outcome};
 use pushonce_submit::{SubmitError, Submitted, Task, TaskId, TaskState, Tasks};
 
 use crate::submit_crashes::caller::{Answers, Caller};
+use crate::submit_crashes::client;
 use crate::submit_crashes::point::Point;
-use crate::submit_crashes::program::{self, Role};
+use crate::submit_crashes::program::{Role, kill_at, start_worker};
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
 use crate::submit_crashes::totals::Totals;
 use crate::submit_crashes::work::{self, CONSUMER};
-use crate::submit_crashes::{PATIENCE, client};
 
 /// A key on a store, with its own topic and supplier.
 pub(crate) struct Round {
@@ -38,16 +38,9 @@ pub(crate) struct Finished {
 }
 
 impl Round {
-    pub(crate) async fn new(site: Arc<Site>, point: Point, key: String) -> Self {
+    pub(crate) async fn new(site: Arc<Site>, point: Point, key: &str) -> Self {
         let (store, supplier) = (site.store(), Supplier::start().await);
-        let publisher = work::topic(work::address(&supplier.url("/")));
-        let caller = Caller {
-            store: store.clone(),
-            publisher,
-            topic: work::TOPIC.to_owned(),
-            key,
-            answers: Answers::default(),
-        };
+        let caller = Caller::new(&site, work::topic(supplier.address()), work::TOPIC, key);
         Self { site, point, store, supplier, caller }
     }
 
@@ -75,14 +68,12 @@ impl Round {
     /// Kills the submission. Its caller submits again until it is accepted; then a worker handles all messages.
     async fn kill_the_submitter(&mut self, totals: &Totals) -> Submitted {
         let submitter = Role::Submitter { key: &self.caller.key };
-        let mut submitter = submitter.start(&self.site, &self.supplier.url("/"), Some(self.point));
-        submitter.await_log(PATIENCE, &self.point.announcement()).await;
+        kill_at(self.point, &mut submitter.start(&self.site, &self.supplier, Some(self.point))).await;
         totals.reached(self.site.name, self.point);
-        submitter.kill_9().await;
 
         let accepted = self.caller.accepted(work::free(&self.site)).await;
         assert!(!accepted.duplicate, "the task has not run yet: {accepted:?}");
-        let worker = work::worker(self.store.clone(), work::address(&self.supplier.url("/")));
+        let worker = work::worker(self.store.clone(), self.supplier.address());
         let pushes = work::pushes(&self.supplier);
         assert_eq!(pushes.len(), if self.point == Point::AfterPublish { 2 } else { 1 });
         for (number, push) in pushes.iter().enumerate() {
@@ -96,12 +87,10 @@ impl Round {
     async fn kill_the_worker(&mut self, totals: &Totals) -> Submitted {
         let accepted = self.caller.accepted(Instant::now()).await;
         let push = work::pushes(&self.supplier).remove(0);
-        let mut worker = Role::Worker.start(&self.site, &self.supplier.url("/"), Some(self.point));
-        let to = client::local(program::port(&worker).await);
-        let delivery = client::send_in_background(to, push.request());
-        worker.await_log(PATIENCE, &self.point.announcement()).await;
+        let mut worker = start_worker(&self.site, &self.supplier, Some(self.point)).await;
+        let delivery = client::send_in_background(worker.address(), push.request());
+        kill_at(self.point, &mut worker.process).await;
         totals.reached(self.site.name, self.point);
-        worker.kill_9().await;
         assert!(delivery.answer().await.is_err(), "a killed worker answered");
 
         let id = accepted.task.task_id;
@@ -115,7 +104,7 @@ impl Round {
             Err(SubmitError::InProgress { .. }) if !moved => self.caller.answers.early += 1,
             other => panic!("{other:?}"),
         }
-        let worker = work::worker(self.store.clone(), work::address(&self.supplier.url("/")));
+        let worker = work::worker(self.store.clone(), self.supplier.address());
         assert_eq!(push.send(&worker).await.outcome, Some(Outcome::Duplicate));
         accepted
     }

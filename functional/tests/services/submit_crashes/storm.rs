@@ -5,7 +5,8 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Instant;
 
-use pushonce::store::{Filter, Page};
+use functional::listing::all_pages;
+use pushonce::store::Filter;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -61,7 +62,7 @@ async fn storm(rounds: usize) {
             let played = playing.spawn(async move {
                 let store = site.name;
                 totals.began(store, point);
-                let round = Round::new(site, point, format!("{point}-{round}")).await;
+                let round = Round::new(site, point, &format!("{point}-{round}")).await;
                 totals.ended(store, point, &round.play(&totals).await);
                 drop(turn);
             });
@@ -92,16 +93,11 @@ async fn storm(rounds: usize) {
 pub(crate) async fn states(site: &Site, space: &str) -> BTreeMap<String, usize> {
     let store = site.store();
     let filter = Filter { prefix: format!("{space}:"), ..Filter::default() };
-    let (mut page, mut states) = (Page::default(), BTreeMap::new());
-    loop {
-        let listed = store.list(&filter, &page).await.unwrap();
-        for found in listed.found {
-            let data: Value = serde_json::from_slice(&found.stored.unwrap().record.data).unwrap();
-            *states.entry(data["state"].as_str().unwrap().to_owned()).or_default() += 1;
-        }
-        match listed.next {
-            None => return states,
-            next => page.after = next,
-        }
+    let list = async |page| store.list(&filter, &page).await.map(|it| (it.found, it.next)).unwrap();
+    let mut states = BTreeMap::new();
+    for found in all_pages(list).await {
+        let data: Value = serde_json::from_slice(&found.stored.unwrap().record.data).unwrap();
+        *states.entry(data["state"].as_str().unwrap().to_owned()).or_default() += 1;
     }
+    states
 }

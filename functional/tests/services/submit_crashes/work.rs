@@ -60,11 +60,6 @@ pub(crate) fn free(site: &Site) -> Instant {
     Instant::now() + CREATING_LEASE + Duration::from_secs(coarse)
 }
 
-/// The socket address in a URL.
-pub(crate) fn address(url: &str) -> SocketAddr {
-    url.parse::<http::Uri>().unwrap().authority().unwrap().as_str().parse().unwrap()
-}
-
 /// A topic that outlives its publisher, because the supplier keeps the messages.
 pub(crate) fn topic(supplier: SocketAddr) -> Arc<dyn Publisher> {
     FakeTopic::calling(async move |_, message| {

@@ -28,9 +28,8 @@ mod private_server;
 mod redis;
 mod rejections;
 mod restarted;
-mod service;
 mod silent;
 
 use functional::{forwarder, redis_server, sql};
 
-use crate::surroundings::{report, server};
+use crate::surroundings::{report, server, service};

@@ -1,5 +1,6 @@
 //! Tests handlers whose vendor hangs or answers too late, that block their thread, or that use up the memory.
 
+use functional::temp_dir::TempDir;
 use pushonce::Store;
 use std::future::pending;
 use std::sync::Arc;
@@ -13,13 +14,12 @@ use http::Request;
 use pushonce::store::{self, Memory};
 use pushonce::{Ack, Delivery, Failure, History, IdempotentLayer, Lease, Outcome};
 use pushonce_testing::{Ending, Push, PushSimulator, TokioClock};
-use tokio::net::TcpListener;
 use tokio::process::Command;
 
 use crate::surroundings::client;
 use crate::surroundings::fleet::{PATIENCE, push, push_until_acked};
-use crate::surroundings::process::{Instance, Process};
-use crate::surroundings::supplier::Supplier;
+use crate::surroundings::process::{Instance, Process, listen};
+use crate::surroundings::supplier::{AtWork, Supplier};
 use functional::sql::TestDb;
 
 const LEASE: Duration = Duration::from_secs(2);
@@ -37,22 +37,6 @@ fn message(id: &str, asks: &str) -> Push {
     Push::empty().id(id).attribute("asks", asks)
 }
 
-/// Counts a running handler until it ends or is cancelled.
-struct AtWork(Arc<AtomicUsize>);
-
-impl AtWork {
-    fn begin(count: &Arc<AtomicUsize>) -> Self {
-        count.fetch_add(1, Ordering::SeqCst);
-        Self(count.clone())
-    }
-}
-
-impl Drop for AtWork {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_hanging_vendor_delays_no_other_message() {
     let clock = Arc::new(TokioClock::new());
@@ -61,8 +45,8 @@ async fn a_hanging_vendor_delays_no_other_message() {
     let (at_work, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let (count, peak) = (at_work.clone(), most.clone());
     let handler = async move |delivery: Delivery| {
-        let _at_work = AtWork::begin(&count);
-        peak.fetch_max(count.load(Ordering::SeqCst), Ordering::SeqCst);
+        let (others, _at_work) = AtWork::begin(&count);
+        peak.fetch_max(others + 1, Ordering::SeqCst);
         if delivery.attribute("asks") == Some("the vendor") {
             pending::<()>().await;
         }
@@ -96,7 +80,7 @@ async fn a_hanging_vendor_delays_no_other_message() {
 #[tokio::test]
 async fn after_a_timeout_the_message_runs_again() {
     let vendor = Supplier::start().await;
-    let at = vendor.url("").trim_start_matches("http://").parse().unwrap();
+    let at = vendor.address();
     let handler = async move |lease: Lease| {
         let request = Request::post("/charge").header("pushonce-fence", lease.fence());
         client::send(at, request.body(Bytes::new())?).await?;
@@ -178,16 +162,14 @@ async fn decided(app: &Router, message: &Push) -> Outcome {
 
 /// If this variable is set, this test program runs as a service on the store that it names.
 const STORE: &str = "PUSHONCE_TEST_STORE";
-const LISTENING: &str = "it listens on ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_out_of_memory_delays_the_message_by_a_lease() {
     if let Ok(store) = std::env::var(STORE) {
         return serve_greedily(&store).await;
     }
-    let directory = std::env::temp_dir().join(format!("pushonce-memory-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).unwrap();
-    let store = format!("sqlite://{}", directory.join("keys").display());
+    let directory = TempDir::new("memory");
+    let store = directory.sqlite_url();
     let (mut first, next) = (greedy(&store).await, greedy(&store).await);
     let (deadly, healthy) = (message("m-1", "all memory"), message("m-2", "nothing"));
     // On a busy machine a claim can run out of time.
@@ -195,7 +177,6 @@ async fn running_out_of_memory_delays_the_message_by_a_lease() {
     first.process.ended(PATIENCE).await;
     assert_eq!(push_until_acked(&next, &healthy).await, "ran");
     assert_eq!(push_until_acked(&next, &deadly).await, "ran");
-    std::fs::remove_dir_all(&directory).unwrap();
 }
 
 /// This test program as a service with a memory limit of one gigabyte.
@@ -204,11 +185,7 @@ async fn greedy(store: &str) -> Instance {
     let test = "surroundings::downstream::running_out_of_memory_delays_the_message_by_a_lease";
     command.args(["-c", "ulimit -v 1000000 && exec \"$0\" \"$@\""]).arg(std::env::current_exe().unwrap());
     command.args(["--exact", test, "--nocapture"]).env(STORE, store);
-    let process = Process::start("greedy", command);
-    process.await_log(PATIENCE, LISTENING).await;
-    let log = process.log();
-    let port = log.split_once(LISTENING).unwrap().1.lines().next().unwrap().parse().unwrap();
-    Instance { process, port }
+    Instance::listening(Process::start("greedy", command)).await
 }
 
 async fn serve_greedily(store: &str) {
@@ -219,7 +196,5 @@ async fn serve_greedily(store: &str) {
         }
     };
     let layer = IdempotentLayer::new("charge", store::connect(store).unwrap()).lease(LEASE);
-    let listener = TcpListener::bind(client::local(0)).await.unwrap();
-    println!("{LISTENING}{}", listener.local_addr().unwrap().port());
-    pushonce::serve(app(handler, layer)).listener(listener).await.unwrap();
+    pushonce::serve(app(handler, layer)).listener(listen().await).await.unwrap();
 }

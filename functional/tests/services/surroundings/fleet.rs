@@ -1,17 +1,16 @@
 //! Runs instances of the example `orders` on one store, with one vendor, and sends pushes to them.
 
-use crate::surroundings::server;
-
 use std::time::Duration;
 
+use functional::wait;
 use pushonce::store::Version;
 use pushonce::{IntoKey as _, store};
 use pushonce_testing::Push;
 use tokio::task::JoinHandle;
 
-use self::server::Server;
 use crate::surroundings::client;
 use crate::surroundings::process::Instance;
+use crate::surroundings::server::Server;
 use crate::surroundings::supplier::Supplier;
 
 /// Generous, because the machine may be busy.
@@ -19,21 +18,14 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Pushes a message and returns the outcome; `None` if there was no answer. Hangs up on drop.
 pub(crate) fn push(to: &Instance, message: &Push) -> impl Future<Output = Option<String>> + use<> {
-    let answer = client::send(client::local(to.port), message.request());
+    let answer = client::send(to.address(), message.request());
     async { Some(answer.await.ok()?.headers().get("pushonce-outcome")?.to_str().unwrap().to_owned()) }
 }
 
 /// Pushes a message until it is acked and returns the outcome.
 pub(crate) async fn push_until_acked(to: &Instance, message: &Push) -> String {
-    let acked = async {
-        loop {
-            match push(to, message).await {
-                Some(outcome) if ["ran", "duplicate"].contains(&&*outcome) => return outcome,
-                _ => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, acked).await.unwrap()
+    let acked = async || push(to, message).await.filter(|outcome| ["ran", "duplicate"].contains(&&**outcome));
+    wait::poll(PATIENCE, Duration::from_millis(20), acked).await.expect("the message is acked")
 }
 
 pub(crate) fn message(id: &str) -> Push {

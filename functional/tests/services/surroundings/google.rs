@@ -2,16 +2,14 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use axum::http::StatusCode;
-use axum::routing::post;
+use functional::process::rerun;
 use futures_util::future::join_all;
 use gcloud_sdk::tonic::Code;
 use pushonce::publish::{Message, PublishError, Publisher as _};
-use pushonce::{IdempotentLayer, Outcome};
+use pushonce::{Outcome, Store};
 use pushonce_datastore::{Datastore, DatastoreBuilder};
 use pushonce_submit::publish::CloudPubSub;
 use pushonce_testing::Push;
@@ -21,51 +19,13 @@ use crate::surroundings::fake_metadata::{FakeMetadata, Fault};
 use crate::surroundings::fake_pubsub::FakePubSub;
 use crate::surroundings::refusing::Refusing;
 use crate::surroundings::report;
+use crate::surroundings::service::{HEALED, Service};
 
-/// How long a service may take to recover after the fault.
-const HEALS: Duration = Duration::from_secs(60);
 /// Set in the processes that a test starts.
 const CHILD: &str = "PUSHONCE_TEST_CHILD";
 
-/// A service whose handler counts its runs.
-struct Service {
-    app: Router,
-    ran: Arc<AtomicUsize>,
-}
-
-impl Service {
-    fn on(store: DatastoreBuilder) -> Self {
-        Self::with(store, || {})
-    }
-
-    /// The same, and calls `during` while the handler runs.
-    fn with(store: DatastoreBuilder, during: impl Fn() + Clone + Send + Sync + 'static) -> Self {
-        let ran = Arc::new(AtomicUsize::new(0));
-        let counts = ran.clone();
-        let work = async move || {
-            counts.fetch_add(1, Ordering::SeqCst);
-            during();
-            StatusCode::OK
-        };
-        let layer = IdempotentLayer::new("charge", Arc::new(store.build().unwrap()));
-        Self { app: Router::new().route("/", post(work).layer(layer)), ran }
-    }
-
-    /// Pushes a message until it is acked, as Pub/Sub does. Returns the number of 503s before the ack, and its outcome.
-    async fn acked(&self, push: &Push) -> (usize, Outcome) {
-        let began = Instant::now();
-        let mut refused = 0;
-        loop {
-            let answer = push.send(&self.app).await;
-            if answer.status.is_success() {
-                return (refused, answer.outcome.unwrap());
-            }
-            assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
-            assert!(began.elapsed() < HEALS, "still refused after {HEALS:?}");
-            refused += 1;
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    }
+fn open(store: DatastoreBuilder) -> Store {
+    Arc::new(store.build().unwrap()).into()
 }
 
 fn push(id: &str) -> Push {
@@ -85,10 +45,9 @@ async fn with_faulty_metadata(test: &str, faults: &[Fault], body: impl Future<Ou
     }
     let children = faults.iter().map(async |&fault| {
         let fake = FakeMetadata::start([fault; 3]).await;
-        let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
-        child.args(["--exact", test, "--nocapture"]).kill_on_drop(true);
+        let mut child = rerun(test);
         child.env(CHILD, "1").env("HOME", "/nonexistent").env_remove("GOOGLE_APPLICATION_CREDENTIALS");
-        let output = child.env("GCE_METADATA_HOST", fake.host()).output().await.unwrap();
+        let output = child.env("GCE_METADATA_HOST", fake.host()).kill_on_drop(true).output().await.unwrap();
         let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success() && said.contains("1 passed"), "{fault:?}: {said}");
     });
@@ -108,10 +67,10 @@ async fn pushes_run_again_once_the_metadata_server_answers() {
     with_faulty_metadata(name, &REFUSALS, async {
         let emulator = Emulator::firestore();
         let store = production(&emulator).google_at(format!("http://{}", emulator.host));
-        let service = Service::on(store);
-        let (refused, outcome) = service.acked(&push("1")).await;
+        let service = Service::on(open(store));
+        let (refused, outcome) = service.acks_after_outage(&push("1")).await;
         assert!(refused > 0 && outcome == Outcome::Ran, "{refused} times refused, then {outcome:?}");
-        assert_eq!(service.ran.load(Ordering::SeqCst), 1);
+        assert_eq!(service.runs(), 1);
     })
     .await;
     report::test("firestore-emulator", "pushes_run_again_once_the_metadata_server_answers");
@@ -119,16 +78,13 @@ async fn pushes_run_again_once_the_metadata_server_answers() {
 
 #[tokio::test]
 async fn a_push_waits_for_a_late_token() {
-    with_faulty_metadata(
-        "surroundings::google::a_push_waits_for_a_late_token",
-        &[Fault::Late(Duration::from_secs(2))],
-        async {
-            let emulator = Emulator::firestore();
-            let store = production(&emulator).google_at(format!("http://{}", emulator.host));
-            let service = Service::on(store.request_timeout(Duration::from_secs(1)));
-            assert_eq!(service.acked(&push("1")).await, (0, Outcome::Ran));
-        },
-    )
+    let name = "surroundings::google::a_push_waits_for_a_late_token";
+    with_faulty_metadata(name, &[Fault::Late(Duration::from_secs(2))], async {
+        let emulator = Emulator::firestore();
+        let store = production(&emulator).google_at(format!("http://{}", emulator.host));
+        let service = Service::on(open(store.request_timeout(Duration::from_secs(1))));
+        assert_eq!(service.acks_after_outage(&push("1")).await, (0, Outcome::Ran));
+    })
     .await;
     report::test("firestore-emulator", "a_push_waits_for_a_late_token");
 }
@@ -143,7 +99,7 @@ async fn publishing_works_again_once_the_metadata_server_answers() {
         let (began, mut refused) = (Instant::now(), 0);
         while let Err(error) = publisher.publish("projects/p/topics/t", &message).await {
             assert!(matches!(error, PublishError::Unavailable { .. }), "{error:?}");
-            assert!(began.elapsed() < HEALS, "{error:?}");
+            assert!(began.elapsed() < HEALED, "{error:?}");
             refused += 1;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -157,18 +113,18 @@ async fn publishing_works_again_once_the_metadata_server_answers() {
 async fn refused_for_a_while(code: Code) {
     let emulator = Emulator::firestore();
     let datastore = Refusing::before(&emulator.host).await;
-    let service = Service::on(production(&emulator).endpoint(datastore.url()));
-    assert_eq!(service.acked(&push("before")).await, (0, Outcome::Ran));
+    let service = Service::on(open(production(&emulator).endpoint(datastore.url())));
+    assert_eq!(service.acks_after_outage(&push("before")).await, (0, Outcome::Ran));
 
     datastore.refuse(code);
     for _ in 0..3 {
-        assert_eq!(push("meanwhile").send(&service.app).await.status, StatusCode::SERVICE_UNAVAILABLE);
+        service.refuses_all(vec![push("meanwhile")]).await;
     }
-    assert_eq!(service.ran.load(Ordering::SeqCst), 1);
+    assert_eq!(service.runs(), 1);
 
     datastore.refuse(None);
-    assert_eq!(service.acked(&push("meanwhile")).await.1, Outcome::Ran);
-    assert_eq!(service.ran.load(Ordering::SeqCst), 2);
+    assert_eq!(service.acks_after_outage(&push("meanwhile")).await.1, Outcome::Ran);
+    assert_eq!(service.runs(), 2);
 }
 
 #[tokio::test]
@@ -190,10 +146,10 @@ async fn a_success_without_permission_is_recorded_later() {
     let datastore = Arc::new(Refusing::before(&emulator.host).await);
     let store = production(&emulator).endpoint(datastore.url());
     let taken = datastore.clone();
-    let service = Service::with(store, move || taken.refuse(Code::PermissionDenied));
-    assert_eq!(service.acked(&push("1")).await, (0, Outcome::Uncertain));
+    let service = Service::with(open(store), move || taken.refuse(Code::PermissionDenied));
+    assert_eq!(service.acks_after_outage(&push("1")).await, (0, Outcome::Uncertain));
     datastore.refuse(None);
-    assert_eq!(service.acked(&push("1")).await.1, Outcome::Duplicate);
-    assert_eq!(service.ran.load(Ordering::SeqCst), 1);
+    assert_eq!(service.acks_after_outage(&push("1")).await.1, Outcome::Duplicate);
+    assert_eq!(service.runs(), 1);
     report::test("firestore-emulator", "a_success_without_permission_is_recorded_later");
 }

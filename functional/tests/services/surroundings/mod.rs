@@ -11,3 +11,4 @@ mod fleet;
 mod google;
 mod operators;
 mod processes;
+mod service;

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use functional::temp_dir::TempDir;
 use pushonce::store::{self, Page};
 use pushonce_submit::dead_letter::{DeadLetterState, DeadLetters, receiver};
 use pushonce_testing::Push;
@@ -12,8 +13,13 @@ use functional::programs::program;
 const CLOUD_RUN: [&str; 3] = ["K_SERVICE", "CLOUD_RUN_JOB", "CLOUD_RUN_WORKER_POOL"];
 
 /// Runs a program with only these variables. Returns its exit code and its output.
-fn run(mut program: Command, variables: &[(&str, &str)]) -> (Option<i32>, String) {
-    let output = program.env_clear().envs(variables.iter().copied()).output().unwrap();
+fn run(name: &str, arguments: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
+    let output = Command::new(program(name))
+        .args(arguments)
+        .env_clear()
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap();
     let printed = [output.stdout, output.stderr].concat();
     (output.status.code(), String::from_utf8(printed).unwrap())
 }
@@ -27,7 +33,7 @@ fn nothing_starts_on_cloud_run_with_a_variable_for_tests() {
         ] {
             let variables =
                 [(cloud_run, "orders"), (variable, value), variables, ("PUSH_AUTH", "none"), ("PORT", "0")];
-            let (code, printed) = run(Command::new(program(name)), &variables);
+            let (code, printed) = run(name, &[], &variables);
             let expected = format!(
                 "`{variable}` is for tests only, and `{cloud_run}` shows that this is Cloud Run: unset `{variable}`"
             );
@@ -42,9 +48,8 @@ fn nothing_starts_on_cloud_run_with_a_variable_for_tests() {
 
 #[tokio::test]
 async fn a_redrive_uses_an_emulator_only_if_asked() {
-    let folder = std::env::temp_dir().join(format!("pushonce-redrive-{}", std::process::id()));
-    std::fs::create_dir(&folder).unwrap();
-    let address = format!("sqlite://{}/letters.db", folder.display());
+    let folder = TempDir::new("redrive");
+    let address = folder.sqlite_url();
     let store = store::connect(&address).unwrap();
     let given_up = Push::json("order").attribute("CloudPubSubDeadLetterSourceSubscription", "orders-push");
     assert_eq!(given_up.send(&receiver(store.clone()).router()).await.status, 204);
@@ -52,23 +57,19 @@ async fn a_redrive_uses_an_emulator_only_if_asked() {
     let kept = async || letters.list(&Page::default()).await.unwrap().found.remove(0).unwrap();
     let id = kept().await.id;
 
-    let mut redrive = Command::new(functional::programs::program("pushonce"));
-    redrive.args(["dead-letters", "redrive", &id, "--topic", "projects/production/topics/orders"]);
+    let redrive = ["dead-letters", "redrive", &id, "--topic", "projects/production/topics/orders"];
     let left_over = [("PUSHONCE_STORE", &*address), ("PUBSUB_EMULATOR_HOST", "localhost:8085")];
-    let (code, printed) = run(redrive, &left_over);
+    let (code, printed) = run("pushonce", &redrive, &left_over);
     let expected = "pushonce: PUBSUB_EMULATOR_HOST names an emulator at localhost:8085: unset it to use Google \
                     Cloud, or add --emulator\n";
     assert_eq!((code, &*printed), (Some(2), expected));
     assert_eq!(kept().await.state, DeadLetterState::Kept);
-    std::fs::remove_dir_all(folder).unwrap();
 }
 
 #[test]
 fn the_program_uses_an_emulator_only_if_asked() {
     let get = |more: &[&str], variables: &[(&str, &str)]| {
-        let mut get = Command::new(functional::programs::program("pushonce"));
-        get.args(["keys", "get", "orders", "po-1"]).args(more);
-        run(get, variables)
+        run("pushonce", &[&["keys", "get", "orders", "po-1"], more].concat(), variables)
     };
     let emulator = crate::surroundings::emulator::Emulator::datastore();
     let address = format!("datastore://p1?namespace={}", emulator.namespace);
@@ -93,11 +94,9 @@ fn the_program_uses_an_emulator_only_if_asked() {
 #[test]
 fn a_bucket_uses_only_the_emulator_in_its_address() {
     for (address, variable) in [("s3://orders", "AWS_ENDPOINT_URL"), ("gs://orders", "GOOGLE_BASE_URL")] {
-        let mut list = Command::new(functional::programs::program("pushonce"));
-        list.args(["keys", "list"]);
         let left_over =
             [("PUSHONCE_STORE", address), (variable, "http://localhost:9000"), ("AWS_ALLOW_HTTP", "true")];
-        let (code, printed) = run(list, &left_over);
+        let (code, printed) = run("pushonce", &["keys", "list"], &left_over);
         let expected =
             format!("`{variable}` names an emulator: unset it, or add `endpoint=http://host:port`");
         assert!(code == Some(2) && printed.contains(&expected), "{printed}");

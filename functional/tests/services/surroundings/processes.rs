@@ -1,92 +1,67 @@
 //! Tests a process that is stopped, throttled, out of file descriptors, or whose clock jumps.
 
-use crate::surroundings::report;
+use functional::process::{Instance, built};
+use functional::report;
+use functional::temp_dir::TempDir;
 
-use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::task::JoinSet;
 
 use crate::surroundings::fleet::{Fleet, PATIENCE, message, push, push_until_acked};
 
-/// The example `orders` as a process with a limit of open files.
-struct Orders {
-    process: Child,
-    at: SocketAddr,
+/// The example `orders` with a limit of open files.
+async fn start_orders(files: u32) -> Instance {
+    let program = built("orders").await;
+    let shell = || {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\"")]).arg(&program).env_clear();
+        shell
+    };
+    Instance::start_command(shell, "orders", &[("PUSHONCE_BIND", "127.0.0.1"), ("RUST_LOG", "off")]).await
 }
 
-impl Orders {
-    async fn start(files: u32) -> io::Result<Self> {
-        let program = tokio::task::spawn_blocking(|| functional::programs::program("orders")).await?;
-        let at = functional::client::local(functional::process::free_port());
-        let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\"")]).arg(program).env_clear();
-        let process = shell
-            .env("PUSHONCE_BIND", "127.0.0.1")
-            .env("PORT", at.port().to_string())
-            .env("RUST_LOG", "off")
-            .kill_on_drop(true);
-        let mut orders = Self { process: process.spawn()?, at };
-        while TcpStream::connect(at).await.is_err() {
-            assert!(orders.process.try_wait()?.is_none(), "orders ended at once");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        Ok(orders)
-    }
+/// Opens a connection and sends only these bytes.
+async fn open(orders: &Instance, sent: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(orders.address()).await.unwrap();
+    stream.write_all(sent.as_bytes()).await.unwrap();
+    stream
+}
 
-    /// Opens a connection and sends only these bytes.
-    async fn stuck(&self, sent: &[u8]) -> io::Result<TcpStream> {
-        let mut stream = TcpStream::connect(self.at).await?;
-        stream.write_all(sent).await?;
-        Ok(stream)
-    }
-
-    /// Pushes a message on a new connection and returns the first line of the answer.
-    async fn push(&self, id: usize) -> io::Result<String> {
-        let body = format!(r#"{{"message":{{"messageId":"{id}"}}}}"#);
-        let head =
-            format!("POST / HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}", body.len());
-        let mut answer = String::new();
-        self.stuck(format!("{head}\r\n\r\n{body}").as_bytes()).await?.read_to_string(&mut answer).await?;
-        Ok(answer.lines().next().unwrap_or_default().to_owned())
-    }
-
-    /// The peak memory of the process in MiB.
-    fn peak(&self) -> io::Result<usize> {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.process.id().unwrap_or_default()))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or_default();
-        peak.trim().trim_end_matches(" kB").parse::<usize>().map(|kib| kib / 1024).map_err(io::Error::other)
-    }
+/// Pushes a message on a new connection, and checks that the response is 200.
+async fn assert_served(orders: &Instance, id: usize) {
+    let body = format!(r#"{{"message":{{"messageId":"{id}"}}}}"#);
+    let head = format!("POST / HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}", body.len());
+    let mut answer = String::new();
+    open(orders, &format!("{head}\r\n\r\n{body}")).await.read_to_string(&mut answer).await.unwrap();
+    assert_eq!(answer.lines().next(), Some("HTTP/1.1 200 OK"));
 }
 
 #[tokio::test]
 async fn silent_connections_cannot_lock_out_healthy_callers() {
-    let orders = Orders::start(64).await.unwrap();
+    let orders = start_orders(64).await;
     let mut hoard = Vec::new();
     for _ in 0..100 {
         for sent in
             ["", "POST / HTTP/1.1\r\nhost", "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 16000000\r\n\r\n"]
         {
-            hoard.push(orders.stuck(sent.as_bytes()).await.unwrap());
+            hoard.push(open(&orders, sent).await);
         }
     }
     for id in 0..20 {
-        assert_eq!(orders.push(id).await.unwrap(), "HTTP/1.1 200 OK");
+        assert_served(&orders, id).await;
     }
     drop(hoard);
-    assert_eq!(orders.push(20).await.unwrap(), "HTTP/1.1 200 OK");
+    assert_served(&orders, 20).await;
 }
 
 #[tokio::test]
 async fn unfinished_bodies_cannot_lock_out_healthy_callers() {
-    let orders = Orders::start(1024).await.unwrap();
-    let (mut hoard, at) = (JoinSet::new(), orders.at);
+    let orders = start_orders(1024).await;
+    let (mut hoard, at) = (JoinSet::new(), orders.address());
     for _ in 0..40 {
         hoard.spawn(async move {
             let mut stream = TcpStream::connect(at).await?;
@@ -96,13 +71,13 @@ async fn unfinished_bodies_cannot_lock_out_healthy_callers() {
         });
     }
     for id in 0..20 {
-        assert_eq!(orders.push(id).await.unwrap(), "HTTP/1.1 200 OK");
+        assert_served(&orders, id).await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let peak = orders.peak().unwrap();
+    let peak = orders.process.status("VmHWM:") / 1024;
     assert!((100..400).contains(&peak), "{peak} MiB");
     hoard.shutdown().await;
-    assert_eq!(orders.push(20).await.unwrap(), "HTTP/1.1 200 OK");
+    assert_served(&orders, 20).await;
 }
 
 #[tokio::test]
@@ -169,7 +144,7 @@ async fn sigterm_ends_a_process_whose_vendor_hangs() {
 #[tokio::test]
 async fn a_clock_jump_frees_no_key_and_blocks_none() {
     let (fleet, clock) = (Fleet::start().await, WallClock::new());
-    let (library, ahead) = (clock.0.join("clock.so"), clock.0.join("ahead"));
+    let (library, ahead) = (clock.0.path().join("clock.so"), clock.0.path().join("ahead"));
     let variables = [("LD_PRELOAD", library.to_str().unwrap()), ("WALL_CLOCK", ahead.to_str().unwrap())];
     clock.set(0);
     let (jumping, other) = tokio::join!(fleet.instance("a", "3", &variables), fleet.instance("b", "3", &[]));
@@ -194,16 +169,15 @@ async fn a_clock_jump_frees_no_key_and_blocks_none() {
 }
 
 /// A folder with a library that changes the wall clock of a process.
-struct WallClock(PathBuf);
+struct WallClock(TempDir);
 
 impl WallClock {
     fn new() -> Self {
-        let folder = std::env::temp_dir().join(format!("pushonce-clock-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let folder = TempDir::new("clock");
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/services/surroundings/wall_clock.c");
         let compiler = std::process::Command::new("cc")
             .args(["-shared", "-fPIC", "-o"])
-            .arg(folder.join("clock.so"))
+            .arg(folder.path().join("clock.so"))
             .arg(source)
             .status();
         assert!(compiler.unwrap().success(), "{source} does not compile");
@@ -212,12 +186,6 @@ impl WallClock {
 
     /// Sets the clock ahead by this many seconds.
     fn set(&self, ahead: i32) {
-        std::fs::write(self.0.join("ahead"), ahead.to_string()).unwrap();
-    }
-}
-
-impl Drop for WallClock {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        std::fs::write(self.0.path().join("ahead"), ahead.to_string()).unwrap();
     }
 }

@@ -1,8 +1,9 @@
 //! Checks the driver's log of slow statements.
 
-use std::io::Write;
-use std::sync::{Arc, Mutex};
+use std::fs::{self, File};
+use std::sync::Arc;
 
+use functional::temp_dir::TempDir;
 use pushonce_sql::Pooler;
 use pushonce_sql::Sql;
 use pushonce_testing::Push;
@@ -12,24 +13,11 @@ use super::private_server::{Kind as _, Own};
 use super::report;
 use super::service::Service;
 
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 #[tokio::test]
 async fn no_key_is_in_the_log_of_slow_statements() {
-    let log = Log::default();
-    let written = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_writer(move || written.clone()).finish();
+    let folder = TempDir::new("log");
+    let log = folder.path().join("log");
+    let subscriber = tracing_subscriber::fmt().with_writer(File::create(&log).unwrap()).finish();
     // The subscriber is set for this thread, the only one of the runtime.
     let _logging = tracing::subscriber::set_default(subscriber);
     let database = Own::<Postgres>::start().await;
@@ -51,7 +39,7 @@ async fn no_key_is_in_the_log_of_slow_statements() {
         service.refuses_all(vec![Push::empty().id("ada@example.com")]).await;
         drop(migration);
     }
-    let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let log = fs::read_to_string(log).unwrap();
     let hex: String = "ada@example.com".bytes().map(|byte| format!("{byte:02x}")).collect();
     assert!(!log.contains(&hex), "{log}");
     report::test("postgres", "surroundings::databases::no_key_is_in_the_log_of_slow_statements");

@@ -1,19 +1,20 @@
 //! A service with its keys in a database, and checks of its answers.
 
+use functional::wait;
 use pushonce::Store;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::routing::post;
 use futures_util::future::join_all;
 use http::StatusCode;
-use pushonce::{IdempotentLayer, store};
+use pushonce::{IdempotentLayer, Outcome, store};
 use pushonce_testing::Push;
 
 /// How long a service may take to recover after its database.
-const HEALED: Duration = Duration::from_secs(60);
+pub(crate) const HEALED: Duration = Duration::from_secs(60);
 
 /// The id of a message whose first run fails.
 pub(crate) const FAILED: &str = "po-1";
@@ -31,6 +32,11 @@ impl Service {
     }
 
     pub(crate) fn on(store: Store) -> Self {
+        Self::with(store, || {})
+    }
+
+    /// The same, and calls `during` while the handler runs.
+    pub(crate) fn with(store: Store, during: impl Fn() + Clone + Send + Sync + 'static) -> Self {
         let (runs, fails) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
         let (counted, fail) = (runs.clone(), fails.clone());
         let handler = post(async move || {
@@ -38,6 +44,7 @@ impl Service {
                 return StatusCode::INTERNAL_SERVER_ERROR;
             }
             counted.fetch_add(1, Ordering::SeqCst);
+            during();
             StatusCode::OK
         });
         let layer = IdempotentLayer::new("orders", store);
@@ -86,12 +93,26 @@ impl Service {
 
     /// Delivers a message until it is acked, as Pub/Sub does.
     pub(crate) async fn acks(&self, push: &Push) {
-        let acked = async {
-            while !push.send(&self.app).await.acked() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
+        let is_acked = async || push.send(&self.app).await.acked();
+        assert!(
+            wait::until(HEALED, Duration::from_millis(100), is_acked).await,
+            "the service does not recover"
+        );
+    }
+
+    /// Like [`Service::acks`], but each nack must be a 503. Returns their number, and the outcome of the ack.
+    pub(crate) async fn acks_after_outage(&self, push: &Push) -> (usize, Outcome) {
+        let (began, mut refused) = (Instant::now(), 0);
+        loop {
+            let answer = push.send(&self.app).await;
+            if answer.status.is_success() {
+                return (refused, answer.outcome.unwrap());
             }
-        };
-        tokio::time::timeout(HEALED, acked).await.expect("the service recovers by itself");
+            assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+            assert!(began.elapsed() < HEALED, "still refused after {HEALED:?}");
+            refused += 1;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     pub(crate) fn runs(&self) -> usize {

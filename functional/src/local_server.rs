@@ -1,0 +1,36 @@
+//! Serves a router on a free port of this machine.
+
+use std::net::SocketAddr;
+
+use axum::Router;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+/// Dropping it stops the server.
+#[derive(Debug)]
+pub struct LocalServer {
+    pub address: SocketAddr,
+    serving: JoinSet<()>,
+}
+
+impl LocalServer {
+    pub async fn start(app: Router) -> Self {
+        let listener = TcpListener::bind(crate::client::local(0)).await.expect("a free port");
+        let address = listener.local_addr().expect("a bound address");
+        let mut serving = JoinSet::new();
+        serving.spawn(async { axum::serve(listener, app).await.expect("the server runs") });
+        Self { address, serving }
+    }
+
+    /// The URL of this path.
+    pub fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.address)
+    }
+}
+
+/// Serves a router until the test ends, and returns its address.
+pub async fn serve(app: Router) -> SocketAddr {
+    let mut server = LocalServer::start(app).await;
+    server.serving.detach_all();
+    server.address
+}
