@@ -46,6 +46,7 @@ async fn with_faulty_metadata(test: &str, faults: &[Fault], body: impl Future<Ou
     let children = faults.iter().map(async |&fault| {
         let fake = FakeMetadata::start([fault; 3]).await;
         let mut child = rerun(test);
+        child.envs(std::env::vars_os().filter(|(name, _)| name == "PUSHONCE_TEST_FIRESTORE"));
         child.env(CHILD, "1").env("HOME", "/nonexistent").env_remove("GOOGLE_APPLICATION_CREDENTIALS");
         let output = child.env("GCE_METADATA_HOST", fake.host()).kill_on_drop(true).output().await.unwrap();
         let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
