@@ -11,13 +11,14 @@ use pushonce::store::Backend;
 use pushonce::store::record::{Progress, Receipt, Record, State};
 use pushonce::store::{Cached, Memory, Standing, Stored, Swap, Version};
 use pushonce::store::{Force, Reset};
-use pushonce::{IntoKey as _, Key, RunError, at_most_once, lock, mutex};
+use pushonce::{Key, RunError, at_most_once, lock, mutex};
 use pushonce_testing::ManualClock;
 use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::own::faulty_store::FaultyStore;
 use tokio::sync::Notify;
 
-const SECOND: Duration = Duration::from_secs(1);
+use crate::fixture::{SECOND, World, key};
+
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
 /// Two caches over one store that counts its calls.
@@ -30,17 +31,16 @@ struct Caches {
 }
 
 fn world() -> Caches {
-    let clock = ManualClock::new();
-    let memory = Arc::new(Memory::with_clock(Arc::new(clock.clone())));
-    let inner = Chaos::new(memory.clone());
-    let store: Store = inner.clone().into();
-    let store = store.with_clock(Arc::new(clock.clone()));
+    let (World { memory, chaos: inner, store }, clock) = World::manual();
     let cache = || Store::new(Cached::new(&store)).with_clock(Arc::new(clock.clone()));
     Caches { here: cache(), there: cache(), memory, inner, clock }
 }
 
-fn key(text: &str) -> Key {
-    ("orders", text).into_key().unwrap()
+/// Two caches, and a key that was completed through `here`.
+async fn completed_here() -> (Caches, Key) {
+    let (w, key) = (world(), key("po-1"));
+    assert!(w.runs(&w.here, &key).await);
+    (w, key)
 }
 
 impl Caches {
@@ -73,9 +73,7 @@ fn receipt(progress: Progress) -> Receipt {
 
 #[tokio::test]
 async fn a_burst_of_redeliveries_costs_no_trip() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     w.inner.take();
     let burst = join_all((0..100).map(|_| w.runs(&w.here, &key))).await;
     assert!(!burst.contains(&true));
@@ -87,9 +85,7 @@ async fn a_burst_of_redeliveries_costs_no_trip() {
 
 #[tokio::test]
 async fn a_key_read_as_done_needs_no_second_read() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     // The record that a lost create returns is not cached.
     assert_eq!(w.duplicate(&w.there, &key).await, 1);
     assert_eq!(w.duplicate(&w.there, &key).await, 1);
@@ -104,9 +100,7 @@ async fn a_key_read_as_done_needs_no_second_read() {
 
 #[tokio::test]
 async fn a_reset_clears_the_local_cache_at_once() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     w.there.read(&key).await.unwrap();
     assert_eq!(w.here.reset(&key, Force::No).await.unwrap(), Reset::Freed);
     assert_eq!(w.duplicate(&w.there, &key).await, 0);
@@ -121,9 +115,7 @@ async fn a_reset_clears_the_local_cache_at_once() {
 
 #[tokio::test]
 async fn a_reset_reaches_other_caches_after_half_a_minute() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     assert_eq!(w.there.reset(&key, Force::No).await.unwrap(), Reset::Freed);
     assert!(!w.runs(&w.here, &key).await);
     w.clock.advance(HALF_A_MINUTE);
@@ -152,9 +144,7 @@ async fn the_cache_forgets_after_the_ttl_and_after_a_suspension() {
 
 #[tokio::test]
 async fn a_cached_record_ages() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     w.clock.advance(5 * SECOND);
     w.there.read(&key).await.unwrap();
     w.clock.advance(5 * SECOND);
@@ -261,9 +251,7 @@ async fn a_failed_write_clears_the_cache() {
 
 #[tokio::test]
 async fn only_claims_are_answered_from_the_cache() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     // The cache does not know of this deletion.
     w.memory.forget(&key);
     assert!(w.here.read(&key).await.unwrap().is_none());
@@ -279,9 +267,7 @@ async fn only_claims_are_answered_from_the_cache() {
 
 #[tokio::test]
 async fn a_mutex_bypasses_the_cache() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     assert_eq!(w.there.reset(&key, Force::No).await.unwrap(), Reset::Freed);
     // The cached record would make this misuse, because a lock has completed the key.
     mutex(&key, &w.here).run(async { Ok(()) }).await.unwrap();
@@ -289,9 +275,7 @@ async fn a_mutex_bypasses_the_cache() {
 
 #[tokio::test]
 async fn a_write_with_a_cached_version_can_lose() {
-    let w = world();
-    let key = key("po-1");
-    assert!(w.runs(&w.here, &key).await);
+    let (w, key) = completed_here().await;
     let done = w.stored(&key).await;
     assert_eq!(w.there.reset(&key, Force::No).await.unwrap(), Reset::Freed);
     let ask = Record { state: State::Claimed, ..done.record.clone() };

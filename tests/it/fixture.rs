@@ -2,29 +2,48 @@
 
 use pushonce::Store;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, post};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt as _;
+use pushonce::inbox::{Inbox, OpenFailure};
 use pushonce::store::Backend;
 use pushonce::store::record::{Ended, State};
 use pushonce::store::{Memory, Record};
-use pushonce::{Ack, Clock, IdempotentLayer, IntoKey, Lease};
-use pushonce_testing::TokioClock;
+use pushonce::{Ack, Clock, DeadLetter, Delivery, Failure, IdempotentLayer, IntoKey, Key, Lease};
 use pushonce_testing::chaos::Chaos;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::own::log::{Line, Log};
 use pushonce_testing::own::payload::Push;
+use pushonce_testing::{ManualClock, TokioClock};
 use serde_json::{Value, json};
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
+use tracing::Level;
 
 pub(crate) const TOPIC: &str = "projects/p/topics/orders-dead";
+
+pub(crate) const SECOND: Duration = secs(1);
+pub(crate) const HOUR: Duration = secs(3600);
+pub(crate) const DAY: Duration = secs(86_400);
+
+pub(crate) const fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// A key of the consumer `orders`.
+pub(crate) fn key(text: &str) -> Key {
+    ("orders", text).into_key().unwrap()
+}
 
 /// A memory store behind one that makes faults.
 #[derive(Debug, Clone)]
@@ -42,6 +61,12 @@ impl World {
     /// A world on tokio's clock, which its test pauses.
     pub(crate) fn paused() -> Self {
         Self::on(Arc::new(TokioClock::new()))
+    }
+
+    /// A world on a clock that its test advances.
+    pub(crate) fn manual() -> (Self, ManualClock) {
+        let clock = ManualClock::new();
+        (Self::on(Arc::new(clock.clone())), clock)
     }
 
     /// A world on this clock.
@@ -71,6 +96,21 @@ impl World {
         IdempotentLayer::new("orders", self.store.clone())
     }
 
+    pub(crate) fn inbox(&self) -> Inbox {
+        Inbox::new(&self.store)
+    }
+
+    /// The open failures in the default listing.
+    pub(crate) async fn failures(&self) -> Vec<OpenFailure> {
+        self.inbox().failures().await.unwrap().found
+    }
+
+    /// The only open failure.
+    pub(crate) async fn failure(&self) -> OpenFailure {
+        let [failure] = self.failures().await.try_into().unwrap();
+        failure
+    }
+
     /// The record of a key, read without the faults.
     pub(crate) async fn record(&self, key: impl IntoKey) -> Option<Record> {
         let key = key.into_key().unwrap();
@@ -79,7 +119,7 @@ impl World {
 
     /// Deletes a key of the consumer `orders`, as an operator or a purge may.
     pub(crate) fn forget(&self, text: &str) {
-        self.memory.forget(&("orders", text).into_key().unwrap());
+        self.memory.forget(&key(text));
     }
 
     /// The state and history of a key of the consumer `orders`.
@@ -111,6 +151,108 @@ impl Runs {
             StatusCode::from_u16(statuses[at]).unwrap()
         })
     }
+
+    /// A route that counts its run, and then runs `work`.
+    pub(crate) fn before<F>(&self, work: impl FnOnce() -> F + Clone + Send + Sync + 'static) -> MethodRouter
+    where
+        F: Future<Output: IntoResponse> + Send + 'static,
+    {
+        let runs = self.clone();
+        post(move || {
+            runs.add();
+            work()
+        })
+    }
+}
+
+/// Notes of the handlers, in order.
+#[derive(Clone, Default)]
+pub(crate) struct Diary(Arc<Mutex<Vec<String>>>);
+
+impl Diary {
+    pub(crate) fn note(&self, what: impl Into<String>) {
+        self.0.lock().unwrap().push(what.into());
+    }
+
+    pub(crate) fn read(&self) -> Vec<String> {
+        self.0.lock().unwrap().clone()
+    }
+
+    /// Takes the notes out.
+    pub(crate) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap())
+    }
+
+    /// How often a text was noted.
+    pub(crate) fn count(&self, what: &str) -> usize {
+        self.read().iter().filter(|noted| *noted == what).count()
+    }
+
+    /// A handler that notes the message's id and succeeds after `work`.
+    pub(crate) fn noting(&self, work: Duration) -> MethodRouter {
+        let diary = self.clone();
+        post(async move |delivery: Delivery| {
+            diary.note(delivery.message_id().unwrap_or("none"));
+            tokio::time::sleep(work).await;
+        })
+    }
+}
+
+/// Holds handlers until the test opens it.
+#[derive(Clone, Default)]
+pub(crate) struct Gate {
+    arrivals: Runs,
+    reached: Arc<Notify>,
+    opened: Arc<Notify>,
+}
+
+impl Gate {
+    /// A service whose handler waits at the returned gate, and then succeeds.
+    pub(crate) fn app(layer: IdempotentLayer) -> (Router, Self) {
+        let gate = Self::default();
+        (app(gate.before(async || ()), layer), gate)
+    }
+
+    /// A route that waits at this gate, and then runs `work`.
+    pub(crate) fn before<F>(&self, work: impl FnOnce() -> F + Clone + Send + Sync + 'static) -> MethodRouter
+    where
+        F: Future<Output: IntoResponse> + Send + 'static,
+    {
+        let gate = self.clone();
+        post(move || async move {
+            gate.pass().await;
+            work().await
+        })
+    }
+
+    /// Waits until the test opens the gate.
+    pub(crate) async fn pass(&self) {
+        self.arrivals.add();
+        self.reached.notify_one();
+        self.opened.notified().await;
+    }
+
+    /// Waits until a handler has arrived.
+    pub(crate) async fn reached(&self) {
+        self.reached.notified().await;
+    }
+
+    /// Lets one handler pass.
+    pub(crate) fn open(&self) {
+        self.opened.notify_one();
+    }
+
+    pub(crate) fn arrivals(&self) -> u32 {
+        self.arrivals.count()
+    }
+
+    /// Sends a request in the background, and returns once its handler has arrived.
+    pub(crate) async fn send(&self, app: &Router, request: Request<Body>) -> JoinHandle<Answer> {
+        let app = app.clone();
+        let sent = tokio::spawn(async move { send(&app, request).await });
+        self.reached().await;
+        sent
+    }
 }
 
 /// A handler of two steps.
@@ -124,6 +266,17 @@ pub(crate) async fn two_steps(lease: Lease) -> pushonce::Result {
 /// A handler that panics.
 pub(crate) async fn panics() {
     panic!("no")
+}
+
+/// A handler that rejects every message.
+pub(crate) async fn rejects() -> Failure {
+    Failure::new(DeadLetter::new("no such order"))
+}
+
+/// Starts the in-process timer of a service.
+pub(crate) fn started(app: Router) -> Router {
+    pushonce::timer::start(&app).unwrap();
+    app
 }
 
 /// A route under a layer.
@@ -140,9 +293,14 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    /// The value of a header, or an empty string.
+    pub(crate) fn header(&self, name: &str) -> &str {
+        self.headers.get(name).map_or("", |value| value.to_str().unwrap())
+    }
+
     /// The outcome in the answer, or an empty text.
     pub(crate) fn outcome(&self) -> &str {
-        self.headers.get("pushonce-outcome").map_or("", |value| value.to_str().unwrap())
+        self.header("pushonce-outcome")
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -197,6 +355,42 @@ pub(crate) fn http(line: &str, headers: &[(&str, &str)], body: &str) -> Request<
 /// How many lines of the log contain this.
 pub(crate) fn mentions(log: &Log, text: &str) -> usize {
     log.lines().iter().filter(|line| line.field("message").contains(text)).count()
+}
+
+/// The log lines of this event.
+pub(crate) fn events(log: &Log, event: &str) -> Vec<Line> {
+    log.lines().into_iter().filter(|line| line.field("event") == event).collect()
+}
+
+/// The log lines at the default level, `INFO`, or above that contain this in any field.
+pub(crate) fn lines_with(log: &Log, text: &str) -> Vec<Line> {
+    let shown = log.lines().into_iter().filter(|line| line.level <= Level::INFO);
+    shown.filter(|line| format!("{line:?}").contains(text)).collect()
+}
+
+/// Checks that exactly this outcome was logged since the last check, and returns its line.
+#[track_caller]
+pub(crate) fn assert_outcome(log: &Log, event: &str, level: Level) -> Line {
+    let line = log.outcome();
+    assert_eq!((line.field("event"), line.level), (event, level));
+    line
+}
+
+/// Polls a condition every 10 ms, and returns whether it was met within ten minutes.
+pub(crate) async fn eventually(is_met: impl AsyncFn() -> bool) -> bool {
+    let met = async {
+        while !is_met().await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(secs(600), met).await.is_ok()
+}
+
+/// Lets other tasks run while a condition holds. Paused time doesn't advance meanwhile.
+pub(crate) async fn yield_while(holds: impl Fn() -> bool) {
+    while holds() {
+        tokio::task::yield_now().await;
+    }
 }
 
 /// A message with this id and data.

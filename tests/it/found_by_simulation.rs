@@ -10,15 +10,14 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
 use pushonce::store::Memory;
-use pushonce_testing::chaos::{Chaos, Fault, On};
+use pushonce_testing::chaos::{Fault, On};
 
 use pushonce::{Clock, IdempotentLayer, RunError, at_most_once, attribute, lock};
 use tokio::time::{Instant, sleep};
 use tower::{Layer as _, ServiceExt as _, service_fn};
 
-const fn secs(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
-}
+use crate::fixture::{World, secs};
+use crate::verbs::fixture::slow;
 
 /// A clock whose wall time can jump forward by an hour while its monotonic time goes on.
 #[derive(Debug)]
@@ -67,8 +66,7 @@ async fn a_clock_step_does_not_repeat_at_most_once() {
 #[tokio::test(start_paused = true)]
 async fn a_clock_step_does_not_stop_an_undo() {
     let clock = Stepped::new();
-    let chaos = Chaos::new(Arc::new(Memory::with_clock(clock.clone())));
-    let store = Store::from(&chaos).with_clock(clock.clone());
+    let World { chaos, store, .. } = World::on(clock.clone());
     let mails = || at_most_once("mail-7", &store).lease(secs(120));
     chaos.always(On::Claim, Fault::Late(secs(20)));
     chaos.always(On::Release, Fault::Fail);
@@ -84,13 +82,9 @@ async fn a_clock_step_does_not_stop_an_undo() {
 #[tokio::test(start_paused = true)]
 async fn a_key_does_not_rerun_while_its_completion_is_pending() {
     let clock = Stepped::new();
-    let chaos = Chaos::new(Arc::new(Memory::with_clock(clock.clone())));
-    let store = Store::from(&chaos).with_clock(clock.clone());
+    let World { chaos, store, .. } = World::on(clock.clone());
     let charge = || lock("po-7", &store).lease(secs(10));
-    let first = tokio::spawn(charge().run(async {
-        sleep(secs(12)).await;
-        Ok(())
-    }));
+    let first = tokio::spawn(charge().run(slow(secs(12))));
     sleep(secs(11)).await;
     chaos.always(On::Complete, Fault::LoseBefore);
     chaos.always(On::Read, Fault::Fail);

@@ -1,28 +1,16 @@
 //! Operators inspect, reset and purge keys.
 
 use pushonce::Store;
-use std::sync::Arc;
 use std::time::Duration;
 
 use pushonce::store::Backend;
 use pushonce::store::{Filter, Force, Inspected, Page, Reset, Status};
 use pushonce::{History, IntoKey as _, Key, RunError, at_most_once, lock, mutex};
-use pushonce_testing::ManualClock;
 
-use crate::fixture::World;
+use crate::fixture::{DAY, World, key};
 
 const LEASE: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-fn world() -> (World, ManualClock) {
-    let clock = ManualClock::new();
-    (World::on(Arc::new(clock.clone())), clock)
-}
-
-fn key(text: &str) -> Key {
-    ("orders", text).into_key().unwrap()
-}
 
 impl World {
     async fn status(&self, key: &Key) -> Status {
@@ -43,7 +31,7 @@ impl World {
 
 #[tokio::test]
 async fn the_status_of_a_key_is_readable() {
-    let (w, clock) = world();
+    let (w, clock) = World::manual();
     let key = key("po-1");
     assert!(w.store.inspect(&key).await.unwrap().is_none());
 
@@ -80,7 +68,7 @@ async fn the_status_of_a_key_is_readable() {
 
 #[tokio::test]
 async fn a_reset_key_runs_again_with_its_history() {
-    let (w, _) = world();
+    let (w, _) = World::manual();
     let key = key("po-1");
     w.done(&key).await;
     assert!(w.history(&key).await.is_err(), "a duplicate ran");
@@ -92,7 +80,7 @@ async fn a_reset_key_runs_again_with_its_history() {
 
 #[tokio::test]
 async fn a_run_cannot_record_after_a_reset() {
-    let (w, _) = world();
+    let (w, _) = World::manual();
     let key = key("po-1");
     let (store, held) = (w.store.clone(), key.clone());
     let zombie = lock(&key, &w.store).lease(LEASE).ttl(TTL);
@@ -110,7 +98,7 @@ async fn a_run_cannot_record_after_a_reset() {
 
 #[tokio::test]
 async fn mutex_and_at_most_once_keys_can_be_reset() {
-    let (w, _) = world();
+    let (w, _) = World::manual();
     let (entity, mark) = (key("entity"), key("mark"));
     let (store, held) = (w.store.clone(), entity.clone());
     let guard = mutex(&entity, &w.store);
@@ -132,7 +120,7 @@ async fn mutex_and_at_most_once_keys_can_be_reset() {
 
 #[tokio::test]
 async fn memory_is_purged_by_its_clock() {
-    let (w, clock) = world();
+    let (w, clock) = World::manual();
     w.done(&key("old")).await;
     clock.advance(DAY);
     w.done(&key("new")).await;

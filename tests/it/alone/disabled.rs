@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use pushonce::{History, Lease, Misuse, Panicked, RunError, TimedOut, mutex};
 use pushonce_testing::chaos::Trips;
+use pushonce_testing::own::log::Log;
+use tracing::Level;
 
 use crate::alone::alone::alone;
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{Log, find, seconds};
+use crate::fixture::{Runs, World, lines_with, secs};
+use crate::verbs::fixture::find;
 
 #[test]
 fn disabled_verbs_run_each_time_without_the_store() {
@@ -24,8 +26,8 @@ fn disabled_verbs_run_each_time_without_the_store() {
         let nested = async move { Ok(mutex("k", &store).run(async { Ok("inner") }).await?) };
         assert_eq!(world.mutex("k").run(nested).await.unwrap(), "inner");
         assert_eq!((runs.count(), world.chaos.trips()), (6, Trips::default()));
-        let warnings = log.lines("PUSHONCE_DISABLED");
-        assert!(warnings.len() == 1 && warnings.iter().all(|line| line.contains("WARN")), "{warnings:?}");
+        let warnings = lines_with(&log, "PUSHONCE_DISABLED");
+        assert!(warnings.len() == 1 && warnings.iter().all(|line| line.level == Level::WARN), "{warnings:?}");
     });
 }
 
@@ -35,19 +37,19 @@ fn disabled_verbs_keep_lease_panic_handling_and_time_limit() {
     alone(name, &[("PUSHONCE_DISABLED", "1")], async {
         let world = Arc::new(World::paused());
         let work = |lease: Lease| async move {
-            assert_eq!((lease.history(), lease.left()), (History::Fresh, seconds(60)));
+            assert_eq!((lease.history(), lease.left()), (History::Fresh, secs(60)));
             Ok((lease.fence(), lease.effect_id("charge")))
         };
-        let (low, effect) = world.lock("k").time_limit(seconds(60)).run_with(work).await.unwrap();
-        tokio::time::sleep(seconds(1)).await;
-        let (high, same) = world.lock("k").time_limit(seconds(60)).run_with(work).await.unwrap();
+        let (low, effect) = world.lock("k").time_limit(secs(60)).run_with(work).await.unwrap();
+        tokio::time::sleep(secs(1)).await;
+        let (high, same) = world.lock("k").time_limit(secs(60)).run_with(work).await.unwrap();
         assert!(low < high && effect == same);
         let panicked = world.lock("k").run::<(), _>(async { panic!("no") }).await.unwrap_err();
         assert_eq!(find::<Panicked>(&panicked).unwrap().message, "no");
         let failed = world.lock("k").run::<(), _>(async { Err("no".into()) }).await.unwrap_err();
         assert!(matches!(failed, RunError::Work(_)), "{failed:?}");
         let endless = std::future::pending::<Result<(), _>>();
-        let late = world.lock("k").time_limit(seconds(1)).run(endless).await.unwrap_err();
+        let late = world.lock("k").time_limit(secs(1)).run(endless).await.unwrap_err();
         assert!(find::<TimedOut>(&late).is_some(), "{late:?}");
         let refused = world.lock(" ").run(async { Ok(()) }).await;
         assert!(matches!(refused, Err(RunError::Key(_))), "{refused:?}");

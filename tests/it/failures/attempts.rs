@@ -13,8 +13,8 @@ use pushonce_testing::chaos::Trips;
 use pushonce_testing::own::log::Log;
 use serde_json::json;
 
-use super::{DAY, Shop};
-use crate::fixture::{Runs, World, app, panics, push, send, wrapped};
+use super::Shop;
+use crate::fixture::{DAY, Runs, World, app, panics, push, send, wrapped};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
@@ -140,8 +140,7 @@ async fn a_takeover_records_the_crash() {
 
 #[tokio::test]
 async fn new_work_under_an_expired_key_has_no_attempts() {
-    let clock = ManualClock::new();
-    let world = World::on(Arc::new(clock.clone()));
+    let (world, clock) = World::manual();
     let app = app(Runs::default().answering(&[500, 200]), world.layer());
     assert_eq!([push(&app, "m").await.status, push(&app, "m").await.status], [500, 200]);
     clock.advance(8 * DAY);

@@ -1,7 +1,5 @@
 //! Responses that no handler has made, what a failure says about them, and a key that is too coarse.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -9,7 +7,6 @@ use axum::response::Redirect;
 use axum::routing::post;
 use axum::{Json, Router};
 use pushonce::dead_letter::DeadLetters;
-use pushonce::inbox::Inbox;
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{IdempotencyKey, header as id_header};
 use pushonce::store::Page;
@@ -20,10 +17,9 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::fixture::{Runs, World, app, file, http, mentions, send};
+use crate::fixture::{Runs, SECOND, World, app, file, http, mentions, send, started};
 
 const CREATED: &str = r#"{"id":"po-1","type":"created"}"#;
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(tag = "type")]
@@ -122,7 +118,7 @@ async fn send_second(
     // The second event wakes about a lease after the first.
     let layer = world.layer().key("/id").lease(6 * SECOND).timers();
     let layer = check.into_iter().fold(layer, IdempotentLayer::payload_check);
-    let effects = Arc::new(AtomicUsize::new(0));
+    let effects = Runs::default();
     let counted = effects.clone();
     let handler = async move |lease: Lease| -> pushonce::Result {
         match first {
@@ -130,15 +126,14 @@ async fn send_second(
             First::Runs => sleep(4 * SECOND).await,
             First::Sleeps => lease.sleep("pause", 8 * SECOND).await?,
         }
-        counted.fetch_add(1, Ordering::SeqCst);
+        counted.add();
         Ok(Ack)
     };
-    let app = app(post(handler), if first == First::Sleeps { layer } else { layer.deferred() });
-    pushonce::timer::start(&app).unwrap();
+    let app = started(app(post(handler), if first == First::Sleeps { layer } else { layer.deferred() }));
     assert_eq!(Push::bytes(CREATED).id("a").send(&app).await.status, 202);
     sleep(2 * SECOND).await;
     assert_eq!(Push::bytes(second.to_owned()).id("b").send(&app).await.status, 202);
-    let inbox = Inbox::new(&world.store);
+    let inbox = world.inbox();
     // At once, after the first event's success, and after every wake.
     let after_success = if first == First::Sleeps { 7 * SECOND } else { 3 * SECOND };
     for pause in [after_success, 20 * SECOND, SECOND] {
@@ -149,7 +144,7 @@ async fn send_second(
         sleep(pause).await;
     }
     assert_eq!(
-        (effects.load(Ordering::SeqCst), inbox.waiting().await.unwrap().len()),
+        (effects.count(), inbox.waiting().await.unwrap().len()),
         (1, 0),
         "{first:?}, {check:?}, {second}"
     );
@@ -194,11 +189,10 @@ async fn a_deferred_event_is_compared_by_value_with_the_steps_of_its_key() {
             (Refuse, paid, (1, 1)),
         ] {
             let ((log, _guard), world) = (Log::capture(), World::paused());
-            let effects = Arc::new([AtomicUsize::new(0), AtomicUsize::new(0)]);
+            let effects = <[Runs; 2]>::default();
             let (counted, start) = (effects.clone(), tokio::time::Instant::now());
             let handler = async move |lease: Lease| -> pushonce::Result {
-                let count =
-                    |step: usize| Ok::<_, std::io::Error>(counted[step].fetch_add(1, Ordering::SeqCst));
+                let count = |step: usize| Ok::<_, std::io::Error>(counted[step].add());
                 lease.run_step("charge", async |_| count(0)).await?;
                 if !fails {
                     lease.sleep("pause", 8 * SECOND).await?;
@@ -209,18 +203,17 @@ async fn a_deferred_event_is_compared_by_value_with_the_steps_of_its_key() {
                 Ok(Ack)
             };
             let layer = world.layer().key("/id").lease(6 * SECOND).deferred().payload_check(check);
-            let app = app(post(handler), layer);
-            pushonce::timer::start(&app).unwrap();
+            let app = started(app(post(handler), layer));
             assert_eq!(Push::bytes(CREATED).id("a").send(&app).await.status, 202);
             sleep(2 * SECOND).await;
             assert_eq!(Push::bytes(second).id("b").send(&app).await.status, 202);
             sleep(40 * SECOND).await;
 
             let case = format!("{check:?}, {second}, fails: {fails}");
-            let inbox = Inbox::new(&world.store);
+            let inbox = world.inbox();
             let failures = inbox.failures().await.unwrap().found.len();
             assert_eq!((mentions(&log, "dead-lettered orders:po-1"), failures), expected, "{case}");
-            assert_eq!(effects.each_ref().map(|effect| effect.load(Ordering::SeqCst)), [1, 1], "{case}");
+            assert_eq!(effects.each_ref().map(Runs::count), [1, 1], "{case}");
             assert!(inbox.waiting().await.unwrap().is_empty(), "{case}");
         }
     }
@@ -242,7 +235,7 @@ async fn another_payload_is_logged_if_a_success_closes_its_request() {
             assert_eq!(event("b", second).send(&app(post(async || ()), layer())).await.status, 200);
 
             assert_eq!(mentions(&log, "If they are different events"), warnings, "{check:?}, {second}");
-            assert!(Inbox::new(&world.store).failures().await.unwrap().found.is_empty());
+            assert!(world.failures().await.is_empty());
         }
     }
 }

@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::routing::post;
 use pushonce::dead_letter::Source;
-use pushonce::inbox::{Inbox, OpenFailure, ReplayOutcome};
+use pushonce::inbox::{OpenFailure, ReplayOutcome};
 use pushonce::layer::PayloadCheck;
 use pushonce::store::Force;
 use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, IntoKey as _, sender};
@@ -37,11 +37,11 @@ async fn reject_and_correct(world: &World, app: &Router) -> OpenFailure {
     for (id, data) in [("m1", WRONG), ("m1-again", WRONG), ("m2", CORRECTED), ("m2", CORRECTED)] {
         assert_eq!(message(app, &with_data(id, data)).await.result(), (204, "duplicate"));
     }
-    let mut found = Inbox::new(&world.store).failures().await.unwrap().found;
+    let mut found = world.failures().await;
     assert_eq!((found.len(), mentions(&log, "another event with its key was rejected")), (2, 1));
     assert_eq!(mentions(&log, "because it repeats a dead letter"), 2);
     let key = ("orders", "po-1").into_key().unwrap();
-    assert_eq!(Inbox::new(&world.store).failures_of(&key).await.unwrap().len(), 2);
+    assert_eq!(world.inbox().failures_of(&key).await.unwrap().len(), 2);
     found.retain(|failure| failure.request.as_ref().unwrap().source == Source::Duplicate);
     found.remove(0)
 }
@@ -58,7 +58,7 @@ async fn a_correction_on_a_default_route_runs_after_a_reset() {
             failure.error
         );
 
-        let _ = Inbox::new(&world.store).reset(&failure.key.unwrap(), Force::No).await.unwrap();
+        let _ = world.inbox().reset(&failure.key.unwrap(), Force::No).await.unwrap();
         assert_eq!(message(&app, &with_data(id, CORRECTED)).await.result(), (200, "ran"));
         assert_eq!(message(&app, &with_data("m2", CORRECTED)).await.result(), (204, "duplicate"));
         assert_eq!((runs.count(), world.listed().await, world.letters().await.len()), (1, 0, 0));
@@ -68,7 +68,7 @@ async fn a_correction_on_a_default_route_runs_after_a_reset() {
 #[tokio::test]
 async fn a_correction_on_a_default_route_runs_after_a_redrive() {
     let (world, runs) = (World::new(), Runs::default());
-    let (app, inbox, topic) = (orders(world.layer(), &runs), Inbox::new(&world.store), FakeTopic::new());
+    let (app, inbox, topic) = (orders(world.layer(), &runs), world.inbox(), FakeTopic::new());
     let id = reject_and_correct(&world, &app).await.request.unwrap().id;
     let _ = inbox.reset(&("orders", "po-1").into_key().unwrap(), Force::No).await.unwrap();
     inbox.redrive(id).to(&topic.publisher(), TOPIC).await.unwrap();
@@ -88,7 +88,7 @@ async fn a_correction_on_a_route_with_replays_runs_by_a_replay() {
         let failure = reject_and_correct(&world, &app).await;
         assert!(failure.error.contains("replay it by its id"), "{}", failure.error);
 
-        let replayed = Inbox::new(&world.store).replay(failure.request.unwrap().id).send(app).await.unwrap();
+        let replayed = world.inbox().replay(failure.request.unwrap().id).send(app).await.unwrap();
         assert_eq!((replayed.outcome, runs.count(), world.listed().await), (ReplayOutcome::Succeeded, 1, 0));
     }
 }
@@ -100,7 +100,7 @@ async fn a_success_of_the_rejected_event_warns_that_its_correction_never_ran() {
     let correction = reject_and_correct(&world, &orders(world.layer().allow_replay(), &runs)).await;
     let rejected = world.letters().await.into_iter().find(|letter| letter.source == Source::Handler);
 
-    let ((log, _guard), inbox) = (Log::capture(), Inbox::new(&world.store));
+    let ((log, _guard), inbox) = (Log::capture(), world.inbox());
     inbox.replay(rejected.unwrap().id).send(app(post(async || ()), layer())).await.unwrap();
     assert_eq!(mentions(&log, "a listed event is deleted without a run"), 1);
     assert_eq!(inbox.status(&correction.request.unwrap().id).await.unwrap(), None);
@@ -132,7 +132,7 @@ async fn a_copy_in_another_formatting_is_the_same_event() {
                 assert_eq!(world.letters().await.len(), 1, "{check:?} {id:?}");
             }
 
-            drop(Inbox::new(&world.store).discard(&world.letter().await.id).await.unwrap());
+            drop(world.inbox().discard(&world.letter().await.id).await.unwrap());
             for body in [REFORMATTED, CORRECTED] {
                 assert_eq!(send(&app, http("POST /", id, body)).await.result(), (204, "duplicate"));
             }

@@ -6,17 +6,13 @@ use axum::routing::{any, post};
 use pushonce::dead_letter::{DeadLetters, Source};
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::{BoxError, Force};
-use pushonce::{Ack, DeadLetter, Failure, IntoKey as _, mutex};
+use pushonce::{Ack, IntoKey as _, mutex};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::fake_topic::FakeTopic;
 
 use super::Shop;
-use crate::fixture::{Runs, World, app, http, message, panics, posted, push, send, with_data};
+use crate::fixture::{Runs, World, app, http, message, panics, posted, push, rejects, send, with_data};
 use crate::senders::fixture::{layer, senders, sent, world};
-
-async fn rejects() -> Failure {
-    Failure::new(DeadLetter::new("no such order"))
-}
 
 #[tokio::test]
 async fn a_rejected_message_is_stored_and_acked() {
@@ -114,12 +110,7 @@ async fn with_a_topic_it_gives_up_by_publishing() {
 #[tokio::test]
 async fn a_poison_message_is_not_run_after_its_last_panic() {
     let (world, runs) = (World::new(), Runs::default());
-    let counted = runs.clone();
-    let handler = async move || {
-        counted.add();
-        panics().await;
-    };
-    let app = app(post(handler), world.layer().max_failures(2));
+    let app = app(runs.before(panics), world.layer().max_failures(2));
     for expected in [(500, "failed"), (500, "failed"), (200, "dead-lettered")] {
         assert_eq!(push(&app, "m").await.result(), expected);
     }

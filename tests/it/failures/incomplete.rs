@@ -1,13 +1,11 @@
 //! A handler that succeeds although a step has not finished, by default and with `strict`.
 #![expect(deprecated, reason = "it also covers the former step methods")]
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use axum::response::Html;
 use axum::routing::{MethodRouter, post};
-use pushonce::inbox::{EventState, Inbox, OpenFailure, ReplayOutcome};
+use pushonce::inbox::{EventState, OpenFailure, ReplayOutcome};
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::Force;
 use pushonce::{Ack, IntoKey as _, Lease};
@@ -15,9 +13,8 @@ use pushonce_testing::own::log::Log;
 use pushonce_testing::replay_all;
 use tokio::time::{sleep, timeout};
 
-use crate::fixture::{Runs, World, app, http, mentions, push, send};
-
-const SECOND: Duration = Duration::from_secs(1);
+use super::Shop;
+use crate::fixture::{Runs, SECOND, World, app, http, mentions, push, send};
 
 #[derive(Debug, Clone, Copy)]
 enum Mistake {
@@ -28,15 +25,9 @@ enum Mistake {
 
 const MISTAKES: [Mistake; 3] = [Mistake::Ignores, Mistake::Drops, Mistake::Spawns];
 
-#[derive(Clone, Default)]
-struct Shop {
-    charges: Runs,
-    mails: Runs,
-    is_fixed: Arc<AtomicBool>,
-}
-
 impl Shop {
-    fn route(&self, mistake: Mistake) -> MethodRouter {
+    /// Like `route`, but the handler succeeds although its email has not been sent.
+    fn route_with(&self, mistake: Mistake) -> MethodRouter {
         let shop = self.clone();
         post(async move |lease: Lease| -> pushonce::Result {
             lease.step("charge", async |_| Ok::<_, String>(shop.charges.add())).await?;
@@ -57,28 +48,19 @@ impl Shop {
         })
     }
 
-    fn fix(&self) {
-        self.is_fixed.store(true, Ordering::SeqCst);
-    }
-
     fn counts(&self) -> [u32; 2] {
         [self.charges.count(), self.mails.count()]
     }
-}
-
-async fn failure(world: &World) -> OpenFailure {
-    let [failure] = <[_; 1]>::try_from(Inbox::new(&world.store).failures().await.unwrap().found).unwrap();
-    failure
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_statuses_stay_and_the_step_is_logged_and_listed() {
     for mistake in MISTAKES {
         let ((log, _guard), world, shop) = (Log::capture(), World::new(), Shop::default());
-        let app = app(shop.route(mistake), world.layer());
+        let app = app(shop.route_with(mistake), world.layer());
         assert_eq!(push(&app, "m").await.result(), (200, "ran"));
         assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
-        let OpenFailure { state, step, request, .. } = failure(&world).await;
+        let OpenFailure { state, step, request, .. } = world.failure().await;
         assert_eq!(
             (state, step.as_deref(), request),
             (EventState::Incomplete, Some("mail"), None),
@@ -94,12 +76,12 @@ async fn a_replay_finishes_it() {
     for (mistake, keeps) in MISTAKES.into_iter().zip([false, true, false]) {
         let (world, shop) = (World::new(), Shop::default());
         let layer = if keeps { world.layer().keep_requests() } else { world.layer().allow_replay() };
-        let app = app(shop.route(mistake), layer);
+        let app = app(shop.route_with(mistake), layer);
         assert_eq!(push(&app, "m").await.result(), (200, "ran"));
         assert_eq!(world.record(("orders", "m")).await.unwrap().receipt.unwrap().result, Some(7.into()));
         assert_eq!(replay_all(&app, &world.store).await[0].outcome, ReplayOutcome::Failed);
         assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
-        assert_eq!(failure(&world).await.state, EventState::Incomplete);
+        assert_eq!(world.failure().await.state, EventState::Incomplete);
         shop.fix();
         assert_eq!(replay_all(&app, &world.store).await[0].outcome, ReplayOutcome::Succeeded);
         assert_eq!((shop.counts(), world.listed().await, world.letters().await.len()), ([1, 1], 0, 0));
@@ -110,9 +92,9 @@ async fn a_replay_finishes_it() {
 async fn a_strict_route_fails_it_and_the_retry_does_the_rest() {
     for mistake in MISTAKES {
         let (world, shop) = (World::new(), Shop::default());
-        let app = app(shop.route(mistake), world.layer().strict());
+        let app = app(shop.route_with(mistake), world.layer().strict());
         assert_eq!(push(&app, "m").await.result(), (500, "failed"));
-        assert_eq!(failure(&world).await.step.as_deref(), Some("mail"));
+        assert_eq!(world.failure().await.step.as_deref(), Some("mail"));
         shop.fix();
         assert_eq!(push(&app, "m").await.result(), (200, "ran"));
         assert_eq!((shop.counts(), world.listed().await), ([1, 1], 0));
@@ -124,7 +106,7 @@ async fn an_api_stores_the_success_only_without_strict() {
     for (is_strict, statuses) in [(false, [200, 200]), (true, [500, 200])] {
         let (world, shop) = (World::new(), Shop::default());
         let layer = world.layer().sender(IdempotencyKey::of_anyone());
-        let app = app(shop.route(Mistake::Ignores), if is_strict { layer.strict() } else { layer });
+        let app = app(shop.route_with(Mistake::Ignores), if is_strict { layer.strict() } else { layer });
         for status in statuses {
             assert_eq!(send(&app, http("POST /", &[("idempotency-key", "k")], "{}")).await.status, status);
             shop.fix();
@@ -136,12 +118,12 @@ async fn an_api_stores_the_success_only_without_strict() {
 #[tokio::test(start_paused = true)]
 async fn an_at_most_once_run_is_replayed_only_after_a_reset() {
     let (world, shop) = (World::new(), Shop::default());
-    let app = app(shop.route(Mistake::Ignores), world.layer().at_most_once().keep_requests());
+    let app = app(shop.route_with(Mistake::Ignores), world.layer().at_most_once().keep_requests());
     assert_eq!(push(&app, "m").await.result(), (200, "ran"));
-    assert_eq!(failure(&world).await.state, EventState::Incomplete);
+    assert_eq!(world.failure().await.state, EventState::Incomplete);
     shop.fix();
     assert_eq!(replay_all(&app, &world.store).await[0].outcome, ReplayOutcome::Refused);
-    let _ = Inbox::new(&world.store).reset(&("orders", "m").into_key().unwrap(), Force::No).await.unwrap();
+    let _ = world.inbox().reset(&("orders", "m").into_key().unwrap(), Force::No).await.unwrap();
     assert_eq!(
         (replay_all(&app, &world.store).await[0].outcome, shop.counts()),
         (ReplayOutcome::Succeeded, [1, 1])
@@ -174,7 +156,7 @@ async fn a_repeated_name_fails_a_strict_run_even_if_its_error_is_ignored() {
         };
         let world = World::new();
         assert_eq!(push(&app(post(handler), world.layer().strict()), "m").await.status, 500);
-        assert!(failure(&world).await.error.contains("already used its name"));
+        assert!(world.failure().await.error.contains("already used its name"));
     }
 }
 
@@ -217,7 +199,7 @@ async fn an_operator_reruns_one_step_and_accepts_one_without_a_value() {
             Ok(Ack)
         };
         let (app, key) = (app(post(handler), world.layer()), ("orders", "m").into_key().unwrap());
-        let inbox = Inbox::new(&world.store);
+        let inbox = world.inbox();
         assert_eq!(push(&app, "m").await.status, 500);
         assert!(inbox.rerun_step(&key, "typo", Force::No).await.is_err());
         assert!(inbox.skip_step(&key, "charge", Force::No).await.is_err());

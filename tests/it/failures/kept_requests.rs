@@ -1,6 +1,5 @@
 //! `keep_requests`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
@@ -8,10 +7,9 @@ use pushonce::dead_letter::{DeadLetters, Source};
 use pushonce::{DeadLetter, Failure, attribute};
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
-use tokio::sync::Notify;
 
 use super::Shop;
-use crate::fixture::{Runs, World, app, message, push, with_data};
+use crate::fixture::{Gate, Runs, World, app, message, push, with_data};
 
 #[tokio::test]
 async fn a_request_is_stored_before_its_run_and_deleted_after_its_success() {
@@ -77,21 +75,20 @@ async fn a_duplicate_leaves_a_dead_letter_alone() {
 
 #[tokio::test]
 async fn a_request_that_finds_its_entity_busy_can_be_replayed() {
-    let (world, began, release) = (World::new(), Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (signal, gate) = (began.clone(), release.clone());
+    let (world, gate) = (World::new(), Gate::default());
+    let held = gate.clone();
     let handler = async move |delivery: pushonce::Delivery| {
         if delivery.message_id() == Some("first") {
-            signal.notify_one();
-            gate.notified().await;
+            held.pass().await;
         }
     };
     let app =
         app(post(handler), world.layer().serialize(attribute("repo")).wait(Duration::ZERO).keep_requests());
     let event = |id| json!({ "messageId": id, "attributes": { "repo": "r" } });
     let second = async {
-        began.notified().await;
+        gate.reached().await;
         assert_eq!(message(&app, &event("second")).await.result(), (503, "in-progress"));
-        release.notify_one();
+        gate.open();
     };
     let first = event("first");
     tokio::join!(message(&app, &first), second);
@@ -141,13 +138,8 @@ async fn two_events_with_one_key_by_the_new_rule_do_not_run_side_by_side() {
         assert_eq!(message(&old, &with_data(id, br#"{"id":"po-1"}"#)).await.status, 500);
     }
     let ran = Runs::default();
-    let counted = ran.clone();
-    let slow = post(async move || {
-        counted.add();
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    });
-    let (new, inbox) =
-        (app(slow, world.layer().keep_requests().key("/id")), pushonce::inbox::Inbox::new(&world.store));
+    let slow = ran.before(|| tokio::time::sleep(Duration::from_millis(500)));
+    let (new, inbox) = (app(slow, world.layer().keep_requests().key("/id")), world.inbox());
     let replays = world.letters().await.into_iter().map(|letter| inbox.replay(letter.id).send(new.clone()));
     futures_util::future::try_join_all(replays).await.unwrap();
     assert_eq!((ran.count(), world.listed().await), (1, 0));

@@ -15,24 +15,22 @@ mod topics;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::{MethodRouter, any};
 use pushonce::__private::letters::{GRANT_HEADER, Marker, issue_grant};
 use pushonce::dead_letter::{DeadLetterEntry, DeadLetters};
-use pushonce::inbox::Inbox;
 use pushonce::store::{Attempt, Backend as _, Filter, Page};
 use pushonce::{Ack, Delivery, Lease};
 
 use crate::fixture::{Answer, Runs, World, http, send};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
 /// Charges, then sends an email, which fails until the bug is fixed.
 #[derive(Clone, Default)]
 struct Shop {
     charges: Runs,
+    /// Only `route_with` counts them.
+    mails: Runs,
     is_fixed: Arc<AtomicBool>,
     seen: Arc<Mutex<Vec<(http::request::Parts, Delivery)>>>,
 }
@@ -80,7 +78,7 @@ impl World {
 
     /// The number of open failures in the default listing.
     async fn listed(&self) -> usize {
-        Inbox::new(&self.store).failures().await.unwrap().found.len()
+        self.failures().await.len()
     }
 
     async fn markers(&self) -> usize {

@@ -1,17 +1,15 @@
 //! A replay, and what can't start one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use pushonce::__private::letters::{GRANT_HEADER, issue_grant};
 use pushonce::sender::{Stripe, header};
 use pushonce::store::Force;
-use pushonce::{Consumer, IdempotentLayer, IntoKey as _, Key, path_param};
-use pushonce_testing::ManualClock;
+use pushonce::{Consumer, IdempotentLayer, Key, path_param};
 
-use super::{DAY, Shop};
-use crate::fixture::{Answer, Runs, World, app, file, http, push, send};
+use super::Shop;
+use crate::fixture::{Answer, DAY, Runs, World, app, file, http, key, push, send};
 use crate::senders::fixture::{STRIPE, counted, layer, senders, sent, world};
 
 async fn with_grant(app: &Router, line: &str, grant: &str) -> Answer {
@@ -112,8 +110,7 @@ async fn a_dead_letter_stays_until_a_replay_succeeds() {
 
 #[tokio::test]
 async fn a_dead_letter_whose_key_is_done_never_runs() {
-    let clock = ManualClock::new();
-    let world = World::on(Arc::new(clock.clone()));
+    let (world, clock) = World::manual();
     let (shop, app) = failed(&world).await;
     let id = world.letter().await.id;
     // A success that knows nothing of the dead letter, such as an older release's.
@@ -126,8 +123,7 @@ async fn a_dead_letter_whose_key_is_done_never_runs() {
 
 #[tokio::test]
 async fn a_grant_is_secret_single_use_and_short_lived() {
-    let clock = ManualClock::new();
-    let world = World::on(Arc::new(clock.clone()));
+    let (world, clock) = World::manual();
     let (shop, app) = failed(&world).await;
     let (used, expired) = (world.grant(false).await, world.grant(false).await);
     let id = world.letter().await.id;
@@ -215,7 +211,7 @@ async fn an_at_most_once_run_is_replayed_only_after_a_reset() {
     let app = app(runs.answering(&[500, 200]), world.layer().at_most_once().keep_requests());
     assert_eq!(push(&app, "m").await.outcome(), "lost");
     assert_eq!((world.replay(&app).await.status, runs.count()), (409, 1));
-    let _ = world.store.reset(&("orders", "m").into_key().unwrap(), Force::No).await.unwrap();
+    let _ = world.store.reset(&key("m"), Force::No).await.unwrap();
     assert_eq!(world.replay(&app).await.result(), (200, "ran"));
 }
 

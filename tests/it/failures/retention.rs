@@ -4,23 +4,20 @@ use std::sync::Arc;
 
 use axum::routing::post;
 use pushonce::dead_letter::{DeadLetters, RedriveError};
-use pushonce::inbox::Inbox;
 use pushonce::publish::Publisher;
 use pushonce::{Ack, Delivery, Failure, Lease};
-use pushonce_testing::ManualClock;
 use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::json;
 
-use super::{DAY, Shop};
-use crate::fixture::{Runs, World, app, message, push, with_data};
+use super::Shop;
+use crate::fixture::{DAY, Runs, World, app, message, push, with_data};
 
 const TOPIC: &str = "projects/p/topics/orders";
 const ORDER: &str = r#"{"id":"po-1"}"#;
 
 /// A world, and a function that lets days pass and purges what has expired.
 fn ageing_world() -> (World, impl AsyncFn(u32)) {
-    let clock = ManualClock::new();
-    let world = World::on(Arc::new(clock.clone()));
+    let (world, clock) = World::manual();
     let store = world.store.clone();
     (world, async move |days| {
         clock.advance(days * DAY);
@@ -147,7 +144,7 @@ async fn a_late_copy_of_an_event_that_ran_under_its_own_key_is_a_duplicate() {
     pass(10).await;
     message(&app, &with_data("new", ORDER)).await;
     shop.fix();
-    Inbox::new(&world.store).replay(id).from_start().send(app.clone()).await.unwrap();
+    world.inbox().replay(id).from_start().send(app.clone()).await.unwrap();
     assert_eq!(shop.runs(), 3);
     assert_eq!(message(&app, &with_data("m", ORDER)).await.status, 204);
     assert_eq!((shop.runs(), world.listed().await), (3, 1));

@@ -8,7 +8,7 @@ use pushonce_testing::own::log::Log;
 use pushonce_testing::{ManualTimer, Push, replay_all};
 use serde_json::json;
 
-use crate::fixture::Runs;
+use crate::fixture::{Runs, events};
 
 type Options = fn(IdempotentLayer) -> IdempotentLayer;
 
@@ -61,8 +61,7 @@ async fn the_skipped_event_is_logged_and_listed_once_even_after_a_restart() {
                 "{case}"
             );
             assert!(skipped.error.contains("a consumer name of its own"), "{case}: {}", skipped.error);
-            let logged: Vec<_> =
-                log.lines().into_iter().filter(|line| line.field("event") == "shared-consumer").collect();
+            let logged = events(&log, "shared-consumer");
             assert!(matches!(&logged[..], [line] if line.field("key") == "shop:po-1"), "{case}: {logged:?}");
         }
     }
@@ -187,10 +186,7 @@ async fn resuming_the_steps_of_another_path_is_logged() {
     let app = routes.layer(IdempotentLayer::new("shop", &store).key("/id"));
     for (path, logged) in [("/bill", 0), ("/bill", 0), ("/ship", 1)] {
         order("m", path).send(&app).await;
-        assert_eq!(
-            log.lines().iter().filter(|line| line.field("event") == "shared-consumer").count(),
-            logged
-        );
+        assert_eq!(events(&log, "shared-consumer").len(), logged);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use pushonce::__private::letters;
 use pushonce::dead_letter::Source;
-use pushonce::inbox::Inbox;
 use pushonce::publish::Message;
 use pushonce::{Delivery, Failure};
 use pushonce_testing::Push;
@@ -50,7 +49,7 @@ async fn a_published_dead_letter_has_one_entry_even_after_its_discard() {
     let layer = world.layer().max_failures(1).dead_letters(topic.clone(), TOPIC);
     assert_eq!(order().send(&app(Shop::default().route(), layer)).await.status, 200);
     receive(&world, last_push(&topic)).await;
-    let _ = Inbox::new(&world.store).discard(&world.letter().await.id).await.unwrap();
+    let _ = world.inbox().discard(&world.letter().await.id).await.unwrap();
     receive(&world, last_push(&topic)).await;
     assert_eq!((world.letters().await.len(), world.listed().await), (1, 0));
 }
@@ -66,7 +65,7 @@ async fn a_forwarded_message_makes_its_request_a_dead_letter() {
     let letter = world.letter().await;
     assert_eq!((letter.source, letter.key.as_deref()), (Source::Attempts, Some("m")));
     assert_eq!(
-        Inbox::new(&world.store).status(&letter.id).await.unwrap(),
+        world.inbox().status(&letter.id).await.unwrap(),
         Some(pushonce::inbox::EventStatus::DeadLettered)
     );
     // This may be another message, which was published in the same batch.
@@ -89,7 +88,7 @@ async fn a_redriven_message_runs_once_under_its_first_key() {
         let broken =
             if has_step { shop.route() } else { axum::routing::post(async || Failure::new("a bug")) };
         order().send(&app(broken, world.layer().max_failures(1))).await;
-        let (inbox, publisher) = (Inbox::new(&world.store), topic.publisher());
+        let (inbox, publisher) = (world.inbox(), topic.publisher());
         inbox.redrive(world.letter().await.id).to(&publisher, TOPIC).await.unwrap();
         shop.fix();
         let layer = world.layer().max_failures(1);
@@ -117,7 +116,7 @@ async fn a_redrive_does_not_repeat_the_work_of_another_subscription() {
         for app in &apps {
             order().send(app).await;
         }
-        let (inbox, publisher) = (Inbox::new(&world.store), topic.publisher());
+        let (inbox, publisher) = (world.inbox(), topic.publisher());
         inbox.redrive(world.letter().await.id).to(&publisher, TOPIC).await.unwrap();
         for (shop, app) in [own, other].iter().zip(&apps) {
             shop.fix();

@@ -1,10 +1,8 @@
 //! The body budget, `PUSHONCE_DISABLED` and `drain`, which belong to the process. Each test has a process of its own.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::routing::{any, post};
 use http::{Method, Request};
@@ -15,44 +13,15 @@ use pushonce::{Drained, Failure, Lease, attribute, drain};
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Fault, On, Trips};
 use serde_json::json;
-use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 use tracing::Level;
 
-use crate::fixture::{Answer, Runs, World, app, posted, push, send, wrapped};
+use crate::fixture::{Gate, Runs, World, app, assert_outcome, posted, push, send, wrapped};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
 
 /// Runs a test of this module in a process of its own.
 fn alone(name: &str, variables: &[(&str, &str)], body: impl Future<Output = ()>) {
     process::alone(&format!("layer::alone::{name}"), variables, body);
-}
-
-/// A service whose handler waits until the test releases it.
-struct Held {
-    app: Router,
-    started: Arc<Notify>,
-    release: Arc<Notify>,
-}
-
-impl Held {
-    fn of(layer: pushonce::IdempotentLayer) -> Self {
-        let (started, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (start, released) = (started.clone(), release.clone());
-        let handler = post(async move || {
-            start.notify_one();
-            released.notified().await;
-        });
-        Self { app: app(handler, layer), started, release }
-    }
-
-    /// Sends a push, and returns once its handler has started.
-    async fn send(&self, request: http::Request<Body>) -> JoinHandle<Answer> {
-        let app = self.app.clone();
-        let sent = tokio::spawn(async move { send(&app, request).await });
-        self.started.notified().await;
-        sent
-    }
 }
 
 /// A push with this message id and body length.
@@ -66,24 +35,23 @@ fn a_push_over_the_body_budget_is_answered_503() {
     let name = "a_push_over_the_body_budget_is_answered_503";
     alone(name, &[], async {
         let (world, (log, _guard)) = (World::new(), Log::capture());
-        let held = Held::of(world.layer().body_limit(1000).body_budget(1000));
-        let first = held.send(sized("m-1", 700)).await;
+        let (held, gate) = Gate::app(world.layer().body_limit(1000).body_budget(1000));
+        let first = gate.send(&held, sized("m-1", 700)).await;
         world.chaos.take();
-        assert_eq!(send(&held.app, sized("m-2", 301)).await.result(), (503, "unavailable"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("unavailable", Level::ERROR));
+        assert_eq!(send(&held, sized("m-2", 301)).await.result(), (503, "unavailable"));
+        let line = assert_outcome(&log, "unavailable", Level::ERROR);
         assert!(line.field("error").contains("1000"), "{line:?}");
         assert_eq!((world.chaos.take(), world.state("m-2").await), (Trips::default(), None));
         // The refused body no longer counts, so a smaller one fits.
-        let second = held.send(sized("m-3", 300)).await;
-        held.release.notify_one();
-        held.release.notify_one();
+        let second = gate.send(&held, sized("m-3", 300)).await;
+        gate.open();
+        gate.open();
         assert_eq!(first.await.unwrap().result(), (200, "ran"));
-        held.release.notify_one();
+        gate.open();
         assert_eq!(second.await.unwrap().result(), (200, "ran"));
         // The whole budget is free again.
-        let third = held.send(sized("m-4", 1000)).await;
-        held.release.notify_one();
+        let third = gate.send(&held, sized("m-4", 1000)).await;
+        gate.open();
         assert_eq!(third.await.unwrap().result(), (200, "ran"));
     });
 }
@@ -176,19 +144,18 @@ fn every_change_needs_a_token_if_the_environment_asks_for_it() {
 async fn a_draining_process_finishes_work_and_starts_none() {
     let _background = isolate_background();
     let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
-    let held = Held::of(world.layer());
-    let first = held.send(sized("m-1", 100)).await;
+    let (held, gate) = Gate::app(world.layer());
+    let first = gate.send(&held, sized("m-1", 100)).await;
     let drained = tokio::spawn(drain(Duration::from_secs(8)));
     tokio::task::yield_now().await;
     let guarded = app(runs.answering(&[200]), world.layer());
     let unguarded = app(runs.answering(&[200]), world.layer().key(attribute("po")).allow_unguarded());
     for app in [guarded, unguarded] {
         assert_eq!(push(&app, "m-2").await.result(), (503, "unavailable"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("unavailable", Level::INFO));
+        assert_outcome(&log, "unavailable", Level::INFO);
     }
     assert_eq!((runs.count(), world.state("m-2").await), (0, None));
-    held.release.notify_one();
+    gate.open();
     assert_eq!(first.await.unwrap().result(), (200, "ran"));
     assert_eq!(drained.await.unwrap(), Drained { cancelled: false, left: 0 });
 }
@@ -201,7 +168,8 @@ async fn a_drain_cancels_handlers_that_take_too_long() {
         [world.layer(), world.layer().at_most_once(), world.layer().key(attribute("po")).allow_unguarded()];
     let mut sent = Vec::new();
     for (at, layer) in layers.into_iter().enumerate() {
-        sent.push(Held::of(layer).send(sized(&format!("m-{at}"), 100)).await);
+        let (held, gate) = Gate::app(layer);
+        sent.push(gate.send(&held, sized(&format!("m-{at}"), 100)).await);
     }
     assert_eq!(drain(Duration::from_secs(8)).await, Drained { cancelled: true, left: 0 });
     let outcome = ["unavailable", "lost", "unavailable"];
@@ -221,15 +189,14 @@ async fn a_drain_cancels_handlers_that_take_too_long() {
 async fn a_success_is_recorded_while_its_entity_is_released() {
     let _background = isolate_background();
     let world = World::new();
-    let held = Held::of(world.layer().serialize(attribute("po")));
+    let (held, gate) = Gate::app(world.layer().serialize(attribute("po")));
     let message = json!({ "messageId": "m", "attributes": { "po": "1" } });
-    let sent = held.send(wrapped(&message)).await;
+    let sent = gate.send(&held, wrapped(&message)).await;
     // The release of the entity starts after 6 s. The drain cancels the rest after 7 s.
     world.chaos.next(On::Release, Fault::Stall(Duration::from_millis(1500)));
-    let release = held.release.clone();
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_secs(6)).await;
-        release.notify_one();
+        gate.open();
     });
     assert_eq!(drain(Duration::from_secs(8)).await, Drained { cancelled: true, left: 0 });
     assert_eq!(sent.await.unwrap().result(), (200, "ran"));

@@ -7,7 +7,7 @@ use pushonce::attribute;
 use pushonce::store::record::{Progress, State};
 use tracing::Level;
 
-use crate::fixture::{Runs, World, app, panics, push};
+use crate::fixture::{Runs, World, app, assert_outcome, panics, push};
 use pushonce_testing::own::log::Log;
 
 #[tokio::test]
@@ -15,11 +15,9 @@ async fn a_failure_is_lost_and_never_runs_again() {
     let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
     let app = app(runs.answering(&[500, 200]), world.layer().at_most_once());
     assert_eq!(push(&app, "m").await.result(), (500, "lost"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("lost", Level::ERROR));
+    assert_outcome(&log, "lost", Level::ERROR);
     assert_eq!(push(&app, "m").await.result(), (204, "lost"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("lost", Level::ERROR));
+    assert_outcome(&log, "lost", Level::ERROR);
     assert_eq!(runs.count(), 1);
     let record = world.record(("orders", "m")).await.unwrap();
     assert_eq!((record.state, record.receipt.unwrap().progress), (State::Done, Progress::Started));

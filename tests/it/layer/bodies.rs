@@ -15,7 +15,7 @@ use pushonce::{Delivery, PubSub, json_pointer};
 use serde_json::{Value, json};
 use tracing::Level;
 
-use crate::fixture::{Runs, World, app, file, message, posted, push, send, with_data};
+use crate::fixture::{Runs, World, app, assert_outcome, file, message, posted, push, send, with_data};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
 
@@ -27,8 +27,7 @@ async fn a_body_over_the_limit_is_answered_413() {
     let streamed = Body::from_stream(stream::iter((0..11).map(|_| Ok::<_, io::Error>(vec![b' '; 100]))));
     for body in [sized, streamed] {
         assert_eq!(send(&app, posted(body)).await.result(), (413, "refused"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("refused", Level::ERROR));
+        let line = assert_outcome(&log, "refused", Level::ERROR);
         let error = line.field("error");
         assert!(
             error.contains("`body_limit` is 1000") && error.contains("1001") | error.contains("1100"),
@@ -95,8 +94,7 @@ async fn an_invalid_body_is_answered_400_and_not_logged() {
     for body in bodies {
         let answer = send(&app, posted(body)).await;
         assert_eq!(answer.result(), (400, "refused"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("refused", Level::ERROR));
+        let line = assert_outcome(&log, "refused", Level::ERROR);
         assert!(!line.field("error").is_empty());
         assert!(!format!("{line:?}{answer:?}").contains("secret"), "{line:?}{answer:?}");
     }

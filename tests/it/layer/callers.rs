@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::fixture::{Runs, World, app, message, push};
+use crate::fixture::{Gate, Runs, World, app, message, push};
 use pushonce_testing::own::log::Log;
 
 /// A service on a real socket. It stops when this is dropped.
@@ -23,7 +23,7 @@ pub(crate) struct Served(std::net::SocketAddr, JoinHandle<()>);
 
 impl Served {
     /// Serves the router. The second value is notified when the future of a request ends, also by a hang-up.
-    pub(crate) async fn of(app: Router) -> (Self, Arc<Notify>) {
+    async fn of(app: Router) -> (Self, Arc<Notify>) {
         let ended = Arc::new(Notify::new());
         let tell = ended.clone();
         let app = app.layer(from_fn(move |request: Request, next: Next| {
@@ -40,13 +40,24 @@ impl Served {
     }
 
     /// Sends a push and does not wait for its answer.
-    pub(crate) async fn send(&self, body: &serde_json::Value) -> TcpStream {
+    async fn send(&self, body: &serde_json::Value) -> TcpStream {
         let mut stream = TcpStream::connect(self.0).await.unwrap();
         let body = json!({ "message": body }).to_string();
         let head = format!("POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", body.len());
         stream.write_all(format!("{head}{body}").as_bytes()).await.unwrap();
         stream
     }
+}
+
+/// Serves the router, sends a push, and disconnects once the handler waits at the gate. Returns when the server has
+/// dropped the future of the request.
+pub(crate) async fn hang_up_at(gate: &Gate, app: Router, message: &serde_json::Value) -> Served {
+    let (served, ended) = Served::of(app).await;
+    let caller = served.send(message).await;
+    gate.reached().await;
+    drop(caller);
+    ended.notified().await;
+    served
 }
 
 /// Notifies when it is dropped.
@@ -77,25 +88,13 @@ pub(crate) async fn until<F: Future<Output = bool>>(mut met: impl FnMut() -> F) 
 #[tokio::test]
 async fn a_run_is_recorded_after_its_caller_hung_up() {
     let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
-    let (started, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (start, released, counted) = (started.clone(), release.clone(), runs.clone());
-    let app = app(
-        post(async move || {
-            start.notify_one();
-            released.notified().await;
-            counted.add();
-        }),
-        world.layer().wait(Duration::ZERO),
-    );
-    let (served, ended) = Served::of(app.clone()).await;
-    let caller = served.send(&json!({ "messageId": "m" })).await;
-    started.notified().await;
-    drop(caller);
+    let (gate, counted) = (Gate::default(), runs.clone());
+    let app = app(gate.before(async move || _ = counted.add()), world.layer().wait(Duration::ZERO));
+    let _served = hang_up_at(&gate, app.clone(), &json!({ "messageId": "m" })).await;
     // The future of the request is gone, but the handler still runs.
-    ended.notified().await;
     assert_eq!(push(&app, "m").await.result(), (503, "in-progress"));
     log.outcome();
-    release.notify_one();
+    gate.open();
     until(async || world.state("m").await == Some((State::Done, Ended::Fresh, 0))).await;
     until(async || !log.outcomes().is_empty()).await;
     assert_eq!(log.outcome().field("event"), "ran");
@@ -105,31 +104,21 @@ async fn a_run_is_recorded_after_its_caller_hung_up() {
 
 #[tokio::test]
 async fn a_failure_after_a_hang_up_releases_the_key() {
-    let (world, started, release) = (World::new(), Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (start, released) = (started.clone(), release.clone());
-    let handler = post(async move || {
-        start.notify_one();
-        released.notified().await;
-        http::StatusCode::BAD_GATEWAY
-    });
-    let (served, ended) = Served::of(app(handler, world.layer())).await;
-    let caller = served.send(&json!({ "messageId": "m" })).await;
-    started.notified().await;
-    drop(caller);
-    ended.notified().await;
-    release.notify_one();
+    let (world, gate) = (World::new(), Gate::default());
+    let app = app(gate.before(async || http::StatusCode::BAD_GATEWAY), world.layer());
+    let _served = hang_up_at(&gate, app, &json!({ "messageId": "m" })).await;
+    gate.open();
     until(async || world.state("m").await == Some((State::Released, Ended::Failed, 1))).await;
 }
 
 #[tokio::test]
 async fn a_hang_up_while_waiting_starts_no_handler() {
     let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
-    let (started, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (start, released, counted) = (started.clone(), release.clone(), runs.clone());
+    let gate = Gate::default();
+    let (held, counted) = (gate.clone(), runs.clone());
     let handler = post(async move || {
         if counted.add() == 0 {
-            start.notify_one();
-            released.notified().await;
+            held.pass().await;
         }
     });
     let layer = world.layer().serialize(attribute("po"));
@@ -137,14 +126,14 @@ async fn a_hang_up_while_waiting_starts_no_handler() {
     let order = |id: &str| json!({ "messageId": id, "attributes": { "po": "1" } });
     let (served, _ended) = Served::of(app.clone()).await;
     let mut first = served.send(&order("m-1")).await;
-    started.notified().await;
+    gate.reached().await;
     let second = served.send(&order("m-2")).await;
     // The message's own key is free while it waits.
     until(async || world.state("m-2").await == Some((State::Released, Ended::Fresh, 0))).await;
     drop(second);
     until(async || !log.outcomes().is_empty()).await;
     assert_eq!(log.outcome().field("event"), "in-progress");
-    release.notify_one();
+    gate.open();
     let mut answer = [0; 12];
     first.read_exact(&mut answer).await.unwrap();
     assert_eq!(&answer, b"HTTP/1.1 200");

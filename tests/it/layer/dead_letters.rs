@@ -21,12 +21,12 @@ use pushonce::{
 use pushonce_testing::chaos::{Fault, On, Trips};
 use pushonce_testing::own::fake_topic::{FakeTopic, PublishFault};
 use serde_json::{Value, json};
-use tokio::sync::Notify;
 use tracing::Level;
 
-use crate::fixture::TOPIC;
-use crate::fixture::{Runs, World, app, message, posted, push, send, wrapped};
-use crate::layer::callers::{Served, until};
+use crate::fixture::{
+    Gate, Runs, TOPIC, World, app, assert_outcome, message, posted, push, rejects, send, wrapped,
+};
+use crate::layer::callers::{hang_up_at, until};
 use crate::layer::follower::{self, Follower, calls_until, task};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
@@ -39,11 +39,6 @@ const FAULTS: [PublishFault; 6] = {
 fn only_message(topic: &FakeTopic) -> pushonce::publish::Message {
     let [message] = topic.take_messages().try_into().unwrap();
     message
-}
-
-/// A handler that rejects every message.
-async fn rejects() -> Failure {
-    Failure::new(DeadLetter::new("no such order"))
 }
 
 impl World {
@@ -86,8 +81,7 @@ async fn a_rejected_message_is_published_and_recorded() {
         "attributes": { "po": "1", "googclient_traceparent": "00-1-2-01" },
     });
     assert_eq!(message(&app, &rejected).await.result(), (200, "dead-lettered"));
-    let line = log.outcome();
-    assert_eq!((line.level, line.field("event")), (Level::ERROR, "dead-lettered"));
+    let line = assert_outcome(&log, "dead-lettered", Level::ERROR);
     assert_eq!((line.field("handler_status"), line.field("status")), ("500", "200"));
     assert!(line.field("error").contains("a dead letter: no such order"), "{line:?}");
     let letter = only_message(&topic);
@@ -249,8 +243,7 @@ async fn a_redelivery_retries_a_failed_publish() {
         let app = app(post(rejects), layer);
         topic.next(fault);
         assert_eq!(push(&app, "m").await.result(), (500, "dead-lettered"), "{fault:?}");
-        let line = log.outcome();
-        assert_eq!((line.level, line.field("event")), (Level::ERROR, "dead-lettered"));
+        let line = assert_outcome(&log, "dead-lettered", Level::ERROR);
         assert!(line.field("error").starts_with("not sent to the dead letters: "), "{line:?}");
         assert_eq!(world.state("m").await, Some((State::Released, Ended::Failed, 1)), "{fault:?}");
         assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"), "{fault:?}");
@@ -265,7 +258,7 @@ async fn a_redelivery_retries_a_failed_publish() {
 #[tokio::test(start_paused = true)]
 async fn a_publish_may_take_a_lease_or_a_minute() {
     for (lease, waits) in [(9, 9), (900, 60)] {
-        let world = World::on(Arc::new(pushonce_testing::TokioClock::new()));
+        let world = World::paused();
         let (layer, topic) = world.rejecting();
         let handler = post(async || {
             tokio::time::sleep(Duration::from_secs(8)).await;
@@ -331,12 +324,7 @@ async fn a_run_replaced_after_its_publish_nacks() {
 async fn a_published_letter_is_acked_before_it_is_recorded() {
     let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
     let (layer, topic) = world.rejecting();
-    let counted = runs.clone();
-    let handler = post(async move || {
-        counted.add();
-        rejects().await
-    });
-    let app = app(handler, layer);
+    let app = app(runs.before(rejects), layer);
     world.chaos.always(On::Complete, Fault::Fail);
     assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"));
     assert!(log.outcome().field("error").contains("not recorded yet"));
@@ -457,7 +445,7 @@ async fn a_rejected_message_without_a_key_is_published() {
 
 #[tokio::test(start_paused = true)]
 async fn rejected_at_most_once_keeps_its_original_ttl() {
-    let world = World::on(Arc::new(pushonce_testing::TokioClock::new()));
+    let world = World::paused();
     let (layer, topic) = world.rejecting_while(|mark| {
         (mark.state, mark.aged.as_secs(), mark.receipt.unwrap().progress)
             == (State::Done, 100, Progress::Started)
@@ -534,20 +522,10 @@ async fn an_unrecorded_rejection_updates_its_task_and_is_acked() {
 async fn a_rejected_message_is_published_after_a_hang_up() {
     let world = World::new();
     let (layer, topic) = world.rejecting();
-    let (start, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (started, released) = (start.clone(), release.clone());
-    let handler = post(async move || {
-        started.notify_one();
-        released.notified().await;
-        rejects().await
-    });
-    let (served, ended) = Served::of(app(handler, layer)).await;
-    let caller = served.send(&json!({ "messageId": "m" })).await;
-    start.notified().await;
-    drop(caller);
-    ended.notified().await;
+    let gate = Gate::default();
+    let _served = hang_up_at(&gate, app(gate.before(rejects), layer), &json!({ "messageId": "m" })).await;
     assert_eq!(topic.take_messages(), []);
-    release.notify_one();
+    gate.open();
     until(async || world.progress("m").await == Some(Progress::Rejected)).await;
     only_message(&topic);
 }

@@ -5,17 +5,15 @@ use std::time::Duration;
 use axum::routing::post;
 use pushonce::inbox::{Cancelled, Inbox};
 use pushonce::store::{Backend as _, Filter, Page};
-use pushonce::{Ack, IntoKey as _, Lease, Outcome, PubSub};
+use pushonce::{Ack, Lease, Outcome, PubSub};
 use pushonce_core::__private::Blob;
 use pushonce_testing::Push;
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::fixture::{World, app};
-use crate::layer::wakes::started;
+use crate::fixture::{SECOND, World, app, key, started};
 
-const SECOND: Duration = Duration::from_secs(1);
 const PADDING: usize = 100_000;
 
 fn large(id: &str) -> Push {
@@ -23,7 +21,7 @@ fn large(id: &str) -> Push {
 }
 
 async fn erase(world: &World) -> Cancelled {
-    let keys = [("orders", "k").into_key().unwrap()];
+    let keys = [key("k")];
     Box::pin(Inbox::new(&world.other_instance().store).erase(&keys)).await.unwrap()[0].found
 }
 
@@ -63,8 +61,8 @@ async fn a_request_that_has_moved_to_another_key_stays_whole() {
 
     assert_eq!(erase(&world).await, Cancelled::Unfinished);
 
-    let inbox = Inbox::new(&world.store);
-    let [failure] = <[_; 1]>::try_from(inbox.failures().await.unwrap().found).unwrap();
+    let inbox = world.inbox();
+    let failure = world.failure().await;
     let checks = async |PubSub(event): PubSub<Value>| {
         assert_eq!(event["padding"].as_str().unwrap().len(), PADDING);
         Ack
@@ -85,7 +83,7 @@ async fn an_event_that_takes_the_id_during_an_erasure_keeps_its_timer() {
     let push = |order, sleep| Push::json(&json!({ "order": order, "sleep": sleep })).id("e1");
     push("k", 1).send(&app).await;
 
-    let (operator, keys) = (world.other_instance(), [("orders", "k").into_key().unwrap()]);
+    let (operator, keys) = (world.other_instance(), [key("k")]);
     operator.chaos.always(On::Any, Fault::Stall(SECOND));
     let inbox = Inbox::new(&operator.store);
     let other_tenant = async {

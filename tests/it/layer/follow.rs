@@ -1,6 +1,5 @@
 //! `follow`: the layer asks the task before the claim, and updates it before the ack.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
@@ -15,11 +14,10 @@ use pushonce::store::record::{Ended, Progress, Receipt, Record, State};
 use pushonce::{IntoKey as _, attribute};
 use pushonce_testing::chaos::{Fault, On, Trips};
 use serde_json::json;
-use tokio::sync::Notify;
 use tracing::Level;
 
-use crate::fixture::{Runs, World, app, message, panics, posted, send};
-use crate::layer::callers::{Served, until};
+use crate::fixture::{Gate, Runs, World, app, assert_outcome, message, panics, posted, send, wrapped};
+use crate::layer::callers::{hang_up_at, until};
 use crate::layer::follower::{Call, DEFECTS, Defect, Follower, calls_until, task};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
@@ -157,33 +155,22 @@ async fn a_cancelled_task_is_acked_without_a_claim() {
 
 #[tokio::test(start_paused = true)]
 async fn work_that_began_before_a_cancellation_finishes() {
-    let (world, runs, follower) = (World::new(), Runs::default(), Follower::default());
-    let (start, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (started, released, counted) = (start.clone(), release.clone(), runs.clone());
-    let handler = post(async move || {
-        counted.add();
-        started.notify_one();
-        released.notified().await;
-    });
-    let app = app(handler, world.layer().follow(follower.clone()));
-    let first = tokio::spawn({
-        let app = app.clone();
-        async move { message(&app, &task("m")).await.result().0 }
-    });
-    start.notified().await;
+    let (world, follower) = (World::new(), Follower::default());
+    let (app, gate) = Gate::app(world.layer().follow(follower.clone()));
+    let first = gate.send(&app, wrapped(&task("m"))).await;
     follower.unwanted();
     // If this process crashes, a redelivery must update the task, so this copy is not acked.
     assert_eq!(message(&app, &task("m")).await.result(), (503, "in-progress"));
     follower.calls();
     // As if the process crashed between the completion and the update of the task.
     follower.at_ended(Defect::Fails);
-    release.notify_one();
-    assert_eq!(first.await.unwrap(), 503);
+    gate.open();
+    assert_eq!(first.await.unwrap().status, 503);
     assert_eq!(follower.ends(), [End::Completed(None)]);
     world.chaos.next(On::Read, Fault::Stall(Duration::from_secs(60)));
     assert_eq!(message(&app, &task("m")).await.result(), (503, "unavailable"));
     assert_eq!(message(&app, &task("m")).await.result(), (204, "duplicate"));
-    assert_eq!((follower.ends(), runs.count()), (vec![End::Completed(None)], 1));
+    assert_eq!((follower.ends(), gate.arrivals()), (vec![End::Completed(None)], 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -265,8 +252,7 @@ async fn a_redelivery_retries_a_failed_task_update() {
         let app = app(runs.answering(&statuses), layer);
         follower.at_ended(defect);
         assert_eq!(message(&app, &task("m")).await.result(), (503, "unavailable"), "{defect:?}");
-        let line = log.outcome();
-        assert_eq!((line.level, line.field("event")), (Level::ERROR, "unavailable"));
+        let line = assert_outcome(&log, "unavailable", Level::ERROR);
         assert!(line.field("error").contains("its task could not be updated"), "{line:?}");
         assert_eq!(line.field("handler_status"), statuses[0].to_string());
         // The first redelivery fails to update the task, and the second succeeds.
@@ -288,8 +274,7 @@ async fn unrecorded_work_is_acked_if_the_task_update_fails() {
         // A nack would repeat the work.
         assert_eq!(message(&app, &task("m")).await.result(), (200, "uncertain"), "{defect:?}");
         assert_eq!(follower.calls(), calls_until(End::Completed(None)));
-        let line = log.outcome();
-        assert_eq!((line.level, line.field("event")), (Level::ERROR, "uncertain"));
+        let line = assert_outcome(&log, "uncertain", Level::ERROR);
         for said in ["in time", "its task could not be updated"] {
             assert!(line.field("error").contains(said), "{line:?}");
         }
@@ -321,8 +306,8 @@ async fn the_store_is_retried_during_a_task_update() {
 #[tokio::test]
 async fn a_replaced_run_updates_its_task_and_is_acked() {
     let (world, follower) = (World::new(), Follower::default());
-    let memory = world.memory.clone();
-    let handler = async move || memory.forget(&("orders", "t").into_key().unwrap());
+    let operator = world.clone();
+    let handler = async move || operator.forget("t");
     let app = app(post(handler), world.layer().follow(follower.clone()));
     follower.at_ended(Defect::Fails);
     assert_eq!(message(&app, &task("m")).await.result(), (200, "uncertain"));
@@ -332,19 +317,10 @@ async fn a_replaced_run_updates_its_task_and_is_acked() {
 #[tokio::test]
 async fn a_hang_up_does_not_stop_the_task_update() {
     let (world, follower) = (World::new(), Follower::default());
-    let (start, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (started, released) = (start.clone(), release.clone());
-    let handler = post(async move || {
-        started.notify_one();
-        released.notified().await;
-    });
-    let (served, ended) = Served::of(app(handler, world.layer().follow(follower.clone()))).await;
-    let caller = served.send(&task("m")).await;
-    start.notified().await;
-    drop(caller);
-    ended.notified().await;
+    let (app, gate) = Gate::app(world.layer().follow(follower.clone()));
+    let _served = hang_up_at(&gate, app, &task("m")).await;
     assert_eq!(follower.calls(), [Call::Wanted("t".into())]);
-    release.notify_one();
+    gate.open();
     until(async || follower.calls() == [Call::Ended("t".into(), End::Completed(None))]).await;
     assert_eq!(world.state("t").await, Some((State::Done, Ended::Fresh, 0)));
 }

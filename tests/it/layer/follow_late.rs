@@ -1,19 +1,17 @@
 //! `follow` with tasks that expire, with `at_most_once`, and with task updates that fail after the ack.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::routing::{MethodRouter, post};
+use axum::routing::post;
 use pushonce::layer::End;
 use pushonce::store::record::{Record, State};
 use pushonce::store::{Backend as _, Swap};
 use pushonce::{IntoKey as _, attribute};
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
-use tokio::sync::Notify;
 use tracing::Level;
 
-use crate::fixture::{Runs, World, app, message};
+use crate::fixture::{Gate, Runs, World, app, message, wrapped};
 use crate::layer::follower::{Call, DEFECTS, Follower, calls_until, task};
 use pushonce_testing::own::log::Log;
 
@@ -22,16 +20,6 @@ const LEASE: Duration = Duration::from_secs(60);
 /// The calls for the task `t` if its message is skipped.
 fn skipped() -> [Call; 2] {
     [Call::Wanted("t".into()), Call::Ended("t".into(), End::Skipped)]
-}
-
-/// A handler that counts its runs, and waits until the test releases it.
-fn held(runs: &Runs, begun: &Arc<Notify>, release: &Arc<Notify>) -> MethodRouter {
-    let (runs, begun, release) = (runs.clone(), begun.clone(), release.clone());
-    post(async move || {
-        runs.add();
-        begun.notify_one();
-        release.notified().await;
-    })
 }
 
 #[tokio::test]
@@ -64,22 +52,17 @@ async fn an_expired_task_is_updated_before_the_ack() {
 
 #[tokio::test]
 async fn an_expired_task_that_runs_is_in_progress() {
-    let (world, runs, follower) = (World::new(), Runs::default(), Follower::default());
-    let (begun, release) = (Arc::default(), Arc::default());
-    let app = app(held(&runs, &begun, &release), world.layer().follow(follower.clone()));
-    let first = tokio::spawn({
-        let app = app.clone();
-        async move { message(&app, &task("m")).await.result().0 }
-    });
-    begun.notified().await;
+    let (world, follower) = (World::new(), Follower::default());
+    let (app, gate) = Gate::app(world.layer().follow(follower.clone()));
+    let first = gate.send(&app, wrapped(&task("m"))).await;
     follower.late();
     follower.calls();
     assert_eq!(message(&app, &task("m")).await.result(), (503, "in-progress"));
     assert_eq!(follower.calls(), [Call::Wanted("t".into())]);
-    release.notify_one();
-    assert_eq!((first.await.unwrap(), follower.ends()), (200, vec![End::Completed(None)]));
+    gate.open();
+    assert_eq!((first.await.unwrap().status, follower.ends()), (200, vec![End::Completed(None)]));
     assert_eq!(message(&app, &task("m")).await.result(), (204, "duplicate"));
-    assert_eq!((follower.calls(), runs.count()), (calls_until(End::Completed(None)), 1));
+    assert_eq!((follower.calls(), gate.arrivals()), (calls_until(End::Completed(None)), 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,16 +110,11 @@ async fn an_expired_task_that_never_ran_is_skipped() {
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_is_lost_only_after_its_lease() {
-    let (world, runs, follower) = (World::paused(), Runs::default(), Follower::default());
-    let (begun, release) = (Arc::default(), Arc::default());
+    let (world, follower) = (World::paused(), Follower::default());
     let layer = world.layer().lease(LEASE).wait(Duration::ZERO).at_most_once();
     let layer = layer.follow(follower.clone());
-    let app = app(held(&runs, &begun, &release), layer);
-    let first = tokio::spawn({
-        let app = app.clone();
-        async move { message(&app, &task("m")).await.result().0 }
-    });
-    begun.notified().await;
+    let (app, gate) = Gate::app(layer);
+    let first = gate.send(&app, wrapped(&task("m"))).await;
     let marked = tokio::time::Instant::now();
     // As if the holder had crashed.
     world.chaos.always(On::Claim, Fault::Fail);
@@ -149,9 +127,9 @@ async fn at_most_once_is_lost_only_after_its_lease() {
     assert_eq!(message(&app, &task("m")).await.result(), (204, "lost"));
     assert_eq!(follower.ends(), [End::Lost]);
     // The first run is still alive, and its result counts.
-    release.notify_one();
+    gate.open();
     first.await.unwrap();
-    assert_eq!((follower.ends(), runs.count()), (vec![End::Completed(None)], 1));
+    assert_eq!((follower.ends(), gate.arrivals()), (vec![End::Completed(None)], 1));
 }
 
 #[tokio::test]

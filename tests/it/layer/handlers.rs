@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tracing::Level;
 
-use crate::fixture::{World, app, message, posted, push, send, with_data};
+use crate::fixture::{Gate, World, app, assert_outcome, message, posted, push, send, with_data, wrapped};
 use pushonce_testing::own::log::Log;
 
 /// A handler that always fails with this error.
@@ -44,8 +44,7 @@ async fn in_progress_inside_a_handler_is_answered_503() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
     let handler = || RunError::Skipped(Skip::InProgress { left: Duration::from_secs(9) });
     assert_eq!(push(&app(failing(handler), world.layer()), "m").await.result(), (503, "in-progress"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("in-progress", Level::WARN));
+    assert_outcome(&log, "in-progress", Level::WARN);
     assert_eq!(world.state("m").await, Some((KeyState::Released, Ended::Failed, 1)));
     // The answer is the same without the layer.
     let bare = Router::new().route("/", failing(handler));
@@ -98,8 +97,7 @@ async fn locking_the_layers_own_key_is_misuse() {
         Ok::<_, Failure>(Ack)
     });
     assert_eq!(push(&app(handler, world.layer()), "m").await.result(), (500, "misuse"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("misuse", Level::ERROR));
+    let line = assert_outcome(&log, "misuse", Level::ERROR);
     assert!(line.field("error").contains("claims it again"), "{line:?}");
     assert_eq!(world.state("m").await, Some((KeyState::Released, Ended::Failed, 1)));
 }
@@ -221,17 +219,9 @@ async fn a_finished_run_keeps_nothing_in_memory() {
 
 #[tokio::test]
 async fn a_copy_that_does_not_wait_asks_the_store_once() {
-    let (world, (begin, mut begun)) = (World::new(), tokio::sync::watch::channel(false));
-    let handler = async move || {
-        begin.send_replace(true);
-        std::future::pending::<()>().await;
-    };
-    let app = app(post(handler), world.layer().wait(Duration::ZERO));
-    let first = tokio::spawn({
-        let app = app.clone();
-        async move { push(&app, "m").await }
-    });
-    begun.wait_for(|begun| *begun).await.unwrap();
+    let world = World::new();
+    let (app, gate) = Gate::app(world.layer().wait(Duration::ZERO));
+    let first = gate.send(&app, wrapped(&json!({ "messageId": "m" }))).await;
     world.chaos.take();
     assert_eq!(push(&app, "m").await.result(), (503, "in-progress"));
     let trips = world.chaos.trips();

@@ -6,7 +6,7 @@ use pushonce::{Delivery, IdempotentLayer, Lease, attribute, json_pointer, key_fn
 use serde_json::json;
 use tracing::Level;
 
-use crate::fixture::{Runs, World, app, file, message, panics, push, send};
+use crate::fixture::{Runs, World, app, assert_outcome, file, message, panics, push, send};
 use pushonce_testing::own::log::Log;
 
 #[tokio::test]
@@ -47,8 +47,7 @@ async fn a_message_without_a_key_is_refused() {
         for _ in 0..2 {
             let answer = send(&app, file("negative/n03-empty-message-id.json")).await;
             assert_eq!(answer.result(), (422, "unkeyed"));
-            let line = log.outcome();
-            assert_eq!((line.field("event"), line.level), ("unkeyed", Level::ERROR));
+            assert_outcome(&log, "unkeyed", Level::ERROR);
         }
         assert_eq!((runs.count(), world.memory.len()), (0, 0));
     }
@@ -66,8 +65,7 @@ async fn an_allowed_message_without_a_key_always_runs() {
     for _ in 0..2 {
         let answer = send(&app, file("negative/n03-empty-message-id.json")).await;
         assert_eq!(answer.result(), (200, "unguarded"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("unguarded", Level::WARN));
+        assert_outcome(&log, "unguarded", Level::WARN);
     }
     assert_eq!((runs.count(), world.memory.len()), (2, 0));
     // A message with a key is still guarded.

@@ -9,7 +9,7 @@ use pushonce_testing::Push;
 use serde_json::{Value, json};
 use tracing::Level;
 
-use crate::fixture::{World, app, message, push, with_data};
+use crate::fixture::{World, app, events, message, push, with_data};
 use crate::layer::process;
 use pushonce_testing::own::log::Log;
 
@@ -82,8 +82,7 @@ fn a_second_subscription_is_reported_once() {
                 .send(&app)
                 .await;
         }
-        let found: Vec<_> =
-            log.lines().into_iter().filter(|line| line.field("event") == "shared-consumer").collect();
+        let found = events(&log, "shared-consumer");
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found.iter().all(
                 |line| line.level == Level::ERROR && line.field("message").contains("a name of its own")

@@ -10,7 +10,7 @@ mod dead_letters;
 mod erase;
 mod follow;
 mod follow_late;
-mod follower;
+pub(crate) mod follower;
 mod handlers;
 mod hooks;
 mod keys;

@@ -17,9 +17,8 @@ use pushonce_testing::own::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::fixture::{World, app, message, send, two_steps, wrapped};
+use crate::fixture::{DAY, World, app, message, send, two_steps, wrapped};
 
-const DAY: Duration = Duration::from_secs(86_400);
 const RAN: (u16, &str) = (200, "ran");
 const STALE: (u16, &str) = (204, "stale");
 const LISTED: (u16, &str) = (200, "dead-lettered");
@@ -353,15 +352,9 @@ async fn a_copy_that_is_published_later_keeps_its_original_time() {
 
     let rejecting = app(post(async || Failure::new(DeadLetter::new("no"))), layer());
     assert_eq!(message(&rejecting, &at("f", 1, json!({ "po": "2" }))).await.result(), LISTED);
-    let letter = Inbox::new(&world.store)
-        .failures()
-        .await
-        .unwrap()
-        .found
-        .into_iter()
-        .filter_map(|failure| failure.request);
+    let letter = world.failures().await.into_iter().filter_map(|failure| failure.request);
     let letter = letter.rev().find(|letter| letter.attributes["po"] == "2").unwrap();
-    Box::pin(Inbox::new(&world.store).redrive(letter.id).to(&(sent.clone() as _), "topic")).await.unwrap();
+    Box::pin(world.inbox().redrive(letter.id).to(&(sent.clone() as _), "topic")).await.unwrap();
     let redriven = json!(sent.messages()[1].attributes);
     assert_eq!(message(&plain, &at("g", 9, redriven)).await.result(), RAN);
     assert_eq!(message(&plain, &at("h", 2, json!({ "po": "2" }))).await.result(), RAN);

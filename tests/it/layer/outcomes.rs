@@ -1,18 +1,17 @@
 //! The answer, the log line and the record of each outcome.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
 use pushonce::store::StoreError;
 use pushonce::store::record::{Ended, State};
-use pushonce::{IdempotentLayer, IntoKey as _, key_fn, mutex};
+use pushonce::{IdempotentLayer, key_fn, mutex};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::faulty_store::FaultyStore;
-use tokio::sync::oneshot;
+use serde_json::json;
 use tracing::Level;
 
-use crate::fixture::{Runs, World, app, push};
+use crate::fixture::{Gate, Runs, World, app, assert_outcome, key, push, wrapped};
 use pushonce_testing::own::log::Log;
 
 #[tokio::test]
@@ -21,8 +20,7 @@ async fn every_success_is_answered_200() {
         let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
         let app = app(runs.answering(&[status]), world.layer());
         assert_eq!(push(&app, "m").await.result(), (200, "ran"), "{status}");
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("ran", Level::INFO));
+        let line = assert_outcome(&log, "ran", Level::INFO);
         assert_eq!((line.field("status"), line.field("handler_status")), ("200", &*status.to_string()));
         assert_eq!(world.state("m").await, Some((State::Done, Ended::Fresh, 0)));
         assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
@@ -37,8 +35,7 @@ async fn a_failure_keeps_its_status_and_runs_again() {
         let app = app(runs.answering(&[status, 200]), world.layer());
         let expected = if status < 400 { 500 } else { status };
         assert_eq!(push(&app, "m").await.result(), (expected, "failed"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("failed", Level::WARN));
+        let line = assert_outcome(&log, "failed", Level::WARN);
         assert_eq!(line.field("handler_status"), status.to_string());
         assert_eq!(world.state("m").await, Some((State::Released, Ended::Failed, 1)));
         assert_eq!(push(&app, "m").await.result(), (200, "ran"), "{status}");
@@ -56,8 +53,7 @@ async fn a_duplicate_is_acked_and_names_the_first_run() {
     let answer = push(&app, "m").await;
     assert_eq!(answer.result(), (204, "duplicate"));
     assert!(answer.body.is_empty());
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("duplicate", Level::DEBUG));
+    let line = assert_outcome(&log, "duplicate", Level::DEBUG);
     let error = line.field("error");
     assert!(error.contains("by message m of projects/p/subscriptions/s"), "{error}");
     assert_eq!(world.record(("orders", "m")).await, before);
@@ -69,8 +65,7 @@ async fn unrecorded_work_is_acked_as_uncertain() {
     let app = app(runs.answering(&[201, 500]), world.layer());
     world.chaos.always(On::Complete, Fault::Fail);
     assert_eq!(push(&app, "m").await.result(), (200, "uncertain"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("uncertain", Level::ERROR));
+    let line = assert_outcome(&log, "uncertain", Level::ERROR);
     assert_eq!(line.field("handler_status"), "201");
     // This process knows that the work is done, so it does not run again. It is acked once the store has recorded it.
     assert_eq!(push(&app, "m").await.result(), (503, "unavailable"));
@@ -86,11 +81,10 @@ async fn a_replaced_run_is_acked_as_uncertain() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
     let memory = world.memory.clone();
     // As if an operator or a purge had deleted the record during the work.
-    let handler = async move || memory.forget(&("orders", "m").into_key().unwrap());
+    let handler = async move || memory.forget(&key("m"));
     let app = app(post(handler), world.layer());
     assert_eq!(push(&app, "m").await.result(), (200, "uncertain"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("uncertain", Level::ERROR));
+    assert_outcome(&log, "uncertain", Level::ERROR);
     assert_eq!(world.state("m").await, None);
 }
 
@@ -100,8 +94,7 @@ async fn a_panic_is_answered_500_and_runs_again() {
     let counted = runs.clone();
     let app = app(post(async move || assert!(counted.add() > 0, "no supplier")), world.layer());
     assert_eq!(push(&app, "m").await.result(), (500, "failed"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("failed", Level::ERROR));
+    let line = assert_outcome(&log, "failed", Level::ERROR);
     assert!(line.field("error").contains("no supplier"), "{line:?}");
     assert_eq!(world.state("m").await, Some((State::Released, Ended::Unknown, 1)));
     assert_eq!(push(&app, "m").await.result(), (200, "ran"));
@@ -112,73 +105,47 @@ async fn a_timeout_is_answered_504_and_keeps_the_claim() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
     let app = app(post(std::future::pending::<()>), world.layer());
     assert_eq!(push(&app, "m").await.result(), (504, "failed"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("failed", Level::ERROR));
+    assert_outcome(&log, "failed", Level::ERROR);
     assert_eq!(world.state("m").await, Some((State::Claimed, Ended::Fresh, 0)));
 }
 
 #[tokio::test]
 async fn a_held_key_is_answered_503_with_retry_after() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
-    let (started, release, app) = held(world.layer().lease(Duration::from_secs(90)).wait(Duration::ZERO));
-    let first = tokio::spawn({
-        let app = app.clone();
-        async move { push(&app, "m").await }
-    });
-    started.await.unwrap();
+    let (app, gate) = Gate::app(world.layer().lease(Duration::from_secs(90)).wait(Duration::ZERO));
+    let first = gate.send(&app, wrapped(&json!({ "messageId": "m" }))).await;
     let before = world.record(("orders", "m")).await;
     let second = push(&app, "m").await;
     assert_eq!(second.result(), (503, "in-progress"));
     let after: u64 = second.headers["retry-after"].to_str().unwrap().parse().unwrap();
     assert!((80..=91).contains(&after), "{after}");
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("in-progress", Level::WARN));
+    let line = assert_outcome(&log, "in-progress", Level::WARN);
     assert_eq!((line.field("delivery_attempt"), line.field("key")), ("3", "orders:m"));
     assert!(line.field("error").contains("for at most"), "{line:?}");
     assert_eq!(world.record(("orders", "m")).await, before);
-    release.send(()).unwrap();
-    assert_eq!(first.await.unwrap().result(), (200, "ran"));
+    gate.open();
+    assert_eq!((first.await.unwrap().result(), gate.arrivals()), ((200, "ran"), 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn retry_after_is_at_most_ten_minutes() {
     let world = World::new();
-    let (started, _release, app) = held(world.layer().lease(Duration::from_secs(3600)));
-    tokio::spawn({
-        let app = app.clone();
-        async move { push(&app, "m").await }
-    });
-    started.await.unwrap();
+    let (app, gate) = Gate::app(world.layer().lease(Duration::from_secs(3600)));
+    gate.send(&app, wrapped(&json!({ "messageId": "m" }))).await;
     assert_eq!(push(&app, "m").await.headers["retry-after"], "600");
+    assert_eq!(gate.arrivals(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_waits_becomes_a_duplicate() {
     let world = World::new();
-    let (started, release, app) = held(world.layer().wait(Duration::from_secs(5)));
-    let first = tokio::spawn({
-        let app = app.clone();
-        async move { push(&app, "m").await }
-    });
-    started.await.unwrap();
+    let (app, gate) = Gate::app(world.layer().wait(Duration::from_secs(5)));
+    let first = gate.send(&app, wrapped(&json!({ "messageId": "m" }))).await;
     let second = tokio::spawn(async move { push(&app, "m").await });
     tokio::time::sleep(Duration::from_secs(2)).await;
-    release.send(()).unwrap();
+    gate.open();
     assert_eq!(first.await.unwrap().result(), (200, "ran"));
-    assert_eq!(second.await.unwrap().result(), (204, "duplicate"));
-}
-
-/// A handler that reports its start, and waits for its release.
-fn held(layer: IdempotentLayer) -> (oneshot::Receiver<()>, oneshot::Sender<()>, axum::Router) {
-    let (start, started) = oneshot::channel();
-    let (release, released) = oneshot::channel::<()>();
-    let once = Arc::new(std::sync::Mutex::new(Some((start, released))));
-    let handler = async move || {
-        let (start, released) = once.lock().unwrap().take().expect("it runs once");
-        start.send(()).unwrap();
-        released.await.unwrap();
-    };
-    (started, release, app(post(handler), layer))
+    assert_eq!((second.await.unwrap().result(), gate.arrivals()), ((204, "duplicate"), 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -187,8 +154,7 @@ async fn a_store_outage_is_answered_503_without_a_run() {
     let app = app(runs.answering(&[200]), world.layer());
     world.chaos.always(On::Any, Fault::Fail);
     assert_eq!(push(&app, "m").await.result(), (503, "unavailable"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("unavailable", Level::ERROR));
+    let line = assert_outcome(&log, "unavailable", Level::ERROR);
     assert!(line.field("error").contains("a planned fault"), "{line:?}");
     assert_eq!((runs.count(), world.state("m").await), (0, None));
 }
@@ -205,8 +171,7 @@ async fn a_record_of_a_newer_version_is_answered_503() {
     );
     let app = app(runs.answering(&[200]), IdempotentLayer::new("orders", store.build()));
     assert_eq!(push(&app, "m").await.result(), (503, "unavailable"));
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("unavailable", Level::ERROR));
+    let line = assert_outcome(&log, "unavailable", Level::ERROR);
     assert!(line.field("error").contains("deploy the newer version"), "{line:?}");
     assert_eq!(runs.count(), 0);
 }
@@ -223,8 +188,7 @@ async fn a_key_that_another_verb_holds_is_misuse() {
         })
         .await
         .unwrap();
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("misuse", Level::ERROR));
+    assert_outcome(&log, "misuse", Level::ERROR);
     assert_eq!(runs.count(), 0);
 }
 
@@ -236,8 +200,7 @@ async fn a_failing_key_rule_is_misuse() {
             key_fn(move |_| if panics { panic!("no such field") } else { Err("no such field".into()) });
         let app = app(runs.answering(&[200]), world.layer().key(rule));
         assert_eq!(push(&app, "m").await.result(), (500, "misuse"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("misuse", Level::ERROR));
+        assert_outcome(&log, "misuse", Level::ERROR);
         assert_eq!((runs.count(), world.memory.len()), (0, 0));
     }
 }

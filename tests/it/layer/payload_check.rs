@@ -5,7 +5,7 @@ use pushonce::layer::PayloadCheck;
 use serde_json::{Value, json};
 use tracing::Level;
 
-use crate::fixture::{Runs, World, app, message, with_data};
+use crate::fixture::{Runs, World, app, assert_outcome, message, with_data};
 use pushonce_testing::own::log::Log;
 
 fn order(id: &str, data: &str) -> Value {
@@ -24,8 +24,7 @@ async fn another_payload_under_a_business_key_is_a_conflict() {
         assert_eq!(message(&app, &order("m-2", "a")).await.result(), (204, "duplicate"));
         let (before, (log, _guard)) = (world.record(("orders", "1")).await, Log::capture());
         assert_eq!(message(&app, &order("m-3", "b")).await.result(), (status, "conflict"));
-        let line = log.outcome();
-        assert_eq!((line.field("event"), line.level), ("conflict", Level::ERROR));
+        assert_outcome(&log, "conflict", Level::ERROR);
         assert_eq!((runs.count(), world.record(("orders", "1")).await), (1, before));
     }
 }

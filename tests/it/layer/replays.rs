@@ -6,9 +6,9 @@ use http::{HeaderValue, StatusCode};
 use pushonce::sender::IdempotencyKey;
 use pushonce::{Lease, Retryable};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::log::Log;
 
-use crate::fixture::{Answer, World, app, posted, send};
-use crate::verbs::fixture::Log;
+use crate::fixture::{Answer, World, app, lines_with, posted, send};
 
 fn api(world: &World, handler: MethodRouter) -> Router {
     app(handler, world.layer().sender(IdempotencyKey::of_anyone()))
@@ -57,6 +57,6 @@ async fn a_server_error_is_stored_unless_a_step_failed_or_it_is_retryable() {
         let (app, (log, _guard)) = (api(&World::new(), handler), Log::capture());
         request(&app).await;
         assert_eq!(request(&app).await.result(), (500, outcome));
-        assert_eq!(log.lines("a server error is stored").len(), warnings);
+        assert_eq!(lines_with(&log, "a server error is stored").len(), warnings);
     }
 }

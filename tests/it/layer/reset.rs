@@ -1,20 +1,15 @@
 //! Whatever has happened to a key, its next event runs after a reset.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::inbox::Inbox;
 use pushonce::store::Force;
 use pushonce::{Ack, DeadLetter, IdempotentLayer, IntoKey as _, Lease, PubSub};
 use pushonce_testing::Push;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::fixture::{World, app};
-
-const DAY: Duration = Duration::from_secs(86_400);
+use crate::fixture::{DAY, Runs, World, app, started};
 
 #[derive(Debug, Clone, Copy)]
 enum Past {
@@ -37,22 +32,21 @@ const PASTS: [Past; 7] = [
 
 /// Returns how often the event after the last reset has run. Its own runtime ends the case's timer.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn runs_after(history: &[Past], options: fn(IdempotentLayer) -> IdempotentLayer) -> usize {
-    let (world, runs) = (World::paused(), Arc::new(AtomicUsize::new(0)));
+async fn runs_after(history: &[Past], options: fn(IdempotentLayer) -> IdempotentLayer) -> u32 {
+    let (world, runs) = (World::paused(), Runs::default());
     let counter = runs.clone();
     let handler = async move |lease: Lease, PubSub(event): PubSub<Value>| -> pushonce::Result {
         match event["do"].as_str().unwrap() {
             "fail" => return Err("failed".into()),
             "reject" => return Err(DeadLetter::new("rejected").into()),
             "sleep" => lease.sleep("day", DAY).await?,
-            "count" => drop(counter.fetch_add(1, Ordering::SeqCst)),
+            "count" => drop(counter.add()),
             _ => {}
         }
         Ok(Ack)
     };
-    let app = app(post(handler), options(world.layer().key("/id")));
-    pushonce::timer::start(&app).unwrap();
-    let (inbox, keys) = (Inbox::new(&world.store), [("orders", "k").into_key().unwrap()]);
+    let app = started(app(post(handler), options(world.layer().key("/id"))));
+    let (inbox, keys) = (world.inbox(), [("orders", "k").into_key().unwrap()]);
     for (number, past) in history.iter().chain(&[Past::Reset]).enumerate() {
         match past {
             Past::Event(work) => {
@@ -66,7 +60,7 @@ async fn runs_after(history: &[Past], options: fn(IdempotentLayer) -> Idempotent
     }
     Push::json(&json!({ "id": "k", "do": "count" })).id("new").send(&app).await;
     sleep(Duration::from_secs(5)).await;
-    runs.load(Ordering::SeqCst)
+    runs.count()
 }
 
 #[test]

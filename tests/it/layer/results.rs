@@ -4,8 +4,9 @@ use axum::routing::{MethodRouter, post};
 use pushonce::layer::End;
 use pushonce::{Ack, Failure, Lease, RunError, Skip, lock};
 use serde_json::{Value, json};
+use tracing::Level;
 
-use crate::fixture::{World, app, message, push};
+use crate::fixture::{World, app, lines_with, message, push};
 use crate::layer::follower::{Follower, calls_until, task};
 use pushonce_testing::own::log::Log;
 
@@ -59,11 +60,11 @@ async fn a_result_that_can_not_be_kept_is_logged_and_repeats_nothing() {
         (leaving(json!("x".repeat(32 * 1024))), "the result has 32770 bytes, and the limit is 32768"),
         (unwritable(), "can't be written as JSON"),
     ] {
-        let (world, (log, _guard)) = (World::new(), crate::verbs::fixture::Log::capture());
+        let (world, (log, _guard)) = (World::new(), Log::capture());
         let app = app(handler, world.layer());
         assert_eq!(push(&app, "m").await.result(), (200, "ran"));
         assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
-        assert!(log.lines(says)[0].contains("ERROR"));
+        assert_eq!(lines_with(&log, says)[0].level, Level::ERROR);
         assert_eq!(left(&world, "m").await, None);
     }
 }

@@ -249,7 +249,7 @@ async fn an_undone_at_most_once_claim_is_not_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_notices_the_loss_of_its_entity() {
-    let world = World::on(Arc::new(pushonce_testing::TokioClock::new()));
+    let world = World::paused();
     let lease = Duration::from_secs(60);
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let handler = post(async move |held: Lease| {
@@ -288,7 +288,7 @@ async fn a_failed_entity_release_is_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_lost_its_entity_keeps_its_key_and_begins_no_step() {
-    let world = World::on(Arc::new(pushonce_testing::TokioClock::new()));
+    let world = World::paused();
     let sleep = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
     let layer = |world: &World| world.layer().serialize(attribute("po")).wait(Duration::ZERO);
     let handler = post(async move |lease: Lease| -> pushonce::Result {

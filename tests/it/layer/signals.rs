@@ -9,23 +9,17 @@ use axum::routing::post;
 use pushonce::inbox::{Cancelled, Inbox, WaitReason};
 use pushonce::signal::{SignalError, Signalled};
 use pushonce::store::{Backend as _, Filter, Force, Page};
-use pushonce::{Ack, IdempotentLayer, IntoKey as _, Key, Lease, Outcome, attribute};
+use pushonce::{Ack, IdempotentLayer, IntoKey as _, Lease, Outcome, attribute};
 use pushonce_testing::ManualTimer;
 use pushonce_testing::own::log::Log;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::fixture::{World, app, mentions, message, push};
-use crate::layer::wakes::{Tasks, started, wake};
+use crate::fixture::{DAY, SECOND, World, app, key, mentions, message, push, started};
+use crate::layer::wakes::{Tasks, wake};
 
-const SECOND: Duration = Duration::from_secs(1);
-const DAY: Duration = Duration::from_secs(86_400);
 const WAITING: (u16, &str) = (202, "waiting");
 const RAN: (u16, &str) = (200, "ran");
-
-fn key(text: &str) -> Key {
-    ("orders", text).into_key().unwrap()
-}
 
 struct Shop {
     world: World,
@@ -37,7 +31,7 @@ struct Shop {
 impl Shop {
     fn new() -> Self {
         let world = World::paused();
-        Self { inbox: Inbox::new(&world.store), world, branches: Arc::default() }
+        Self { inbox: world.inbox(), world, branches: Arc::default() }
     }
 
     /// Its handler fails in its first `failures` runs that pass the wait.

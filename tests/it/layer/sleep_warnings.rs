@@ -1,18 +1,13 @@
 //! What is logged if a cancel or a sleep doesn't do what its handler may expect.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::inbox::Inbox;
-use pushonce::{Ack, IntoKey as _, Lease};
+use pushonce::{Ack, Lease};
 use pushonce_testing::own::log::Log;
 use tokio::time::sleep;
 
-use crate::fixture::{World, app, mentions, push};
-use crate::layer::wakes::started;
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::fixture::{SECOND, World, app, key, mentions, push, started};
 
 #[tokio::test(start_paused = true)]
 async fn an_event_that_a_cancel_skips_is_logged() {
@@ -20,7 +15,7 @@ async fn an_event_that_a_cancel_skips_is_logged() {
     let layer = || world.layer();
     for (count, layer) in [layer(), layer().timers(), layer().deferred()].into_iter().enumerate() {
         let (app, id) = (started(app(post(async || ()), layer)), count.to_string());
-        Inbox::new(&world.store).cancel(&("orders", &id).into_key().unwrap()).await.unwrap();
+        world.inbox().cancel(&key(&id)).await.unwrap();
         push(&app, &id).await;
         sleep(SECOND).await;
         assert_eq!(mentions(&log, "its key is cancelled"), count + 1);

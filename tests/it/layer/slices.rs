@@ -11,8 +11,8 @@ use pushonce::{Ack, History, IdempotentLayer, Lease, Store};
 use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::{PushSimulator, SimulationReport};
 
-use crate::fixture::{World, app};
-use crate::simulator::fixture::{Diary, order, secs};
+use crate::fixture::{Diary, World, app, secs};
+use crate::simulator::fixture::order;
 
 const NEXT: &str = "projects/p/topics/orders-next";
 

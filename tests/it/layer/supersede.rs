@@ -1,65 +1,44 @@
 //! A newer event replaces an unfinished older one.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::inbox::{Inbox, ReplayOutcome};
+use pushonce::inbox::ReplayOutcome;
 use pushonce::{Ack, Delivery, IdempotentLayer, Lease, attribute};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::fixture::{World, app, message};
-use crate::layer::wakes::started;
+use crate::fixture::{Diary, HOUR, World, app, message, started};
 
-const HOUR: Duration = Duration::from_secs(3600);
-
-struct Bookings {
-    world: World,
-    inbox: Inbox,
-    mails: Arc<Mutex<Vec<String>>>,
+fn versioned(world: &World) -> IdempotentLayer {
+    world.layer().serialize(attribute("booking")).newest(attribute("v")).timers()
 }
 
-impl Bookings {
-    fn new() -> Self {
-        let world = World::paused();
-        Self { inbox: Inbox::new(&world.store), world, mails: Arc::default() }
-    }
-
-    fn layer(&self) -> IdempotentLayer {
-        self.world.layer().serialize(attribute("booking")).newest(attribute("v")).timers()
-    }
-
-    /// An event's id says whether it fails between its steps.
-    fn app(&self, layer: IdempotentLayer) -> Router {
-        let mails = self.mails.clone();
-        let handler = async move |lease: Lease, delivery: Delivery| -> pushonce::Result {
-            let id = delivery.message_id().unwrap();
-            let mail = async |kind| {
-                mails.lock().unwrap().push(format!("{kind} {id}"));
-                Ok::<_, Infallible>(())
-            };
-            lease.run_step("confirm", |_| mail("confirm")).await?;
-            if id.starts_with("failing") {
-                return Err("down".into());
-            }
-            lease.sleep("due", delivery.attribute("v").unwrap().parse::<u32>()? * HOUR).await?;
-            lease.run_step("remind", |_| mail("remind")).await?;
-            Ok(Ack)
+/// An event's id says whether it fails between its steps.
+fn bookings(mails: &Diary, layer: IdempotentLayer) -> Router {
+    let mails = mails.clone();
+    let handler = async move |lease: Lease, delivery: Delivery| -> pushonce::Result {
+        let id = delivery.message_id().unwrap();
+        let mail = async |kind| {
+            mails.note(format!("{kind} {id}"));
+            Ok::<_, Infallible>(())
         };
-        started(app(post(handler), layer))
-    }
+        lease.run_step("confirm", |_| mail("confirm")).await?;
+        if id.starts_with("failing") {
+            return Err("down".into());
+        }
+        lease.sleep("due", delivery.attribute("v").unwrap().parse::<u32>()? * HOUR).await?;
+        lease.run_step("remind", |_| mail("remind")).await?;
+        Ok(Ack)
+    };
+    started(app(post(handler), layer))
+}
 
-    fn mails(&self) -> String {
-        self.mails.lock().unwrap().join(", ")
-    }
-
-    /// The numbers of waiting and of failed events.
-    async fn counts(&self) -> (usize, usize) {
-        (self.inbox.waiting().await.unwrap().len(), self.inbox.failures().await.unwrap().found.len())
-    }
+/// The numbers of waiting and of failed events.
+async fn counts(world: &World) -> (usize, usize) {
+    (world.inbox().waiting().await.unwrap().len(), world.failures().await.len())
 }
 
 async fn book(app: &Router, id: &str, version: u32) -> (u16, String) {
@@ -71,15 +50,15 @@ async fn book(app: &Router, id: &str, version: u32) -> (u16, String) {
 
 #[tokio::test(start_paused = true)]
 async fn a_sleeper_is_closed_at_once_by_a_newer_or_an_equal_event() {
-    let bookings = Bookings::new();
-    let app = bookings.app(bookings.layer().supersede());
+    let (world, mails) = (World::paused(), Diary::default());
+    let app = bookings(&mails, versioned(&world).supersede());
     for (id, version) in [("a", 1), ("b", 2), ("c", 2)] {
-        assert_eq!((book(&app, id, version).await.0, bookings.counts().await), (202, (1, 0)), "{id}");
+        assert_eq!((book(&app, id, version).await.0, counts(&world).await), (202, (1, 0)), "{id}");
     }
     assert_eq!(book(&app, "a", 1).await, (204, "stale".to_owned()));
     sleep(3 * HOUR).await;
     assert_eq!(
-        (&*bookings.mails(), bookings.counts().await),
+        (&*mails.read().join(", "), counts(&world).await),
         ("confirm a, confirm b, confirm c, remind c", (0, 0))
     );
 }
@@ -87,63 +66,62 @@ async fn a_sleeper_is_closed_at_once_by_a_newer_or_an_equal_event() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_event_is_closed_at_once_even_after_max_failures() {
     for max_failures in [1, 5] {
-        let bookings = Bookings::new();
-        let app = bookings.app(bookings.layer().supersede().max_failures(max_failures));
-        for (id, version, counts) in [("failing 1", 1, (0, 1)), ("failing 2", 2, (0, 1)), ("c", 3, (1, 0))] {
+        let (world, mails) = (World::paused(), Diary::default());
+        let app = bookings(&mails, versioned(&world).supersede().max_failures(max_failures));
+        for (id, version, expected) in [("failing 1", 1, (0, 1)), ("failing 2", 2, (0, 1)), ("c", 3, (1, 0))]
+        {
             book(&app, id, version).await;
-            assert_eq!(bookings.counts().await, counts, "{id}");
+            assert_eq!(counts(&world).await, expected, "{id}");
         }
-        assert_eq!((book(&app, "failing 1", 1).await.0, bookings.counts().await), (204, (1, 0)));
+        assert_eq!((book(&app, "failing 1", 1).await.0, counts(&world).await), (204, (1, 0)));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_tie_closes_no_dead_letter() {
-    let bookings = Bookings::new();
-    let app = bookings.app(bookings.layer().supersede().max_failures(1));
+    let (world, mails) = (World::paused(), Diary::default());
+    let app = bookings(&mails, versioned(&world).supersede().max_failures(1));
     book(&app, "failing", 1).await;
     book(&app, "b", 1).await;
-    assert_eq!(bookings.counts().await, (1, 1));
+    assert_eq!(counts(&world).await, (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_stored_requests_a_failed_event_is_closed_by_its_retry() {
-    let bookings = Bookings::new();
-    let app = bookings
-        .app(bookings.world.layer().serialize(attribute("booking")).newest(attribute("v")).supersede());
+    let (world, mails) = (World::paused(), Diary::default());
+    let app =
+        bookings(&mails, world.layer().serialize(attribute("booking")).newest(attribute("v")).supersede());
     book(&app, "failing 1", 1).await;
     book(&app, "failing 2", 2).await;
-    assert_eq!(
-        (book(&app, "failing 1", 1).await, bookings.counts().await),
-        ((204, "stale".to_owned()), (0, 1))
-    );
+    assert_eq!((book(&app, "failing 1", 1).await, counts(&world).await), ((204, "stale".to_owned()), (0, 1)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_closes_the_dead_letters_from_before_the_option() {
-    let bookings = Bookings::new();
-    let before = bookings.app(bookings.layer());
+    let (world, mails) = (World::paused(), Diary::default());
+    let before = bookings(&mails, versioned(&world));
     book(&before, "a", 1).await;
     book(&before, "b", 3).await;
     sleep(2 * HOUR).await;
-    let id = bookings.inbox.failures().await.unwrap().found.remove(0).request.unwrap().id;
-    let replayed = bookings.inbox.replay(id).send(bookings.app(bookings.layer().supersede())).await.unwrap();
-    assert_eq!((replayed.outcome, bookings.counts().await), (ReplayOutcome::AlreadyDone, (1, 0)));
+    let id = world.failures().await.remove(0).request.unwrap().id;
+    let replayed =
+        world.inbox().replay(id).send(bookings(&mails, versioned(&world).supersede())).await.unwrap();
+    assert_eq!((replayed.outcome, counts(&world).await), (ReplayOutcome::AlreadyDone, (1, 0)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_the_option_it_is_a_dead_letter_whose_replay_spares_the_newer_event() {
-    let bookings = Bookings::new();
-    let app = bookings.app(bookings.layer());
+    let (world, mails) = (World::paused(), Diary::default());
+    let app = bookings(&mails, versioned(&world));
     book(&app, "a", 1).await;
     book(&app, "b", 3).await;
     sleep(2 * HOUR).await;
-    let letter = bookings.inbox.failures().await.unwrap().found.remove(0);
+    let letter = world.failures().await.remove(0);
     assert!(letter.error.contains("`supersede`"), "{}", letter.error);
-    bookings.inbox.replay(letter.request.unwrap().id).allow_stale().send(app).await.unwrap();
+    world.inbox().replay(letter.request.unwrap().id).allow_stale().send(app).await.unwrap();
     sleep(2 * HOUR).await;
     assert_eq!(
-        (&*bookings.mails(), bookings.counts().await),
+        (&*mails.read().join(", "), counts(&world).await),
         ("confirm a, confirm b, remind a, remind b", (0, 0))
     );
 }
@@ -157,7 +135,7 @@ async fn it_needs_versions() {
 #[tokio::test]
 async fn tied_events_that_wait_before_any_step_do_not_wake_each_other() {
     for (sleeps, expected) in [(true, &["b"][..]), (false, &["a", "b"])] {
-        let done = Arc::new(Mutex::new(Vec::new()));
+        let done = Diary::default();
         let noted = done.clone();
         let handler = async move |lease: Lease, delivery: Delivery| -> pushonce::Result {
             if sleeps {
@@ -165,16 +143,17 @@ async fn tied_events_that_wait_before_any_step_do_not_wake_each_other() {
             } else if lease.history() == pushonce::guard::History::Fresh {
                 return Err(pushonce::RetryAfter::new(HOUR).into());
             }
-            noted.lock().unwrap().push(delivery.message_id().unwrap().to_owned());
+            noted.note(delivery.message_id().unwrap());
             Ok(Ack)
         };
-        let app = app(post(handler), Bookings::new().layer().supersede());
+        let app = app(post(handler), versioned(&World::paused()).supersede());
         let timer = pushonce_testing::ManualTimer::new(&app);
         for id in ["a", "b"] {
             book(&app, id, 1).await;
         }
         assert!(timer.advance(HOUR * 2).await.len() <= 3);
-        done.lock().unwrap().sort();
-        assert_eq!(*done.lock().unwrap(), expected);
+        let mut done = done.read();
+        done.sort();
+        assert_eq!(done, expected);
     }
 }

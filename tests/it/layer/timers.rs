@@ -8,24 +8,22 @@ use axum::routing::post;
 use http::StatusCode;
 use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::dead_letter::DeadLetters;
-use pushonce::inbox::{Cancelled, EventState, Inbox, ReplayOutcome, WaitReason};
+use pushonce::inbox::{Cancelled, EventState, ReplayOutcome, WaitReason};
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{self, IdempotencyKey};
-use pushonce::store::{Backend as _, Filter, Page};
-use pushonce::{
-    Ack, Consumer, DeadLetter, Failure, IdempotentLayer, IntoKey as _, Key, Lease, RetryAfter, attribute,
-};
+use pushonce::store::{Backend as _, Page};
+use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer, Lease, RetryAfter, attribute};
 use pushonce_testing::ManualTimer;
 use pushonce_testing::chaos::Trips;
 use pushonce_testing::own::log::Log;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::fixture::{Runs, World, app, http, mentions, message, push, send, with_data};
+use crate::fixture::{
+    DAY, HOUR, Runs, SECOND, World, app, http, key, mentions, message, push, send, started, with_data,
+};
+use crate::layer::wakes::{failures, timers};
 
-const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(86_400);
 const WAITING: (u16, &str) = (202, "waiting");
 
 #[derive(Clone)]
@@ -65,34 +63,6 @@ impl Trial {
     fn effects(&self) -> Vec<(&'static str, u64)> {
         self.effects.lock().unwrap().clone()
     }
-
-    fn inbox(&self) -> Inbox {
-        Inbox::new(&self.world.store)
-    }
-
-    async fn failures(&self) -> Vec<EventState> {
-        self.inbox().failures().await.unwrap().found.iter().map(|failure| failure.state).collect()
-    }
-
-    async fn timers(&self) -> Vec<Key> {
-        let filter = Filter { prefix: "pushonce-timers:".into(), state: None };
-        let listing = self.world.memory.list(&filter, &Page { after: None, limit: 1000 }).await.unwrap();
-        let key =
-            |name: &str| Key::new(Consumer::reserved("timers"), name.split_once(':').unwrap().1).unwrap();
-        // This store can't delete, so it blanks them.
-        let live =
-            listing.found.iter().filter(|found| !found.stored.as_ref().unwrap().record.data.is_empty());
-        live.map(|found| key(&found.key)).collect()
-    }
-}
-
-fn started(app: Router) -> Router {
-    pushonce::timer::start(&app).unwrap();
-    app
-}
-
-fn key(text: &str) -> Key {
-    ("orders", text).into_key().unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,20 +72,21 @@ async fn a_sleep_ends_on_time_and_skips_the_finished_steps() {
     assert_eq!(push(&app, "m").await.result(), WAITING);
     sleep(HOUR / 2).await;
     assert_eq!(push(&app, "m").await.result(), WAITING);
-    let [waiting] = &trial.inbox().waiting().await.unwrap()[..] else { panic!() };
+    let [waiting] = &trial.world.inbox().waiting().await.unwrap()[..] else { panic!() };
     assert_eq!(
         (&waiting.key, waiting.reason, waiting.step.as_deref()),
         (&key("m"), WaitReason::Sleep, Some("trial"))
     );
     assert_eq!((waiting.due_at - waiting.request.received_at).num_seconds(), 3600);
-    assert_eq!(trial.failures().await, []);
+    assert_eq!(failures(&trial.world).await, []);
     let letters = DeadLetters::new(&trial.world.store).list(&Page { after: None, limit: 10 }).await.unwrap();
     assert!(letters.found.is_empty());
 
     sleep(HOUR).await;
     assert_eq!(trial.effects(), [("welcome", 0), ("remind", 3600)]);
     assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
-    assert_eq!((trial.inbox().waiting().await.unwrap().len(), trial.timers().await.len()), (0, 0));
+    assert!(trial.world.inbox().waiting().await.unwrap().is_empty());
+    assert_eq!(timers(&trial.world).await, []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,7 +142,7 @@ async fn a_sleeper_that_a_newer_event_has_overtaken_is_listed_and_not_run() {
     }
     sleep(2 * HOUR).await;
     assert_eq!(trial.effects(), [("welcome", 0), ("welcome", 100), ("remind", 3700)]);
-    assert_eq!(trial.failures().await, [EventState::DeadLettered]);
+    assert_eq!(failures(&trial.world).await, [EventState::DeadLettered]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -191,7 +162,7 @@ async fn retry_after_acks_and_runs_again_then_even_from_inside_a_step() {
     };
     let app = started(app(post(handler), trial.world.layer().timers()));
     assert_eq!(push(&app, "m").await.result(), WAITING);
-    assert_eq!(trial.inbox().waiting().await.unwrap()[0].reason, WaitReason::RetryAfter);
+    assert_eq!(trial.world.inbox().waiting().await.unwrap()[0].reason, WaitReason::RetryAfter);
     sleep(3 * HOUR).await;
     assert_eq!((trial.effects(), runs.count()), (vec![("charge", 0), ("call", 7200)], 3));
 }
@@ -202,7 +173,7 @@ async fn a_retry_after_header_and_a_plain_failure_are_left_to_the_sender() {
     let handler = post(async || (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "3600")]));
     let app = started(app(handler, trial.world.layer().timers()));
     assert_eq!(push(&app, "m").await.result(), (429, "failed"));
-    assert_eq!(trial.timers().await, []);
+    assert_eq!(timers(&trial.world).await, []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -213,15 +184,15 @@ async fn a_deferred_event_is_retried_with_backoff_until_it_is_a_dead_letter() {
         let app = started(app(runs.answering(&[500]), layer));
         assert_eq!((push(&app, "m").await.result(), runs.count()), (WAITING, 0));
         sleep(SECOND / 4).await;
-        assert_eq!(trial.failures().await, [EventState::Failing]);
+        assert_eq!(failures(&trial.world).await, [EventState::Failing]);
         sleep(100 * SECOND).await;
         assert!((3..=8).contains(&runs.count()), "{}", runs.count());
         for _ in 0..48 {
             tokio::time::advance(HOUR).await;
             sleep(20 * SECOND).await;
         }
-        assert_eq!((runs.count(), trial.failures().await), (expected, vec![EventState::DeadLettered]));
-        assert_eq!(trial.timers().await, []);
+        assert_eq!((runs.count(), failures(&trial.world).await), (expected, vec![EventState::DeadLettered]));
+        assert_eq!(timers(&trial.world).await, []);
     }
 }
 
@@ -243,13 +214,13 @@ async fn a_deferred_event_that_panics_or_times_out_is_retried_and_its_copies_run
     sleep(HOUR).await;
     push(&app, "m").await;
     sleep(HOUR).await;
-    assert_eq!((runs.count(), trial.failures().await, trial.timers().await), (3, vec![], vec![]));
+    assert_eq!((runs.count(), failures(&trial.world).await, timers(&trial.world).await), (3, vec![], vec![]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_operator_runs_a_sleeper_now_or_cancels_it() {
     let trial = Trial::new();
-    let (app, inbox) = (started(trial.app(trial.world.layer().timers(), HOUR)), trial.inbox());
+    let (app, inbox) = (started(trial.app(trial.world.layer().timers(), HOUR)), trial.world.inbox());
     for id in ["hurried", "paid"] {
         push(&app, id).await;
     }
@@ -267,13 +238,13 @@ async fn an_operator_runs_a_sleeper_now_or_cancels_it() {
     assert!(inbox.waiting().await.unwrap().is_empty());
     sleep(2 * HOUR).await;
     assert_eq!(trial.effects(), [("welcome", 0), ("welcome", 0), ("remind", 0)]);
-    assert_eq!((trial.failures().await, trial.timers().await), (vec![], vec![]));
+    assert_eq!((failures(&trial.world).await, timers(&trial.world).await), (vec![], vec![]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cancel_stops_an_event_that_sleeps_beside_later_work() {
     let trial = Trial::new();
-    let (layer, inbox) = (|| trial.world.layer().key("/id").ttl(HOUR).timers(), trial.inbox());
+    let (layer, inbox) = (|| trial.world.layer().key("/id").ttl(HOUR).timers(), trial.world.inbox());
     let order = |id| with_data(id, r#"{"id":"k"}"#);
     let reject = async || -> pushonce::Result { Err(DeadLetter::new("no").into()) };
     message(&app(post(reject), layer()), &order("first")).await;
@@ -290,7 +261,7 @@ async fn a_cancel_stops_an_event_that_sleeps_beside_later_work() {
 
     sleep(2 * DAY).await;
     assert_eq!(message(&app, &order("first")).await.result(), (204, "duplicate"));
-    assert_eq!((trial.effects(), trial.failures().await), (vec![("welcome", 7200)], vec![]));
+    assert_eq!((trial.effects(), failures(&trial.world).await), (vec![("welcome", 7200)], vec![]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -298,12 +269,12 @@ async fn an_event_whose_timer_is_lost_is_stuck_and_a_replay_recovers_it() {
     let trial = Trial::new();
     let app = started(trial.app(trial.world.layer().timers(), HOUR));
     push(&app, "m").await;
-    trial.world.memory.forget(&trial.timers().await[0]);
+    trial.world.memory.forget(&timers(&trial.world).await[0]);
     sleep(2 * HOUR).await;
-    let [failure] = &trial.inbox().failures().await.unwrap().found[..] else { panic!() };
+    let failure = trial.world.failure().await;
     assert!(failure.state == EventState::Stuck && failure.error.contains("timer"), "{failure:?}");
-    assert!(trial.inbox().waiting().await.unwrap().is_empty());
-    trial.inbox().replay(&failure.request.as_ref().unwrap().id).send(app).await.unwrap();
+    assert!(trial.world.inbox().waiting().await.unwrap().is_empty());
+    trial.world.inbox().replay(&failure.request.as_ref().unwrap().id).send(app).await.unwrap();
     assert_eq!(trial.effects(), [("welcome", 0), ("remind", 7200)]);
 }
 
@@ -313,8 +284,8 @@ async fn no_client_can_wake_a_request() {
     let app = started(trial.app(trial.world.layer().deferred(), HOUR));
     push(&app, "m").await;
     sleep(SECOND).await;
-    let request = trial.inbox().waiting().await.unwrap().remove(0).request;
-    let timer = trial.timers().await[0].text().rsplit(':').next().unwrap().to_owned();
+    let request = trial.world.inbox().waiting().await.unwrap().remove(0).request;
+    let timer = timers(&trial.world).await[0].text().rsplit(':').next().unwrap().to_owned();
     let known = format!("wake.{}.{}.{timer}", request.id, request.received_at.timestamp_micros());
     for token in [format!("{known}."), format!("{known}.guess"), "wake.".to_owned()] {
         let answer = send(&app, http("POST /", &[(GRANT_HEADER, &token)], "")).await;
@@ -444,7 +415,7 @@ async fn a_failed_step_keeps_the_run_from_sleeping_unless_it_is_accepted() {
         };
         let app = started(app(post(handler), trial.world.layer().timers()));
         assert_eq!(push(&app, "m").await.result(), expected, "{case}");
-        let failures = trial.inbox().failures().await.unwrap().found;
+        let failures = trial.world.failures().await;
         assert_eq!(failures.len(), usize::from(case != "accepted"));
         assert!(failures.iter().all(|failure| failure.error.contains("mail is down")), "{failures:?}");
     }
@@ -470,7 +441,7 @@ async fn steps_and_sleeps_beside_a_sleep_are_no_failure() {
     assert_eq!(push(&app, "m").await.result(), WAITING);
     sleep(2 * HOUR).await;
     assert_eq!(
-        (trial.effects().len(), push(&app, "m").await.outcome(), trial.failures().await),
+        (trial.effects().len(), push(&app, "m").await.outcome(), failures(&trial.world).await),
         (2, "duplicate", vec![])
     );
 }
@@ -486,7 +457,7 @@ async fn the_longest_of_several_delays_counts() {
     };
     let app = started(app(post(handler), trial.world.layer().timers()));
     push(&app, "m").await;
-    let waiting = trial.inbox().waiting().await.unwrap().remove(0);
+    let waiting = trial.world.inbox().waiting().await.unwrap().remove(0);
     assert_eq!((waiting.due_at - waiting.request.received_at).num_seconds(), 3600);
 }
 
@@ -497,8 +468,8 @@ async fn a_replay_to_a_new_path_moves_the_later_timers() {
     ManualTimer::new(&old);
     push(&old, "m").await;
     let moved = started(Router::new().nest("/new", old));
-    let id = trial.inbox().waiting().await.unwrap().remove(0).request.id;
-    trial.inbox().replay(id).path("/new".parse().unwrap()).send(moved).await.unwrap();
+    let id = trial.world.inbox().waiting().await.unwrap().remove(0).request.id;
+    trial.world.inbox().replay(id).path("/new".parse().unwrap()).send(moved).await.unwrap();
     sleep(2 * HOUR).await;
     assert_eq!(trial.effects(), [("welcome", 0), ("remind", 3600)]);
 }
@@ -514,7 +485,7 @@ async fn a_deferred_event_with_a_refused_payload_is_listed_for_that() {
         assert_eq!(message(&app, &event).await.result(), WAITING);
         sleep(SECOND).await;
     }
-    let [failure] = &trial.inbox().failures().await.unwrap().found[..] else { panic!() };
+    let failure = trial.world.failure().await;
     assert!(runs.count() == 1 && failure.error.contains("another payload"), "{failure:?}");
 }
 

@@ -13,24 +13,20 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::__private::timer::{Queue, Timer};
-use pushonce::inbox::{EventState, Inbox};
+use pushonce::inbox::EventState;
 use pushonce::store::{Backend as _, BoxError, BoxFuture, Filter, Page};
 use pushonce::timer::{Wake, mark_wakes};
-use pushonce::{Ack, Consumer, Delivery, IdempotentLayer, IntoKey as _, Key, Lease, attribute, sender};
+use pushonce::{Ack, Consumer, Delivery, IdempotentLayer, Key, Lease, attribute, sender};
 use pushonce_testing::ManualTimer;
 use pushonce_testing::own::log::Log;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::fixture::{Answer, Runs, World, app, http, mentions, message, push, send};
+use crate::fixture::{
+    Answer, HOUR, Runs, SECOND, World, app, events, http, key, mentions, message, push, send, started,
+};
 
-const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-
-fn world() -> World {
-    World::paused()
-}
 
 /// A handler that takes its time, and notes the order of its messages.
 #[derive(Clone, Default)]
@@ -85,11 +81,6 @@ pub(super) async fn wake(app: &Router, task: &Timer) -> Answer {
     send(app, http(&format!("POST {}", task.path), &[(GRANT_HEADER, &task.token.to_header())], "")).await
 }
 
-pub(super) fn started(app: Router) -> Router {
-    pushonce::timer::start(&app).unwrap();
-    app
-}
-
 /// Pushes messages with the ids from 0, a millisecond apart, and returns the ids.
 async fn burst(app: &Router, count: usize, entity: &str) -> Vec<String> {
     let ids: Vec<_> = (0..count).map(|id| format!("{entity}{id}")).collect();
@@ -101,11 +92,12 @@ async fn burst(app: &Router, count: usize, entity: &str) -> Vec<String> {
     ids
 }
 
-async fn failures(world: &World) -> Vec<EventState> {
-    Inbox::new(&world.store).failures().await.unwrap().found.iter().map(|failure| failure.state).collect()
+pub(super) async fn failures(world: &World) -> Vec<EventState> {
+    world.failures().await.iter().map(|failure| failure.state).collect()
 }
 
-async fn timers(world: &World) -> Vec<Key> {
+/// The keys of the live timers. This store can't delete, so it blanks the others.
+pub(super) async fn timers(world: &World) -> Vec<Key> {
     let filter = Filter { prefix: "pushonce-timers:".into(), state: None };
     let listing = world.memory.list(&filter, &Page { after: None, limit: 1000 }).await.unwrap();
     let live = listing.found.iter().filter(|found| !found.stored.as_ref().unwrap().record.data.is_empty());
@@ -132,7 +124,7 @@ async fn login(request: Request, next: Next) -> Response {
 
 #[tokio::test(start_paused = true)]
 async fn wakes_beyond_the_limit_wait_in_their_order_without_using_their_time_limit() {
-    let ((log, _guard), world, job) = (Log::capture(), world(), Job::default());
+    let ((log, _guard), world, job) = (Log::capture(), World::paused(), Job::default());
     let layer = world.layer().deferred().concurrency(2).time_limit(3 * SECOND).max_failures(1);
     let ids = burst(&started(app(job.taking(2 * SECOND), layer)), 300, "").await;
     sleep(302 * SECOND).await;
@@ -142,7 +134,7 @@ async fn wakes_beyond_the_limit_wait_in_their_order_without_using_their_time_lim
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_finds_no_slot_is_replaced_instead_of_nacked() {
-    let (world, job, tasks) = (world(), Job::default(), Arc::new(Tasks::default()));
+    let (world, job, tasks) = (World::paused(), Job::default(), Arc::new(Tasks::default()));
     let layer = world.layer().timers_in(tasks.clone()).deferred().concurrency(1).time_limit(11 * SECOND);
     let app = app(job.taking(10 * SECOND), layer.max_failures(1));
     let ids = burst(&app, 6, "").await;
@@ -158,7 +150,7 @@ async fn a_task_that_finds_no_slot_is_replaced_instead_of_nacked() {
 
 #[tokio::test(start_paused = true)]
 async fn the_events_of_an_entity_take_one_slot_and_keep_their_order() {
-    let ((log, _guard), world, job) = (Log::capture(), world(), Job::default());
+    let ((log, _guard), world, job) = (Log::capture(), World::paused(), Job::default());
     let layer = world.layer().deferred().serialize(attribute("entity")).concurrency(2);
     let app = started(app(job.taking(SECOND), layer));
     let ids = burst(&app, 400, "a").await;
@@ -172,7 +164,7 @@ async fn the_events_of_an_entity_take_one_slot_and_keep_their_order() {
 #[tokio::test(start_paused = true)]
 async fn the_tasks_of_an_entity_wait_for_each_other_with_the_oldest_first() {
     let ((log, _guard), world, job, tasks) =
-        (Log::capture(), world(), Job::default(), Arc::new(Tasks::default()));
+        (Log::capture(), World::paused(), Job::default(), Arc::new(Tasks::default()));
     let layer = world.layer().timers_in(tasks.clone()).deferred().serialize(attribute("entity"));
     let app = app(job.taking(SECOND / 10), layer);
     let (ids, mut due) = (burst(&app, 40, "a").await, tasks.take());
@@ -184,7 +176,7 @@ async fn the_tasks_of_an_entity_wait_for_each_other_with_the_oldest_first() {
 #[tokio::test(start_paused = true)]
 async fn a_backlog_is_no_failure_while_it_drains() {
     for nap in [Duration::ZERO, MINUTE] {
-        let (world, runs) = (world(), Runs::default());
+        let (world, runs) = (World::paused(), Runs::default());
         let handler = {
             let runs = runs.clone();
             async move |lease: Lease| -> pushonce::Result {
@@ -194,7 +186,7 @@ async fn a_backlog_is_no_failure_while_it_drains() {
                 Ok(Ack)
             }
         };
-        let inbox = Inbox::new(&world.store);
+        let inbox = world.inbox();
         burst(&started(app(post(handler), world.layer().deferred().concurrency(1))), 6, "").await;
         for _ in 0..45 {
             sleep(MINUTE).await;
@@ -216,7 +208,7 @@ async fn a_backlog_is_no_failure_while_it_drains() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_sleep_starts_the_backoff_and_the_count_of_failures_again() {
-    let (world, calls) = (world(), Runs::default());
+    let (world, calls) = (World::paused(), Runs::default());
     let handler = {
         let calls = calls.clone();
         async move |lease: Lease| -> pushonce::Result {
@@ -237,12 +229,12 @@ async fn a_new_sleep_starts_the_backoff_and_the_count_of_failures_again() {
 #[tokio::test(start_paused = true)]
 async fn an_event_without_a_task_runs_within_the_limit_or_is_left_to_its_sender() {
     let ((log, _guard), world, job, tasks) =
-        (Log::capture(), world(), Job::default(), Arc::new(Tasks::default()));
+        (Log::capture(), World::paused(), Job::default(), Arc::new(Tasks::default()));
     let app = app(job.taking(SECOND), world.layer().timers_in(tasks.clone()).deferred().concurrency(1));
     tasks.is_down.store(true, SeqCst);
     let (first, second) = tokio::join!(push(&app, "a"), push(&app, "b"));
     assert_eq!((first.result(), second.result()), ((200, "ran"), (503, "unavailable")));
-    assert_eq!(log.lines().iter().filter(|line| line.field("event") == "not-deferred").count(), 2);
+    assert_eq!(events(&log, "not-deferred").len(), 2);
 
     tasks.is_down.store(false, SeqCst);
     assert_eq!((push(&app, "b").await.result(), failures(&world).await), ((202, "waiting"), vec![]));
@@ -261,7 +253,7 @@ async fn an_event_without_a_task_waits_for_a_slot_if_its_sender_never_retries() 
             sender::Patience { answer: 10 * SECOND, retries: Duration::ZERO }
         }
     }
-    let (world, job, tasks) = (world(), Job::default(), Arc::new(Tasks::default()));
+    let (world, job, tasks) = (World::paused(), Job::default(), Arc::new(Tasks::default()));
     let app = app(
         job.taking(MINUTE),
         world.layer().sender(Once).timers_in(tasks.clone()).deferred().concurrency(1),
@@ -274,7 +266,7 @@ async fn an_event_without_a_task_waits_for_a_slot_if_its_sender_never_retries() 
 
 #[tokio::test(start_paused = true)]
 async fn a_login_can_pass_the_wakes_of_the_in_process_timer() {
-    let (world, runs) = (world(), Runs::default());
+    let (world, runs) = (World::paused(), Runs::default());
     let layer = world.layer().sender(sender::header("x-id")).deferred();
     let app = started(app(runs.answering(&[200]).layer(from_fn(login)), layer).layer(from_fn(login)));
     assert_eq!(send(&app, http("POST /", &[("x-id", "1"), ("x-user", "ada")], "{}")).await.status, 202);
@@ -291,7 +283,7 @@ async fn a_wake_has_the_header_that_a_login_has_set() {
         next.run(request).await
     };
     let handler = async |headers: http::HeaderMap| assert_eq!(headers["x-user-id"], "ada");
-    let app = app(post(handler), world().layer().deferred()).layer(from_fn(name_user));
+    let app = app(post(handler), World::paused().layer().deferred()).layer(from_fn(name_user));
     let timer = ManualTimer::new(&app);
     push(&app, "m").await;
     assert_eq!(timer.skip().await[0].outcome, Some(pushonce::Outcome::Ran));
@@ -303,7 +295,7 @@ async fn a_wake_has_connect_info() {
     use axum::extract::ConnectInfo;
     let handler =
         async |ConnectInfo(peer): ConnectInfo<std::net::SocketAddr>| assert!(!peer.ip().is_loopback());
-    let app = app(post(handler), world().layer().deferred());
+    let app = app(post(handler), World::paused().layer().deferred());
     let timer = ManualTimer::new(&app);
     push(&app, "m").await;
     assert_eq!(timer.skip().await[0].status, 200);
@@ -311,7 +303,7 @@ async fn a_wake_has_connect_info() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_task_with_its_secret_passes_a_login_and_only_to_its_route() {
-    let (world, runs, tasks) = (world(), Runs::default(), Arc::new(Tasks::default()));
+    let (world, runs, tasks) = (World::paused(), Runs::default(), Arc::new(Tasks::default()));
     let layer = world.layer().sender(sender::header("x-id")).timers_in(tasks.clone()).deferred();
     let app = app(runs.answering(&[200]), layer).route("/admin", runs.answering(&[200]));
     let app = app.layer(from_fn(login)).layer(from_fn(mark_wakes));
@@ -330,7 +322,7 @@ async fn only_a_task_with_its_secret_passes_a_login_and_only_to_its_route() {
 #[tokio::test(start_paused = true)]
 async fn a_header_that_a_wake_lacks_is_named_once_unless_the_route_has_decided() {
     let (log, _guard) = Log::capture();
-    let layer = world().layer().sender(sender::header("x-id")).deferred();
+    let layer = World::paused().layer().sender(sender::header("x-id")).deferred();
     let app =
         started(app(post(async || ()), layer.omit_fields(["header:cookie"]).store_fields(["header:x-auth"])));
     for id in ["1", "2"] {
@@ -347,8 +339,8 @@ async fn a_header_that_a_wake_lacks_is_named_once_unless_the_route_has_decided()
 
 #[tokio::test(start_paused = true)]
 async fn the_timer_of_a_moved_route_ends_once_its_event_is_closed_or_has_another() {
-    let ((log, _guard), world) = (Log::capture(), world());
-    let (old, inbox) = (app(post(sleeper), world.layer().timers()), Inbox::new(&world.store));
+    let ((log, _guard), world) = (Log::capture(), World::paused());
+    let (old, inbox) = (app(post(sleeper), world.layer().timers()), world.inbox());
     ManualTimer::new(&old);
     burst(&old, 3, "").await;
     let moved = started(Router::new().nest("/new", old));
@@ -363,8 +355,8 @@ async fn the_timer_of_a_moved_route_ends_once_its_event_is_closed_or_has_another
 
 #[tokio::test(start_paused = true)]
 async fn the_task_of_a_moved_route_ends_once_its_event_has_another() {
-    let (world, tasks) = (world(), Arc::new(Tasks::default()));
-    let (old, inbox) = (app(post(sleeper), world.layer().timers_in(tasks.clone())), Inbox::new(&world.store));
+    let (world, tasks) = (World::paused(), Arc::new(Tasks::default()));
+    let (old, inbox) = (app(post(sleeper), world.layer().timers_in(tasks.clone())), world.inbox());
     push(&old, "m").await;
     let (moved, task) = (Router::new().nest("/new", old).layer(from_fn(mark_wakes)), tasks.take().remove(0));
     assert_eq!(wake(&moved, &task).await.status, 404);
@@ -375,13 +367,13 @@ async fn the_task_of_a_moved_route_ends_once_its_event_has_another() {
     let (task, without_timers) =
         (tasks.take().remove(0), Router::new().nest("/new", app(post(sleeper), world.layer())));
     assert_eq!(wake(&without_timers, &task).await.status, 403);
-    inbox.cancel(&("orders", "m").into_key().unwrap()).await.unwrap();
+    inbox.cancel(&key("m")).await.unwrap();
     assert_eq!(wake(&without_timers, &task).await.status, 204);
 }
 
 #[tokio::test]
 async fn a_limit_that_cannot_apply_fails_startup() {
     let error = |layer: IdempotentLayer| layer.check().unwrap_err().to_string();
-    assert!(error(world().layer().concurrency(2)).contains("add `deferred`"));
-    assert!(error(world().layer().deferred().concurrency(0)).contains("is zero"));
+    assert!(error(World::paused().layer().concurrency(2)).contains("add `deferred`"));
+    assert!(error(World::paused().layer().deferred().concurrency(0)).contains("is zero"));
 }

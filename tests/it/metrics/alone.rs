@@ -9,10 +9,11 @@ use axum::routing::post;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use pushonce::measure::{CONSUMERS, OPERATIONS, OTHERS, RESULTS};
 use pushonce::telemetry::{Prometheus, prometheus};
-use pushonce::{Clock, IdempotentLayer, IntoKey as _, drain, lock};
+use pushonce::{Clock, IdempotentLayer, drain, lock};
 use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Chaos, Fault, On};
 
+use crate::fixture::key;
 use crate::metrics::fixture::{World, app, push};
 use crate::metrics::process;
 use crate::metrics::samples::{Sample, sample_of, samples};
@@ -248,7 +249,7 @@ fn a_recorder_that_panics_does_not_fail_a_delivery() {
         let app = app(post(async || ()), IdempotentLayer::new("orders", metered.clone()));
         assert_eq!(push(&app, "m").await.result(), (200, "ran"));
         assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
-        assert!(metered.read(&("orders", "m").into_key().unwrap()).await.unwrap().is_some());
+        assert!(metered.read(&key("m")).await.unwrap().is_some());
         assert!(REGISTERED.load(Ordering::Relaxed) > 0, "the recorder was not used");
     });
 }

@@ -6,17 +6,14 @@ use axum::routing::post;
 use pushonce::{IdempotentLayer, lock};
 use pushonce_testing::chaos::{Fault, On};
 
+use crate::fixture::eventually;
 use crate::metrics::fixture::{World, app, panics, push};
 use crate::metrics::samples::{in_flight, listen, outcomes};
+use crate::verbs::fixture::slow;
 
 /// Waits until nothing of the consumer is in flight.
 async fn landed(consumer: &str) {
-    let landed = async {
-        while in_flight(consumer) != 0.0 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    if tokio::time::timeout(Duration::from_secs(600), landed).await.is_err() {
+    if !eventually(async || in_flight(consumer) == 0.0).await {
         panic!("{} of {consumer} never landed", in_flight(consumer));
     }
 }
@@ -37,10 +34,7 @@ async fn a_hang_up_while_waiting_leaves_nothing_in_flight() {
     listen();
     let world = World::new();
     let guarded = |text: &'static str| lock(("waiters", text), &world.store);
-    let held = tokio::spawn(guarded("k").run(async {
-        tokio::time::sleep(Duration::from_secs(60)).await;
-        Ok(())
-    }));
+    let held = tokio::spawn(guarded("k").run(slow(Duration::from_secs(60))));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let waiter = tokio::spawn(guarded("k").wait(Duration::from_secs(600)).run(async { Ok(()) }));
     tokio::time::sleep(Duration::from_secs(1)).await;

@@ -1,6 +1,5 @@
 //! Each delivery is counted once by its outcome, and its parts are timed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -12,8 +11,8 @@ use pushonce::measure::OUTCOMES;
 use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome, attribute, json_pointer, key_fn};
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
-use tokio::sync::Notify;
 
+use crate::fixture::{Gate, yield_while};
 use crate::metrics::fixture::{World, app, message, panics, posted, push, send, with_data, wrapped};
 use crate::metrics::given_up::AllCancelled;
 use crate::metrics::samples::{RECORDER, in_flight, listen, outcomes, times};
@@ -41,8 +40,9 @@ fn message_of(id: &str) -> Request<Body> {
     wrapped(&json!({ "messageId": id }))
 }
 
-/// A layer of this consumer, with a store of its own.
+/// Installs the recorder, and returns a layer of this consumer with a store of its own.
 fn layer(consumer: &str) -> (World, IdempotentLayer) {
+    listen();
     let world = World::new();
     let layer = IdempotentLayer::new(consumer, world.store.clone());
     (world, layer)
@@ -75,7 +75,6 @@ async fn runs_and_duplicates_are_counted_and_timed() {
 
 #[tokio::test]
 async fn another_payload_is_counted_as_a_conflict() {
-    listen();
     let (_world, layer) = layer("conflict");
     let layer = layer.key(json_pointer("/id")).payload_check(PayloadCheck::Refuse);
     let mut pushes = Pushes { app: app(post(async || ()), layer), outcomes: Vec::new() };
@@ -88,7 +87,6 @@ async fn another_payload_is_counted_as_a_conflict() {
 
 #[tokio::test(start_paused = true)]
 async fn unrecorded_work_is_counted_as_uncertain() {
-    listen();
     let (world, layer) = layer("uncertain");
     let mut pushes = Pushes { app: app(post(async || ()), layer), outcomes: Vec::new() };
     world.chaos.always(On::Complete, Fault::Fail);
@@ -105,7 +103,6 @@ async fn unrecorded_work_is_counted_as_uncertain() {
 
 #[tokio::test(start_paused = true)]
 async fn every_kind_of_failure_is_counted_as_failed() {
-    listen();
     let (_world, layer) = layer("failed");
     let layer = layer.time_limit(Duration::from_secs(20));
     let mut all = 0;
@@ -122,31 +119,18 @@ async fn every_kind_of_failure_is_counted_as_failed() {
 
 #[tokio::test]
 async fn a_held_key_is_counted_as_in_progress() {
-    listen();
     let (_world, layer) = layer("held");
-    let layer = layer.wait(Duration::ZERO);
-    let (started, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (start, released) = (started.clone(), release.clone());
-    let route = post(async move || {
-        start.notify_one();
-        released.notified().await;
-    });
-    let app = app(route, layer);
-    let first = tokio::spawn({
-        let app = app.clone();
-        async move { push(&app, "m").await.outcome().to_owned() }
-    });
-    started.notified().await;
+    let (app, gate) = Gate::app(layer.wait(Duration::ZERO));
+    let first = gate.send(&app, message_of("m")).await;
     assert_eq!(push(&app, "m").await.outcome(), "in-progress");
     assert_eq!(in_flight("held"), 1.0);
-    release.notify_one();
-    assert_eq!(first.await.unwrap(), "ran");
+    gate.open();
+    assert_eq!(first.await.unwrap().outcome(), "ran");
     assert_eq!((outcomes("held"), in_flight("held")), (vec![("ran", 1), ("in-progress", 1)], 0.0));
 }
 
 #[tokio::test]
 async fn failed_at_most_once_work_is_counted_as_lost() {
-    listen();
     let (_world, layer) = layer("lost");
     let route = post(async || StatusCode::INTERNAL_SERVER_ERROR);
     let mut pushes = Pushes { app: app(route, layer.at_most_once()), outcomes: Vec::new() };
@@ -158,7 +142,6 @@ async fn failed_at_most_once_work_is_counted_as_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_store_outage_is_counted_and_its_claim_timed() {
-    listen();
     let (world, layer) = layer("down");
     world.chaos.always(On::Any, Fault::Fail);
     let app = app(post(async || ()), layer);
@@ -169,7 +152,6 @@ async fn a_store_outage_is_counted_and_its_claim_timed() {
 
 #[tokio::test]
 async fn a_refused_push_is_counted_but_not_timed() {
-    listen();
     let (world, layer) = layer("refused");
     let mut pushes = Pushes { app: app(post(async || ()), layer.clone()), outcomes: Vec::new() };
     pushes.push(posted("no envelope")).await;
@@ -186,7 +168,6 @@ async fn a_refused_push_is_counted_but_not_timed() {
 
 #[tokio::test]
 async fn unguarded_work_is_counted_and_timed() {
-    listen();
     let (_world, layer) = layer("unguarded");
     let app = app(post(async || ()), layer.key(attribute("po_id")).allow_unguarded());
     assert_eq!(message(&app, &json!({ "messageId": "m" })).await.outcome(), "unguarded");
@@ -198,7 +179,6 @@ async fn unguarded_work_is_counted_and_timed() {
 
 #[tokio::test]
 async fn rejected_messages_are_counted_as_dead_lettered() {
-    listen();
     let (_world, layer) = layer("rejected");
     let layer = layer.dead_letters(FakeTopic::new(), "projects/p/topics/dead");
     let app = app(post(async || Failure::new(DeadLetter::new("no"))), layer);
@@ -211,7 +191,6 @@ async fn rejected_messages_are_counted_as_dead_lettered() {
 
 #[tokio::test]
 async fn unwanted_work_is_counted_as_skipped() {
-    listen();
     let (_world, layer) = layer("skipped");
     let app = app(post(async || ()), layer.follow(AllCancelled));
     let unwanted = json!({ "messageId": "m", "attributes": { "task-id": "t" } });
@@ -221,7 +200,6 @@ async fn unwanted_work_is_counted_as_skipped() {
 
 #[tokio::test]
 async fn only_post_requests_are_counted() {
-    listen();
     let (_world, layer) = layer("passed");
     let app = Router::new().route("/", axum::routing::get(async || ()).layer(layer));
     let request = Request::get("/").body(Body::empty()).unwrap();
@@ -231,24 +209,14 @@ async fn only_post_requests_are_counted() {
 
 #[tokio::test]
 async fn work_after_a_hang_up_is_counted() {
-    listen();
     let (world, layer) = layer("gone");
-    let (started, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (start, released) = (started.clone(), release.clone());
-    let route = post(async move || {
-        start.notify_one();
-        released.notified().await;
-    });
-    let app = app(route, layer);
-    let caller = tokio::spawn(async move { push(&app, "m").await });
-    started.notified().await;
+    let (app, gate) = Gate::app(layer);
+    let caller = gate.send(&app, message_of("m")).await;
     caller.abort();
     assert!(caller.await.unwrap_err().is_cancelled());
     assert_eq!((outcomes("gone"), in_flight("gone")), (vec![], 1.0));
-    release.notify_one();
-    while in_flight("gone") > 0.0 {
-        tokio::task::yield_now().await;
-    }
+    gate.open();
+    yield_while(|| in_flight("gone") > 0.0).await;
     assert_eq!(outcomes("gone"), [("ran", 1)]);
     assert!(world.record(("gone", "m")).await.is_some());
 }

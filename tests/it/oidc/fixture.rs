@@ -5,21 +5,19 @@ use pushonce_testing::Chaos;
 use pushonce_testing::chaos::Trips;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::routing::post;
 use axum::{Extension, Router};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Request};
-use http_body_util::BodyExt as _;
 use pushonce::oidc::{Caller, PushAuthLayer};
 use pushonce::{Clock, IdempotentLayer};
 use pushonce_testing::{Claims, KeyServer, ManualClock, Push};
-use tower::ServiceExt as _;
 use tracing::Level;
 use tracing::subscriber::DefaultGuard;
 
+use crate::fixture::{Answer, send};
 use crate::oidc::log::{Line, Log};
 
 pub(crate) const AUDIENCE: &str = "https://orders.example.run.app";
@@ -44,20 +42,6 @@ pub(crate) struct World {
     callers: Arc<std::sync::Mutex<Vec<Caller>>>,
     ids: AtomicUsize,
     _logging: DefaultGuard,
-}
-
-/// The answer to a request.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: String,
-}
-
-impl Answer {
-    pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers.get(name).map_or("", |value| value.to_str().unwrap())
-    }
 }
 
 impl World {
@@ -101,12 +85,7 @@ impl World {
         let mut request: Request<Body> = Push::bytes("hello").id(format!("m-{id}")).request();
         request.headers_mut().extend(headers);
         let app = self.app.clone();
-        async move {
-            let (parts, body) = app.oneshot(request).await.unwrap().into_parts();
-            let body = body.collect().await.unwrap().to_bytes();
-            let body = String::from_utf8(body.to_vec()).unwrap();
-            Answer { status: parts.status.as_u16(), headers: parts.headers, body }
-        }
+        async move { send(&app, request).await }
     }
 
     /// Sends a push with this token.
@@ -140,10 +119,6 @@ pub(crate) fn authorization(values: &[&[u8]]) -> HeaderMap {
     values.iter().map(|value| (AUTHORIZATION, HeaderValue::from_bytes(value).unwrap())).collect()
 }
 
-pub(crate) fn seconds(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
-}
-
 /// A request with its expected status and reason. An accepted request has no reason.
 pub(crate) type Row = (&'static str, fn(&World) -> HeaderMap, u16, &'static str);
 
@@ -159,7 +134,7 @@ pub(crate) async fn table(mode: Mode, rows: &[Row]) {
         let why = lines.first().map(|line| line.field("error").to_owned());
         assert_eq!(answer.status, *status, "{name}: {why:?}");
         let refused = !reason.is_empty();
-        assert_eq!(answer.body.contains("the push token was refused"), refused, "{name}");
+        assert_eq!(answer.text().contains("the push token was refused"), refused, "{name}");
         if reason.is_empty() {
             assert_eq!(answer.header("pushonce-outcome"), "ran", "{name}");
             assert_eq!((world.callers().len(), world.trips().swaps), (1, 2), "{name}");

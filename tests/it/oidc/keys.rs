@@ -7,10 +7,8 @@ use http::HeaderValue;
 use http::header::{AGE, CACHE_CONTROL};
 use serde_json::json;
 
-use crate::oidc::fixture::{Mode, World, seconds};
-
-pub(crate) const HOUR: Duration = Duration::from_secs(3600);
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
+use crate::fixture::{DAY, HOUR, secs, yield_while};
+use crate::oidc::fixture::{Mode, World};
 
 pub(crate) async fn world() -> World {
     World::new(Mode::Verify).await
@@ -33,6 +31,12 @@ pub(crate) fn unknown(world: &World, kid: &str) -> String {
 pub(crate) async fn good(world: &World) {
     let answer = world.push(&world.token()).await;
     assert_eq!(answer.status, 200, "{:?}", world.log.lines().last());
+}
+
+/// Advances the clock, and checks that a valid token is then accepted.
+pub(crate) async fn good_after(world: &World, time: Duration) {
+    world.clock.advance(time);
+    good(world).await;
 }
 
 #[tokio::test]
@@ -62,8 +66,7 @@ async fn keys_are_fetched_again_when_they_are_stale() {
     world.keys.header(CACHE_CONTROL, HeaderValue::from_static("public, max-age=3600"));
     world.keys.header(AGE, HeaderValue::from_static("600"));
     for (after, fetches) in [(0, 1), (2999, 1), (1, 2), (2999, 2), (1, 3)] {
-        world.clock.advance(seconds(after));
-        good(&world).await;
+        good_after(&world, secs(after)).await;
         assert_eq!(world.keys.fetches(), fetches);
     }
 }
@@ -73,18 +76,14 @@ async fn keys_are_fresh_for_a_minute_to_a_day() {
     let world = world().await;
     world.keys.header(CACHE_CONTROL, HeaderValue::from_static("no-store, max-age=0"));
     for (after, fetches) in [(0, 1), (59, 1), (1, 2)] {
-        world.clock.advance(seconds(after));
-        good(&world).await;
+        good_after(&world, secs(after)).await;
         assert_eq!(world.keys.fetches(), fetches);
     }
     world.keys.header(CACHE_CONTROL, HeaderValue::from_static("max-age=99999999"));
-    world.clock.advance(seconds(60));
-    good(&world).await;
-    world.clock.advance(DAY - seconds(1));
-    good(&world).await;
+    good_after(&world, secs(60)).await;
+    good_after(&world, DAY - secs(1)).await;
     assert_eq!(world.keys.fetches(), 3);
-    world.clock.advance(seconds(1));
-    good(&world).await;
+    good_after(&world, secs(1)).await;
     assert_eq!(world.keys.fetches(), 4);
 }
 
@@ -94,8 +93,7 @@ async fn a_token_with_a_new_key_causes_a_fetch() {
     let old = world.token();
     assert_eq!(world.push(&old).await.status, 200);
     world.keys.rotate();
-    world.clock.advance(seconds(30));
-    good(&world).await;
+    good_after(&world, secs(30)).await;
     assert_eq!((world.push(&old).await.status, world.keys.fetches()), (200, 2));
 }
 
@@ -105,16 +103,15 @@ async fn an_unknown_key_is_looked_up_after_thirty_seconds() {
     let world = world().await;
     good(&world).await;
     world.keys.rotate();
-    world.clock.advance(seconds(29));
+    world.clock.advance(secs(29));
     assert_eq!(pushed(&world, &world.token()).await, (401, "unknown-key".to_owned()));
-    world.clock.advance(seconds(1));
-    good(&world).await;
+    good_after(&world, secs(1)).await;
 }
 
 #[tokio::test]
 async fn a_withdrawn_key_is_refused_after_the_next_fetch() {
     let world = world().await;
-    let old = world.claims().issued(pushonce::Clock::wall(&world.clock) + HOUR - seconds(1));
+    let old = world.claims().issued(pushonce::Clock::wall(&world.clock) + HOUR - secs(1));
     let old = world.keys.token(&old);
     good(&world).await;
     world.keys.rotate();
@@ -137,10 +134,10 @@ async fn unknown_key_ids_cause_one_fetch_in_thirty_seconds() {
         assert_eq!(world.keys.fetches(), 1 + round);
         // Good tokens still pass.
         good(&world).await;
-        world.clock.advance(seconds(29));
+        world.clock.advance(secs(29));
         assert_eq!(world.push(&tokens[0]).await.status, 401);
         assert_eq!(world.keys.fetches(), 1 + round);
-        world.clock.advance(seconds(1));
+        world.clock.advance(secs(1));
     }
 }
 
@@ -151,9 +148,7 @@ async fn a_known_key_does_not_wait_for_a_fetch() {
     world.clock.advance(HOUR);
     world.keys.delay(DAY);
     let slow = tokio::spawn(world.push(&world.token()));
-    while world.keys.fetches() < 2 {
-        tokio::task::yield_now().await;
-    }
+    yield_while(|| world.keys.fetches() < 2).await;
     good(&world).await;
     assert!(!slow.is_finished());
     slow.abort();
@@ -165,9 +160,7 @@ async fn a_hang_up_does_not_cancel_the_fetch() {
     world.keys.delay(Duration::from_millis(200));
     for _ in 0..5 {
         let push = tokio::spawn(world.push(&world.token()));
-        while world.keys.fetches() == 0 {
-            tokio::task::yield_now().await;
-        }
+        yield_while(|| world.keys.fetches() == 0).await;
         push.abort();
         assert!(push.await.unwrap_err().is_cancelled());
     }

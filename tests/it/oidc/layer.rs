@@ -10,7 +10,8 @@ use pushonce::oidc::{InvalidPushAuth, PushAuthLayer};
 use pushonce_testing::{Claims, KeyServer};
 use tower::ServiceExt as _;
 
-use crate::oidc::fixture::{AUDIENCE, CALLER, Mode, World, seconds};
+use crate::fixture::secs;
+use crate::oidc::fixture::{AUDIENCE, CALLER, Mode, World};
 
 fn invalid(audiences: &[&str], callers: &[&str]) -> [InvalidPushAuth; 2] {
     let layers = [
@@ -93,11 +94,11 @@ async fn a_token_is_checked_at_each_request() {
     let world = World::new(Mode::Verify).await;
     let token = world.token();
     for (after, status) in [(0, 200), (3600 + 29, 200), (1, 401)] {
-        world.clock.advance(seconds(after));
+        world.clock.advance(secs(after));
         assert_eq!(world.push(&token).await.status, status);
     }
     // If the wall clock is set back, the token is not valid yet.
-    world.clock.behind(seconds(2 * 3600));
+    world.clock.behind(secs(2 * 3600));
     assert_eq!(world.push(&token).await.status, 401);
 }
 
@@ -115,7 +116,7 @@ async fn a_refused_request_frees_the_inner_service() {
     {
         let request =
             Request::post("/").header("authorization", format!("Bearer {token}")).body(Body::empty());
-        let answer = tokio::time::timeout(seconds(60), service.clone().oneshot(request.unwrap()));
+        let answer = tokio::time::timeout(secs(60), service.clone().oneshot(request.unwrap()));
         assert_eq!(answer.await.expect("a place").unwrap().status(), status);
     }
 }

@@ -6,8 +6,9 @@ use http::header::{CACHE_CONTROL, LOCATION};
 use http::{HeaderValue, StatusCode};
 use pushonce_testing::KeyServer;
 
-use crate::oidc::fixture::{World, seconds};
-use crate::oidc::keys::{DAY, HOUR, good, pushed, unknown, world};
+use crate::fixture::{DAY, HOUR, secs};
+use crate::oidc::fixture::World;
+use crate::oidc::keys::{good, good_after, pushed, unknown, world};
 
 /// A way to spoil an answer.
 type Spoil = fn(&KeyServer);
@@ -23,15 +24,14 @@ async fn without_keys_the_answer_is_503() {
         assert_eq!((answer.header("retry-after"), answer.header("www-authenticate")), ("6", ""));
     }
     assert_eq!(world.keys.fetches(), 1);
-    world.clock.advance(seconds(4));
+    world.clock.advance(secs(4));
     assert_eq!(world.push(&token).await.header("retry-after"), "2");
     assert_eq!(world.keys.fetches(), 1);
-    world.clock.advance(seconds(1));
+    world.clock.advance(secs(1));
     assert_eq!((world.push(&token).await.status, world.keys.fetches()), (503, 2));
     world.keys.up();
     assert_eq!((world.push(&token).await.status, world.keys.fetches()), (503, 2));
-    world.clock.advance(seconds(5));
-    good(&world).await;
+    good_after(&world, secs(5)).await;
     assert_eq!((world.keys.fetches(), world.callers().len()), (3, 1));
     assert_eq!(world.trips().swaps, 2);
 }
@@ -41,8 +41,7 @@ async fn the_last_keys_are_used_while_the_server_is_down() {
     let world = world().await;
     good(&world).await;
     world.keys.down();
-    world.clock.advance(HOUR);
-    good(&world).await;
+    good_after(&world, HOUR).await;
     let warned = |world: &World| {
         let lines = world.log.lines().into_iter();
         lines.filter(|line| line.field("message").contains("could not be fetched")).collect::<Vec<_>>()
@@ -53,15 +52,13 @@ async fn the_last_keys_are_used_while_the_server_is_down() {
     // The server is asked again only after a pause.
     good(&world).await;
     assert_eq!(world.keys.fetches(), 2);
-    world.clock.advance(seconds(5));
-    good(&world).await;
+    good_after(&world, secs(5)).await;
     assert_eq!((world.keys.fetches(), warned(&world).len()), (3, 2));
     // An unknown key may be new, so the answer is 503.
     world.keys.rotate();
     assert_eq!(world.push(&world.token()).await.status, 503);
     world.keys.up();
-    world.clock.advance(seconds(5));
-    good(&world).await;
+    good_after(&world, secs(5)).await;
 }
 
 #[tokio::test]
@@ -71,9 +68,8 @@ async fn old_keys_are_used_for_at_most_a_day() {
         world.keys.header(CACHE_CONTROL, HeaderValue::from_static(life));
         good(&world).await;
         world.keys.down();
-        world.clock.advance(DAY - seconds(1));
-        good(&world).await;
-        world.clock.advance(seconds(1));
+        good_after(&world, DAY - secs(1)).await;
+        world.clock.advance(secs(1));
         assert_eq!(pushed(&world, &world.token()).await, (503, "keys-unavailable".to_owned()), "{life}");
     }
 }
@@ -83,7 +79,7 @@ async fn a_failed_fetch_does_not_discard_fresh_keys() {
     let world = world().await;
     good(&world).await;
     world.keys.down();
-    world.clock.advance(seconds(30));
+    world.clock.advance(secs(30));
     assert_eq!(pushed(&world, &unknown(&world, "new")).await, (503, "keys-unavailable".to_owned()));
     good(&world).await;
     assert_eq!(world.keys.fetches(), 2);
@@ -110,8 +106,7 @@ async fn an_invalid_key_set_keeps_the_old_keys() {
         let warm = world().await;
         good(&warm).await;
         spoil(&warm.keys);
-        warm.clock.advance(HOUR);
-        good(&warm).await;
+        good_after(&warm, HOUR).await;
         assert_eq!(warm.keys.fetches(), 2, "{name}");
     }
 }

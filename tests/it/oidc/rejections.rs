@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use metrics::{Counter, CounterFn, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use serde_json::json;
 
-use crate::oidc::fixture::{AUDIENCE, CALLER, Mode, World, seconds};
+use crate::fixture::secs;
+use crate::oidc::fixture::{AUDIENCE, CALLER, Mode, World};
 
 #[tokio::test]
 async fn each_reason_is_logged_once_in_ten_seconds() {
@@ -15,7 +16,7 @@ async fn each_reason_is_logged_once_in_ten_seconds() {
     for _ in 0..5 {
         world.push(&wrong("aud")).await;
         world.push(&wrong("email")).await;
-        world.clock.advance(seconds(1));
+        world.clock.advance(secs(1));
     }
     let logged = |world: &World| -> Vec<(String, String)> {
         let lines = world.refusals().into_iter();
@@ -23,7 +24,7 @@ async fn each_reason_is_logged_once_in_ten_seconds() {
     };
     let pair = |reason: &str, unlogged: &str| (reason.to_owned(), unlogged.to_owned());
     assert_eq!(logged(&world), [pair("audience", "0"), pair("caller", "0")]);
-    world.clock.advance(seconds(5));
+    world.clock.advance(secs(5));
     world.push(&wrong("aud")).await;
     assert_eq!(logged(&world), [pair("audience", "0"), pair("caller", "0"), pair("audience", "4")]);
 }

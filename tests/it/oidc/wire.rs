@@ -15,7 +15,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::oidc::fixture::{AUDIENCE, CALLER, seconds};
+use crate::fixture::secs;
+use crate::oidc::fixture::{AUDIENCE, CALLER};
 
 /// A recorded push whose signature Cloud Run has removed.
 const REMOVED: &[u8] = include_bytes!("removed-signature.http");
@@ -49,7 +50,7 @@ impl Running {
         stream.write_all(request).await.unwrap();
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
-            let line = tokio::time::timeout(seconds(60), stream.read_line(&mut head)).await;
+            let line = tokio::time::timeout(secs(60), stream.read_line(&mut head)).await;
             assert_ne!(line.expect("an answer").unwrap(), 0, "hung up after {head:?}");
         }
         head

@@ -6,6 +6,7 @@ use pushonce::inbox::{EventStatus, Inbox, OpenFailure};
 use pushonce::store::BoxError;
 use pushonce_testing::Push;
 
+use crate::fixture::secs;
 use crate::one_transaction::fixture::*;
 
 async fn only_failure(world: &World) -> OpenFailure {
@@ -55,8 +56,8 @@ async fn a_sleep_and_a_wait_are_listed_too() {
         let app = world.app(layer, move |sql, lease| async move {
             by_hand(sql, lease.clone()).await?;
             match waits {
-                true => Ok(lease.wait_for::<()>("later", seconds(60)).await.map(drop)?),
-                false => Ok(lease.sleep("later", seconds(60)).await?),
+                true => Ok(lease.wait_for::<()>("later", secs(60)).await.map(drop)?),
+                false => Ok(lease.sleep("later", secs(60)).await?),
             }
         });
         let _timer = pushonce_testing::ManualTimer::new(&app);

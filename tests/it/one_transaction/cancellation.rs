@@ -8,6 +8,7 @@ use pushonce_core::__private::isolate_background;
 use pushonce_testing::Push;
 use tracing::Level;
 
+use crate::fixture::secs;
 use crate::one_transaction::fake::{FakeSql, Fault};
 use crate::one_transaction::fixture::*;
 use crate::one_transaction::process::alone;
@@ -18,9 +19,8 @@ const UNKNOWN: Option<(State, Ended, u32)> = Some((State::Released, Ended::Unkno
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_during_the_commit_trusts_the_record() {
-    let world = World::new();
-    let app = world.app(world.layer().time_limit(seconds(2)), effect);
-    world.sql.next_commit(Fault::Silent);
+    let world = World::with_commit_fault(Fault::Silent);
+    let app = world.app(world.layer().time_limit(secs(2)), effect);
     assert_eq!(push(&app, "m").await, TIMED_OUT);
     assert_eq!(world.state_of("m"), UNKNOWN);
     assert_eq!(push(&app, "m").await, RAN);
@@ -31,7 +31,7 @@ async fn a_timeout_during_the_commit_trusts_the_record() {
 async fn a_timeout_after_the_completion_trusts_the_record() {
     for committed in [false, true] {
         let world = World::new();
-        let app = world.app(world.layer().time_limit(seconds(2)), move |sql, lease| async move {
+        let app = world.app(world.layer().time_limit(secs(2)), move |sql, lease| async move {
             let completion = lease.completion::<FakeSql>().await?;
             let mut tx = sql.begin();
             tx.insert(lease.key().text());
@@ -49,10 +49,9 @@ async fn a_timeout_after_the_completion_trusts_the_record() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timed_out_handlers_entity_stays_locked() {
-    let world = World::new();
+    let world = World::with_commit_fault(Fault::Silent);
     let layer = world.layer().serialize(attribute("po")).wait(Duration::ZERO);
-    let app = world.app(layer.time_limit(seconds(2)), effect);
-    world.sql.next_commit(Fault::Silent);
+    let app = world.app(layer.time_limit(secs(2)), effect);
     let sent = async |id| Push::empty().id(id).attribute("po", "1").send(&app).await.status.as_u16();
     assert_eq!(sent("m").await, 504);
     assert_eq!(world.state_of("m"), UNKNOWN);
@@ -78,12 +77,11 @@ async fn a_panic_after_the_completion_trusts_the_record() {
 
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_commit_trusts_the_record() {
-    let world = World::new();
+    let world = World::with_commit_fault(Fault::Silent);
     let app = world.app(world.layer(), |sql, lease| async move {
-        let _ = tokio::time::timeout(seconds(1), effect(sql, lease)).await;
+        let _ = tokio::time::timeout(secs(1), effect(sql, lease)).await;
         Ok(())
     });
-    world.sql.next_commit(Fault::Silent);
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     assert_eq!(world.state_of("m"), FAILED);
 }
@@ -101,7 +99,7 @@ async fn a_commit_after_the_handlers_end_trusts_the_record() {
                 tx.insert(lease.key().text());
                 if late {
                     let _ = executed.send(());
-                    tokio::time::sleep(seconds(3)).await;
+                    tokio::time::sleep(secs(3)).await;
                     return completion
                         .execute(&mut tx)
                         .await
@@ -110,27 +108,26 @@ async fn a_commit_after_the_handlers_end_trusts_the_record() {
                 }
                 completion.execute(&mut tx).await.unwrap();
                 let _ = executed.send(());
-                tokio::time::sleep(seconds(3)).await;
+                tokio::time::sleep(secs(3)).await;
                 sql.commit_by_hand(tx).await.unwrap();
                 String::new()
             });
             Ok(is_executed.await?)
         });
         assert_eq!(push(&app, "m").await, expected);
-        tokio::time::sleep(seconds(10)).await;
+        tokio::time::sleep(secs(10)).await;
         assert_eq!(world.sql.effects().len(), effects);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_result_before_the_commit_is_not_trusted() {
-    let world = World::new();
+    let world = World::with_commit_fault(Fault::Silent);
     let app = world.app(world.layer(), |sql, lease| async move {
         tokio::spawn(effect(sql, lease));
-        tokio::time::sleep(seconds(1)).await;
+        tokio::time::sleep(secs(1)).await;
         Ok(())
     });
-    world.sql.next_commit(Fault::Silent);
     // The commit times out while the release waits for the row lock.
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     assert_eq!((world.state_of("m"), world.sql.effects().len()), (FAILED, 0));
@@ -140,26 +137,24 @@ async fn a_result_before_the_commit_is_not_trusted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hang_up_during_the_commit_changes_nothing() {
-    let world = World::new();
+    let world = World::with_commit_fault(Fault::Late(secs(2)));
     let app = world.app(world.layer(), effect);
-    world.sql.next_commit(Fault::Late(seconds(2)));
     let caller = tokio::spawn(async move { Push::empty().id("m").send(&app).await });
     tokio::time::sleep(Duration::from_millis(10)).await;
     caller.abort();
     world.until("m", State::Done).await;
-    tokio::time::sleep(seconds(20)).await;
+    tokio::time::sleep(secs(20)).await;
     assert_eq!((world.state_of("m"), world.sql.effects().len()), (DONE, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_during_the_commit_trusts_the_record() {
     let _background = isolate_background();
-    let world = World::new();
+    let world = World::with_commit_fault(Fault::Silent);
     let app = world.app(world.layer(), effect);
-    world.sql.next_commit(Fault::Silent);
     let caller = tokio::spawn(async move { push(&app, "m").await });
     tokio::time::sleep(Duration::from_millis(10)).await;
-    assert!(drain(seconds(4)).await.left == 0);
+    assert!(drain(secs(4)).await.left == 0);
     assert_eq!(caller.await.unwrap(), (503, "unavailable", Level::WARN));
     assert_eq!(world.state_of("m"), UNKNOWN);
 }
@@ -174,7 +169,7 @@ async fn a_shutdown_after_the_commit_is_acked() {
     });
     let caller = tokio::spawn(async move { push(&app, "m").await });
     tokio::time::sleep(Duration::from_millis(10)).await;
-    assert!(drain(seconds(4)).await.left == 0);
+    assert!(drain(secs(4)).await.left == 0);
     assert_eq!(caller.await.unwrap(), RAN_LOUDLY);
     assert_eq!(world.state_of("m"), DONE);
 }
@@ -185,14 +180,8 @@ fn a_disabled_pushonce_commits_the_transaction_alone() {
     alone(name, &[("PUSHONCE_DISABLED", "1")], async {
         let world = World::new();
         for work in 0..2 {
-            let sql = world.sql.clone();
-            world
-                .lock("k")
-                .run_with(move |lease| async move {
-                    if work == 0 { effect(sql, lease).await } else { by_hand(sql, lease).await }
-                })
-                .await
-                .unwrap();
+            let ran = if work == 0 { world.run(effect).await } else { world.run(by_hand).await };
+            ran.unwrap();
         }
         assert_eq!((world.sql.effects(), world.sql.record("k")), (vec!["k".into(), "k".into()], None));
     });

@@ -2,21 +2,17 @@
 
 use pushonce::Store;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
 use pushonce::store::BoxError;
 use pushonce::store::record::{Ended, State};
-use pushonce::{Ack, Clock, Failure, Guarded, IdempotentLayer, IntoKey, Lease, Lock, lock};
+use pushonce::{Ack, Clock, Failure, Guarded, IdempotentLayer, IntoKey, Lease, Lock, RunError, lock};
 use pushonce_testing::TokioClock;
 pub(crate) use pushonce_testing::own::reported::*;
 
-use crate::one_transaction::fake::FakeSql;
-
-pub(crate) fn seconds(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
-}
+use crate::fixture::eventually;
+use crate::one_transaction::fake::{FakeSql, Fault};
 
 pub(crate) struct World {
     pub(crate) clock: Arc<dyn Clock>,
@@ -32,6 +28,13 @@ impl World {
         Self { store: Store::from(&sql).with_clock(clock.clone()), clock, sql }
     }
 
+    /// A world whose first commit has this fault.
+    pub(crate) fn with_commit_fault(fault: Fault) -> Self {
+        let world = Self::new();
+        world.sql.next_commit(fault);
+        world
+    }
+
     /// The layer of the consumer `orders`.
     pub(crate) fn layer(&self) -> IdempotentLayer {
         IdempotentLayer::new("orders", self.store.clone())
@@ -39,6 +42,17 @@ impl World {
 
     pub(crate) fn lock(&self, key: impl IntoKey) -> Guarded<Lock> {
         lock(key, &self.store)
+    }
+
+    /// Runs `work` under the lock `k`.
+    pub(crate) async fn run<T, F, W>(&self, work: F) -> Result<T, RunError>
+    where
+        T: Send + 'static,
+        F: FnOnce(Arc<FakeSql>, Lease) -> W + Send + 'static,
+        W: Future<Output = Result<T, BoxError>> + Send + 'static,
+    {
+        let sql = self.sql.clone();
+        self.lock("k").run_with(move |lease| work(sql, lease)).await
     }
 
     /// A route with the layer, whose handler runs `work`.
@@ -63,12 +77,7 @@ impl World {
 
     /// Waits until the key has this state, for up to ten minutes of paused time.
     pub(crate) async fn until(&self, text: &str, state: State) {
-        let there = async {
-            while self.state_of(text).map(|found| found.0) != Some(state) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        if tokio::time::timeout(seconds(600), there).await.is_err() {
+        if !eventually(async || self.state_of(text).map(|found| found.0) == Some(state)).await {
             panic!("{text} never became {state:?}: {:?}", self.state_of(text));
         }
     }

@@ -4,11 +4,10 @@ use std::sync::{Arc, Mutex};
 
 use pushonce::store::record::{Ended, State};
 use pushonce::store::{BoxError, BoxFuture};
-use pushonce::{
-    CommitError, IdempotentLayer, IntoKey as _, Lease, Misuse, RunError, Store, at_most_once, mutex,
-};
+use pushonce::{CommitError, IdempotentLayer, Lease, Misuse, RunError, Store, at_most_once, mutex};
 use tracing::Level;
 
+use crate::fixture::key;
 use crate::one_transaction::fake::FakeSql;
 use crate::one_transaction::fixture::*;
 
@@ -25,7 +24,7 @@ async fn a_lease_of_another_store_commits_nothing() {
         let store = Store::memory();
         let app = world.app(IdempotentLayer::new("orders", &store), work);
         assert_eq!(push(&app, "m").await, MISUSE);
-        let record = store.read(&("orders", "m").into_key().unwrap()).await.unwrap().unwrap().record;
+        let record = store.read(&key("m")).await.unwrap().unwrap().record;
         assert_eq!((record.state, record.ended, record.runs), (State::Released, Ended::Failed, 1));
         assert_eq!(world.sql.effects(), [""; 0]);
     }
@@ -59,12 +58,11 @@ async fn a_lease_can_commit_only_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_commit_after_a_rollback_is_refused() {
-    let world = World::new();
+    let world = World::with_commit_fault(crate::one_transaction::fake::Fault::Refused);
     let app = world.app(world.layer(), |sql, lease| async move {
         let _ = effect(sql.clone(), lease.clone()).await;
         effect(sql, lease).await
     });
-    world.sql.next_commit(crate::one_transaction::fake::Fault::Refused);
     assert_eq!(push(&app, "m").await, ROLLED_BACK);
     assert_eq!((world.state_of("m"), world.sql.effects().len()), (FAILED, 0));
 }

@@ -1,11 +1,12 @@
 //! The outcomes of pushes whose handlers commit their own transaction.
 
 use axum::Router;
+use pushonce::attribute;
 use pushonce::store::Force;
 use pushonce::store::record::{Ended, State};
-use pushonce::{IntoKey as _, attribute};
 use pushonce_testing::Push;
 
+use crate::fixture::{key, secs};
 use crate::one_transaction::fake::{FakeSql, Fault};
 use crate::one_transaction::fixture::*;
 
@@ -47,9 +48,8 @@ async fn a_handler_can_commit_with_its_own_client() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_commit_is_nacked() {
     for handler in [Handler::Passes, Handler::Careless] {
-        let world = World::new();
+        let world = World::with_commit_fault(Fault::Refused);
         let app = handler.app(&world);
-        world.sql.next_commit(Fault::Refused);
         assert_eq!(push(&app, "m").await, ROLLED_BACK, "{handler:?}");
         assert_eq!(world.state_of("m"), FAILED);
         assert_eq!(world.sql.effects(), [""; 0]);
@@ -155,9 +155,9 @@ async fn a_failure_after_the_commit_is_acked_and_logged() {
 async fn a_replaced_holder_is_nacked_and_writes_nothing() {
     for (what, hand) in [("passes", false), ("careless", false), ("panics", false), ("passes", true)] {
         let world = World::new();
-        let app = world.app(world.layer().lease(seconds(9)), move |sql, lease| async move {
+        let app = world.app(world.layer().lease(secs(9)), move |sql, lease| async move {
             lease.lost().await;
-            tokio::time::sleep(seconds(2)).await;
+            tokio::time::sleep(secs(2)).await;
             let written = if hand { by_hand(sql, lease).await } else { effect(sql, lease).await };
             match what {
                 "passes" => written,
@@ -168,11 +168,11 @@ async fn a_replaced_holder_is_nacked_and_writes_nothing() {
         let old_holder = tokio::spawn(async move { push(&app, "m").await });
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         // An operator frees the key during the run.
-        let freed = world.store.reset(&("orders", "m").into_key().unwrap(), Force::Yes).await;
+        let freed = world.store.reset(&key("m"), Force::Yes).await;
         assert!(freed.is_ok());
         let (go, gone) = tokio::sync::oneshot::channel::<()>();
         let new_holder = tokio::spawn(world.lock(("orders", "m")).run(async move { Ok(gone.await?) }));
-        tokio::time::sleep(seconds(1)).await;
+        tokio::time::sleep(secs(1)).await;
         let before = world.sql.record(("orders", "m")).unwrap();
         assert_eq!((before.state, before.ended), (State::Claimed, Ended::Unknown));
         assert_eq!(old_holder.await.unwrap(), UNAVAILABLE, "{what} {hand}");
@@ -222,7 +222,7 @@ async fn an_entity_is_locked_until_the_commit_is_known() {
             effect(sql, lease)
         });
         let send = |id| Push::empty().id(id).attribute("po", "1");
-        world.sql.next_commit(Fault::Late(seconds(late)));
+        world.sql.next_commit(Fault::Late(secs(late)));
         let (first, app_of_first) = (send("m-1"), app.clone());
         let first = tokio::spawn(async move { first.send(&app_of_first).await });
         assert_eq!(seen.recv().await.unwrap(), [""; 0]);

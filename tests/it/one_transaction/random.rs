@@ -8,6 +8,7 @@ use pushonce::Lease;
 use pushonce::store::BoxError;
 use pushonce_testing::Push;
 
+use crate::fixture::secs;
 use crate::one_transaction::fake::{FakeSql, Fault};
 use crate::one_transaction::fixture::*;
 
@@ -95,7 +96,7 @@ async fn by_hand_slowly(dice: &Dice, sql: &Arc<FakeSql>, lease: &Lease) -> Resul
     completion.execute(&mut tx).await?;
     tokio::time::sleep(dice.up_to(4000)).await;
     // A silent server keeps its locks until the client gives up.
-    Ok(tokio::time::timeout(seconds(10), sql.commit_by_hand(tx)).await??)
+    Ok(tokio::time::timeout(secs(10), sql.commit_by_hand(tx)).await??)
 }
 
 /// Delivers like Pub/Sub: repeats until an ack, even while an earlier delivery still runs.
@@ -104,7 +105,7 @@ async fn deliver(dice: Dice, app: Router, sql: Arc<FakeSql>, seed: u64) {
         tokio::time::sleep(dice.up_to(5000)).await;
         let push = Push::empty().id("m");
         // The ack deadline. The run goes on after the hang-up.
-        let limit = seconds(1) + dice.up_to(30_000);
+        let limit = secs(1) + dice.up_to(30_000);
         let Ok(answer) = tokio::time::timeout(limit, push.send(&app)).await else { continue };
         let effects = sql.effects().len();
         assert!(effects <= 1, "seed {seed}: committed {effects} times");
@@ -129,9 +130,9 @@ async fn outages(dice: Dice, sql: Arc<FakeSql>) {
 async fn scenario(seed: u64) {
     pushonce_core::random::seed(seed);
     let (world, dice) = (World::new(), Dice::of(seed));
-    let mut layer = world.layer().lease(seconds(6));
+    let mut layer = world.layer().lease(secs(6));
     if seed.is_multiple_of(3) {
-        layer = layer.time_limit(seconds(9));
+        layer = layer.time_limit(secs(9));
     }
     let thrown = dice.clone();
     let app = world.app(layer, move |sql, lease| work(thrown.clone(), sql, lease));
@@ -144,7 +145,7 @@ async fn scenario(seed: u64) {
         ended.unwrap();
     }
     // Late commits have arrived by now.
-    tokio::time::sleep(seconds(120)).await;
+    tokio::time::sleep(secs(120)).await;
     assert_eq!(world.sql.effects(), ["m"], "seed {seed}");
     world.sql.heal();
     assert_eq!(push(&app, "m").await, DUPLICATE, "seed {seed}");

@@ -6,14 +6,15 @@ use pushonce::store::Backend as _;
 use pushonce::store::record::State;
 use tokio::time::Instant;
 
+use crate::fixture::secs;
 use crate::one_transaction::fake::FakeSql;
 use crate::one_transaction::fixture::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_renewed_until_the_commit() {
     let world = World::new();
-    let app = world.app(world.layer().lease(seconds(9)), |sql, lease| async move {
-        tokio::time::sleep(seconds(60)).await;
+    let app = world.app(world.layer().lease(secs(9)), |sql, lease| async move {
+        tokio::time::sleep(secs(60)).await;
         effect(sql, lease).await
     });
     assert_eq!(push(&app, "m").await, RAN);
@@ -23,13 +24,13 @@ async fn a_lease_is_renewed_until_the_commit() {
 #[tokio::test(start_paused = true)]
 async fn taking_the_completion_stops_renewals() {
     let world = World::new();
-    let app = world.app(world.layer().lease(seconds(9)), |sql, lease| async move {
+    let app = world.app(world.layer().lease(secs(9)), |sql, lease| async move {
         tokio::time::sleep(Duration::from_millis(5900)).await;
-        assert!(lease.left() < seconds(7));
+        assert!(lease.left() < secs(7));
         let completion = lease.completion::<FakeSql>().await?;
-        assert!(lease.left() > seconds(8), "{:?}", lease.left());
+        assert!(lease.left() > secs(8), "{:?}", lease.left());
         let before = sql.record(lease.key()).unwrap().token;
-        tokio::time::sleep(seconds(8)).await;
+        tokio::time::sleep(secs(8)).await;
         assert_eq!(sql.record(lease.key()).unwrap().token, before);
         let mut tx = sql.begin();
         tx.insert(lease.key().text());
@@ -42,7 +43,7 @@ async fn taking_the_completion_stops_renewals() {
 #[tokio::test(start_paused = true)]
 async fn a_commit_waits_for_a_renewal_in_flight() {
     let world = World::new();
-    let app = world.app(world.layer().lease(seconds(9)), |sql, lease| async move {
+    let app = world.app(world.layer().lease(secs(9)), |sql, lease| async move {
         sql.next_swap_stalls(Duration::from_millis(800));
         // The renewal starts after three seconds.
         tokio::time::sleep(Duration::from_millis(3100)).await;
@@ -58,9 +59,9 @@ async fn a_commit_waits_for_a_renewal_in_flight() {
 #[tokio::test(start_paused = true)]
 async fn a_hanging_renewal_does_not_block_the_commit() {
     let world = World::new();
-    let app = world.app(world.layer().lease(seconds(30)), |sql, lease| async move {
+    let app = world.app(world.layer().lease(secs(30)), |sql, lease| async move {
         // The renewal is written, but its answer comes too late.
-        sql.next_swap_stalls(seconds(20));
+        sql.next_swap_stalls(secs(20));
         tokio::time::sleep(Duration::from_millis(10_100)).await;
         let began = Instant::now();
         effect(sql, lease).await?;
@@ -91,7 +92,7 @@ async fn a_rewritten_claim_still_commits() {
 async fn a_completion_renews_the_lease_after_a_tenth_of_it() {
     for (millis, renews) in [(900, false), (901, true)] {
         let world = World::new();
-        let app = world.app(world.layer().lease(seconds(9)), move |sql, lease| async move {
+        let app = world.app(world.layer().lease(secs(9)), move |sql, lease| async move {
             let before = sql.record(lease.key()).unwrap().token;
             tokio::time::sleep(Duration::from_millis(millis)).await;
             let completion = lease.completion::<FakeSql>().await?;
@@ -117,7 +118,7 @@ async fn a_run_that_has_lost_its_versioned_entity_cannot_commit() {
             |id, version| serde_json::json!({ "messageId": id, "attributes": { "po": "1", "v": version } });
         let slow = world.app(layer(world.store.clone()), move |sql, lease| async move {
             sql.down(true);
-            tokio::time::sleep(seconds(51)).await;
+            tokio::time::sleep(secs(51)).await;
             let step = async |_| {
                 let mut tx = sql.begin();
                 tx.insert("old");
@@ -130,7 +131,7 @@ async fn a_run_that_has_lost_its_versioned_entity_cannot_commit() {
             }
         });
         let running = tokio::spawn(async move { message(&slow, &event("old", "1")).await });
-        tokio::time::sleep(seconds(31)).await;
+        tokio::time::sleep(secs(31)).await;
         // No time passes before the next claim, or a retried renewal could keep the entity.
         world.sql.down(false);
         // Another instance, which doesn't know that the holder is alive.

@@ -7,6 +7,7 @@ use pushonce::store::record::DATA_LIMIT;
 use pushonce::store::{BoxError, Force, Reset};
 use pushonce::{CommitError, Lease, Outcome, RunError, outcome_of};
 
+use crate::fixture::secs;
 use crate::one_transaction::fake::{FakeSql, Fault};
 use crate::one_transaction::fixture::*;
 
@@ -22,12 +23,11 @@ async fn step(sql: &FakeSql, lease: &Lease, name: &str) -> Result<usize, BoxErro
 
 /// Runs two steps, and fails after them if `fails`.
 async fn run(world: &World, fails: bool) -> Result<(usize, usize), RunError> {
-    let sql = world.sql.clone();
-    let work = move |lease: Lease| async move {
+    let work = move |sql: Arc<FakeSql>, lease: Lease| async move {
         let counts = (step(&sql, &lease, "first").await?, step(&sql, &lease, "second").await?);
         if fails { Err("later".into()) } else { Ok(counts) }
     };
-    world.lock("k").run_with(work).await
+    world.run(work).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,8 +43,8 @@ async fn each_effect_is_made_once_whatever_happens_to_a_commit() {
     for fault in [
         Fault::LostBefore,
         Fault::LostAfter,
-        Fault::Late(seconds(3)),
-        Fault::LateRollback(seconds(3)),
+        Fault::Late(secs(3)),
+        Fault::LateRollback(secs(3)),
         Fault::Refused,
         Fault::Silent,
     ] {
@@ -52,12 +52,11 @@ async fn each_effect_is_made_once_whatever_happens_to_a_commit() {
             let world = World::new();
             for _ in 0..before {
                 // A transaction without a fault comes first.
-                let sql = world.sql.clone();
-                let first = move |lease: Lease| async move {
+                let first = move |sql: Arc<FakeSql>, lease: Lease| async move {
                     step(&sql, &lease, "first").await?;
                     Err::<(), BoxError>("later".into())
                 };
-                world.lock("k").run_with(first).await.unwrap_err();
+                world.run(first).await.unwrap_err();
             }
             world.sql.next_commit(fault);
             let ran = run(&world, false).await;
@@ -75,8 +74,7 @@ async fn each_effect_is_made_once_whatever_happens_to_a_commit() {
 async fn a_step_with_an_unknown_commit_is_found_when_the_store_is_back() {
     let world = World::new();
     for fails in [true, false] {
-        let sql = world.sql.clone();
-        let work = move |lease: Lease| async move {
+        let work = move |sql: Arc<FakeSql>, lease: Lease| async move {
             if fails {
                 sql.next_commit(Fault::LostAfter);
                 sql.down(true);
@@ -92,37 +90,33 @@ async fn a_step_with_an_unknown_commit_is_found_when_the_store_is_back() {
             let before = step(&sql, &lease, "first").await?;
             if fails { Err("later".into()) } else { Ok(before) }
         };
-        assert_eq!(world.lock("k").run_with(work).await.ok(), (!fails).then_some(0));
+        assert_eq!(world.run(work).await.ok(), (!fails).then_some(0));
     }
     assert_eq!(world.sql.effects(), ["first"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_ignores_an_unknown_commit_is_done() {
-    let world = World::new();
-    world.sql.next_commit(Fault::LostBefore);
-    let sql = world.sql.clone();
-    let careless = move |lease: Lease| async move {
+    let world = World::with_commit_fault(Fault::LostBefore);
+    let careless = move |sql: Arc<FakeSql>, lease: Lease| async move {
         sql.down(true);
         let _ = step(&sql, &lease, "first").await;
         sql.down(false);
         Ok(())
     };
-    world.lock("k").run_with(careless).await.unwrap();
+    world.run(careless).await.unwrap();
     assert!(matches!(run(&world, false).await, Err(RunError::Skipped(_))));
     assert_eq!(world.sql.effects(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_is_dropped_is_found_out_by_the_release() {
-    let world = World::new();
-    world.sql.next_commit(Fault::Silent);
-    let sql = world.sql.clone();
-    let hasty = move |lease: Lease| async move {
-        tokio::time::timeout(seconds(1), step(&sql, &lease, "first")).await??;
+    let world = World::with_commit_fault(Fault::Silent);
+    let hasty = move |sql: Arc<FakeSql>, lease: Lease| async move {
+        tokio::time::timeout(secs(1), step(&sql, &lease, "first")).await??;
         Ok(())
     };
-    world.lock("k").run_with(hasty).await.unwrap_err();
+    world.run(hasty).await.unwrap_err();
     run(&world, false).await.unwrap();
     assert_eq!(world.sql.effects(), ["first", "second"]);
 }
@@ -144,13 +138,12 @@ async fn a_replaced_holder_commits_no_step() {
 async fn other_steps_are_kept_beside_one_that_is_committed() {
     let world = World::new();
     for fails in [true, false] {
-        let sql = world.sql.clone();
-        let work = move |lease: Lease| async move {
+        let work = move |sql: Arc<FakeSql>, lease: Lease| async move {
             let plain = lease.step("plain", async |_| Ok::<_, BoxError>(sql.effects().len()));
             let (plain, committed) = tokio::try_join!(plain, step(&sql, &lease, "committed"))?;
             if fails { Err("later".into()) } else { Ok((plain, committed)) }
         };
-        let ran = world.lock("k").run_with(work).await;
+        let ran = world.run(work).await;
         assert_eq!(ran.is_err(), fails, "{ran:?}");
         assert!(fails || ran.unwrap() == (0, 0));
     }
@@ -160,14 +153,13 @@ async fn other_steps_are_kept_beside_one_that_is_committed() {
 #[tokio::test(start_paused = true)]
 async fn a_finished_step_can_be_read_after_the_key_is_committed() {
     let world = World::new();
-    let sql = world.sql.clone();
-    let work = move |lease: Lease| async move {
+    let work = move |sql: Arc<FakeSql>, lease: Lease| async move {
         step(&sql, &lease, "first").await?;
         effect(sql.clone(), lease.clone()).await?;
         assert!(step(&sql, &lease, "second").await.is_err());
         step(&sql, &lease, "first").await
     };
-    assert_eq!(world.lock("k").run_with(work).await.unwrap(), 0);
+    assert_eq!(world.run(work).await.unwrap(), 0);
     assert_eq!(world.sql.effects(), ["first", "k"]);
 }
 
@@ -215,14 +207,10 @@ async fn a_committed_step_may_fill_the_record() {
 
 #[tokio::test(start_paused = true)]
 async fn a_large_step_is_done_only_if_it_committed() {
-    for fault in
-        [Fault::LostBefore, Fault::LostAfter, Fault::Late(seconds(3)), Fault::LateRollback(seconds(3))]
-    {
-        let world = World::new();
-        world.sql.next_commit(fault);
+    for fault in [Fault::LostBefore, Fault::LostAfter, Fault::Late(secs(3)), Fault::LateRollback(secs(3))] {
+        let world = World::with_commit_fault(fault);
         for is_last in [false, false, true] {
-            let sql = world.sql.clone();
-            let work = move |lease: Lease| async move {
+            let work = move |sql: Arc<FakeSql>, lease: Lease| async move {
                 let work = async |_| {
                     let mut tx = sql.begin();
                     tx.insert("large");
@@ -231,7 +219,7 @@ async fn a_large_step_is_done_only_if_it_committed() {
                 let value = lease.try_commit_step_to::<FakeSql, _, _, _, _>("large", work).await?;
                 if is_last { Ok(value.len()) } else { Err("later".into()) }
             };
-            assert_eq!(world.lock("k").run_with(work).await.ok(), is_last.then_some(100_000), "{fault:?}");
+            assert_eq!(world.run(work).await.ok(), is_last.then_some(100_000), "{fault:?}");
         }
         assert_eq!(world.sql.effects(), ["large"], "{fault:?}");
     }
@@ -240,7 +228,7 @@ async fn a_large_step_is_done_only_if_it_committed() {
 #[tokio::test(start_paused = true)]
 async fn the_lease_is_renewed_while_the_chunks_of_a_committed_step_are_written() {
     let world = World::new();
-    world.sql.chunks_take(seconds(4));
+    world.sql.chunks_take(secs(4));
     for is_last in [false, true] {
         let sql = world.sql.clone();
         let work = move |lease: Lease| async move {
@@ -255,7 +243,7 @@ async fn the_lease_is_renewed_while_the_chunks_of_a_committed_step_are_written()
             };
             if is_last { Ok(value.len()) } else { Err("later".into()) }
         };
-        let ran = world.lock("k").lease(seconds(6)).run_with(work).await;
+        let ran = world.lock("k").lease(secs(6)).run_with(work).await;
         assert!(
             matches!((is_last, &ran), (true, Ok(1_000_000)) | (false, Err(RunError::Work(_)))),
             "{ran:?}"

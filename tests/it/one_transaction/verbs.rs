@@ -8,6 +8,7 @@ use pushonce::store::record::State;
 use pushonce::{AfterCommit, CommitError, Lease, Misuse, Panicked, RunError, Skip, Store, lock, outcome_of};
 use tracing::Level;
 
+use crate::fixture::assert_outcome;
 use crate::one_transaction::fake::{FakeSql, Fault};
 use crate::one_transaction::fixture::*;
 use crate::one_transaction::log::Log;
@@ -22,8 +23,7 @@ fn verdict(error: RunError) -> (&'static str, u16) {
 #[tokio::test(start_paused = true)]
 async fn a_commit_returns_the_value() {
     let world = World::new();
-    let sql = world.sql.clone();
-    let ran = world.lock("k").run_with(|lease| async move {
+    let ran = world.run(|sql, lease| async move {
         effect(sql, lease).await?;
         Ok(7)
     });
@@ -35,10 +35,8 @@ async fn a_commit_returns_the_value() {
 #[tokio::test(start_paused = true)]
 async fn a_rollback_is_an_error_despite_a_success() {
     for fault in [Fault::Refused, Fault::LostBefore] {
-        let world = World::new();
-        world.sql.next_commit(fault);
-        let sql = world.sql.clone();
-        let error = world.lock("k").run_with(|lease| careless(sql, lease)).await.unwrap_err();
+        let world = World::with_commit_fault(fault);
+        let error = world.run(careless).await.unwrap_err();
         assert!(
             matches!(error, RunError::Commit(CommitError::RolledBack { source: Some(_) })),
             "{fault:?}: {error:?}"
@@ -55,7 +53,6 @@ async fn a_handlers_own_error_is_returned() {
         panic!("no")
     }
     let world = World::new();
-    let _sql = world.sql.clone();
     let failed = world.lock("k").run_with(|lease| async move {
         drop(lease.completion::<FakeSql>().await?);
         Err::<(), _>("out of stock".into())
@@ -64,18 +61,15 @@ async fn a_handlers_own_error_is_returned() {
     assert!(matches!(&error, RunError::Work(own) if own.to_string() == "out of stock"), "{error:?}");
 
     world.sql.next_commit(Fault::Refused);
-    let sql = world.sql.clone();
-    let panicked = world.lock("k").run_with(|lease| panics(sql, lease));
+    let panicked = world.run(panics);
     let error = panicked.await.unwrap_err();
     assert!(matches!(&error, RunError::Work(own) if own.is::<Panicked>()), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unknown_commit_is_an_error() {
-    let world = World::new();
-    world.sql.next_commit(Fault::LostAfter);
-    let sql = world.sql.clone();
-    let ran = world.lock("k").run_with(|lease| async move {
+    let world = World::with_commit_fault(Fault::LostAfter);
+    let ran = world.run(|sql, lease| async move {
         let _ = effect(sql.clone(), lease).await;
         sql.down(true);
         Ok(())
@@ -88,8 +82,7 @@ async fn an_unknown_commit_is_an_error() {
 #[tokio::test(start_paused = true)]
 async fn a_fenced_out_commit_is_an_error() {
     let world = World::new();
-    let sql = world.sql.clone();
-    let ran = world.lock("k").run_with(|lease| async move {
+    let ran = world.run(|sql, lease| async move {
         sql.forget(lease.key());
         careless(sql, lease).await
     });
@@ -101,8 +94,7 @@ async fn a_fenced_out_commit_is_an_error() {
 #[tokio::test(start_paused = true)]
 async fn an_error_after_the_commit_means_an_ack() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
-    let sql = world.sql.clone();
-    let ran = world.lock("k").run_with(|lease| async move {
+    let ran = world.run(|sql, lease| async move {
         effect(sql, lease).await?;
         Err::<(), _>("no".into())
     });
@@ -112,8 +104,7 @@ async fn an_error_after_the_commit_means_an_ack() {
     assert_eq!(verdict(RunError::Work(error)), ("ran", 200));
     assert_eq!(world.sql.record("k").unwrap().state, State::Done);
     // The message is not delivered again, so an operator must see the error.
-    let line = log.outcome();
-    assert_eq!((line.field("event"), line.level), ("ran", Level::ERROR));
+    let line = assert_outcome(&log, "ran", Level::ERROR);
     assert!(line.field("error").contains("no"), "{line:?}");
 }
 
@@ -130,8 +121,7 @@ async fn a_misuse_error_says_what_to_do() {
 #[tokio::test(start_paused = true)]
 async fn a_completion_can_be_retried_in_a_new_transaction() {
     let world = World::new();
-    let sql = world.sql.clone();
-    let ran = world.lock("k").run_with(|lease| async move {
+    let ran = world.run(|sql, lease| async move {
         let completion = lease.completion::<FakeSql>().await?;
         for fault in [Some(Fault::LostBefore), Some(Fault::LostAfter), None] {
             fault.into_iter().for_each(|fault| sql.next_commit(fault));

@@ -8,11 +8,11 @@ use axum::routing::post;
 use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::StatusCode;
-use pushonce::sender::{EventGrid, SendGrid, Sender};
+use pushonce::sender::{EventGrid, SendGrid};
 use pushonce_testing::own::payload::Push;
 use serde_json::{Value, json};
 
-use super::fixture::{counted, layer, of, senders, sent, world};
+use super::fixture::{counted, layer, layer_of, of, senders, sent, world};
 use crate::fixture::{Runs, send};
 
 #[tokio::test]
@@ -34,8 +34,6 @@ async fn each_event_of_a_batch_runs_once() {
 
 #[tokio::test]
 async fn a_batch_comes_again_until_all_of_it_is_done() {
-    let (world, _clock) = world(0);
-    let sender: Arc<dyn Sender> = Arc::new(EventGrid::new());
     let runs = Arc::<Mutex<Vec<u64>>>::default();
     let handler = {
         let runs = runs.clone();
@@ -47,7 +45,7 @@ async fn a_batch_comes_again_until_all_of_it_is_done() {
             if fails { StatusCode::BAD_REQUEST } else { StatusCode::OK }
         }
     };
-    let app = Router::new().route("/", post(handler).layer(layer(&world, "grid", &sender)));
+    let app = Router::new().route("/", post(handler).layer(layer_of("grid", EventGrid::new())));
     let events: Vec<_> = (0..40).map(|id| json!({ "id": id.to_string(), "topic": "orders" })).collect();
     let batch = || of(Push::json(Value::from(events.clone()).to_string()));
     // Event Grid would drop the whole batch after a 400.
@@ -80,18 +78,14 @@ async fn an_event_of_sendgrid_without_an_id_runs_once() {
 
 #[tokio::test]
 async fn an_empty_batch_is_done() {
-    let (world, _clock) = world(0);
-    let sender: Arc<dyn Sender> = Arc::new(EventGrid::new());
-    let app = Router::new().route("/", post(async || ()).layer(layer(&world, "grid", &sender)));
+    let app = Router::new().route("/", post(async || ()).layer(layer_of("grid", EventGrid::new())));
     assert_eq!(send(&app, of(Push::json("[]"))).await.status, 200);
 }
 
 #[tokio::test]
 async fn a_batch_runs_behind_a_concurrency_limit() {
-    let (world, _clock) = world(0);
-    let sender: Arc<dyn Sender> = Arc::new(EventGrid::new());
     let limit = tower::limit::ConcurrencyLimitLayer::new(1);
-    let route = post(async || ()).layer((layer(&world, "grid", &sender), limit));
+    let route = post(async || ()).layer((layer_of("grid", EventGrid::new()), limit));
     let app = Router::new().route("/", route);
     let events: Vec<_> = (0..3).map(|id| json!({ "id": id.to_string(), "topic": "orders" })).collect();
     assert_eq!(send(&app, of(Push::json(Value::from(events).to_string()))).await.status, 200);
@@ -99,9 +93,7 @@ async fn a_batch_runs_behind_a_concurrency_limit() {
 
 #[tokio::test]
 async fn a_batch_of_nonsense_is_refused_as_a_whole() {
-    let (world, _clock) = world(0);
-    let sender: Arc<dyn Sender> = Arc::new(EventGrid::new());
-    let app = Router::new().route("/", post(async || ()).layer(layer(&world, "grid", &sender)));
+    let app = Router::new().route("/", post(async || ()).layer(layer_of("grid", EventGrid::new())));
     let zeros = format!("[{}0]", "0,".repeat(10_000));
     assert_eq!(send(&app, of(Push::json(zeros))).await.result(), (500, "refused"));
 }

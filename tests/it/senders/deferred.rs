@@ -3,7 +3,6 @@
 use std::time::SystemTime;
 
 use axum::Router;
-use axum::routing::post;
 use pushonce::sender::{SignedWebhook, Slack};
 use pushonce::{IdempotentLayer, form_field};
 use pushonce_testing::ManualTimer;
@@ -27,12 +26,7 @@ const DIALOGS: [&str; 3] = [
 
 fn replying(layer: IdempotentLayer) -> (Router, ManualTimer, Runs) {
     let runs = Runs::default();
-    let counted = runs.clone();
-    let handler = async move || {
-        counted.add();
-        "reply"
-    };
-    let app = app(post(handler), layer.deferred());
+    let app = app(runs.before(async || "reply"), layer.deferred());
     let timer = ManualTimer::new(&app);
     (app, timer, runs)
 }

@@ -75,14 +75,19 @@ impl Aws {
 
 /// A store and a clock, `seconds` after the requests were recorded.
 pub(crate) fn world(seconds: u64) -> (World, ManualClock) {
-    let clock = ManualClock::new();
+    let (world, clock) = World::manual();
     clock.advance(RECORDED + Duration::from_secs(seconds));
-    (World::on(Arc::new(clock.clone())), clock)
+    (world, clock)
 }
 
 /// The layer of a consumer for a sender. A second copy doesn't wait.
 pub(crate) fn layer(world: &World, consumer: &str, sender: &Arc<dyn Sender>) -> IdempotentLayer {
     IdempotentLayer::new(consumer, world.store.clone()).sender(sender.clone()).wait(Duration::ZERO)
+}
+
+/// The same, with a store of its own, at the time of the recorded requests.
+pub(crate) fn layer_of(consumer: &str, sender: impl Sender + 'static) -> IdempotentLayer {
+    layer(&world(0).0, consumer, &(Arc::new(sender) as Arc<dyn Sender>))
 }
 
 /// A route that counts its runs, for requests of any method.

@@ -7,7 +7,7 @@ use pushonce::{IdempotentLayer, attribute, message_id};
 use pushonce_testing::own::log::Log;
 
 use super::fixture::{changed, counted, sent, world};
-use crate::fixture::{Runs, send};
+use crate::fixture::{Runs, events, send};
 
 #[tokio::test]
 async fn a_forced_run_leaves_the_tick_and_clock_skew_repeats_none() {
@@ -50,9 +50,6 @@ async fn a_key_rule_that_merges_two_queues_is_logged() {
             changed("cloud-tasks-1", |push| *push = push.clone().replace("x-cloudtasks-queuename", queue)),
         )
         .await;
-        assert_eq!(
-            log.lines().iter().filter(|line| line.field("event") == "shared-consumer").count(),
-            errors
-        );
+        assert_eq!(events(&log, "shared-consumer").len(), errors);
     }
 }

@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use http::{Method, Request};
-use pushonce::sender::{EventGrid, Sender};
+use pushonce::sender::{EventGrid, GitHub, Sender, Slack};
 use pushonce_testing::own::hmac::signed;
 use pushonce_testing::own::log::Log;
 use pushonce_testing::own::payload::Push;
 
-use super::fixture::{GITHUB, SLACK, counted, layer, of, sent, world};
+use super::fixture::{GITHUB, SLACK, counted, layer, layer_of, of, sent, world};
 use crate::fixture::{Runs, http, mentions, send};
 
 #[tokio::test]
 async fn event_grid_is_validated() {
-    let (world, _clock) = world(0);
-    let (sender, runs): (Arc<dyn Sender>, _) = (Arc::new(EventGrid::new()), Runs::default());
-    let app = counted(&runs, layer(&world, "grid", &sender));
+    let runs = Runs::default();
+    let app = counted(&runs, layer_of("grid", EventGrid::new()));
     let answer = sent(&app, "event-grid-0-validation").await;
     assert_eq!(answer.status, 200);
     assert_eq!(answer.body, r#"{"validationResponse":"512d38b6-c7b8-40c8-89fe-f46f9e9622b6"}"#);
@@ -53,10 +52,8 @@ async fn event_grid_needs_its_secret() {
 
 #[tokio::test]
 async fn slack_gets_its_challenge_if_it_is_signed() {
-    let (world, _clock) = world(0);
-    let sender: Arc<dyn Sender> = Arc::new(pushonce::sender::Slack::secret(SLACK));
     let (runs, time) = (Runs::default(), "1797498000");
-    let app = counted(&runs, layer(&world, "slack", &sender));
+    let app = counted(&runs, layer_of("slack", Slack::secret(SLACK)));
     let body = r#"{"type":"url_verification","challenge":"3eZbrw1aB"}"#;
     let push = Push::json(body).header("x-slack-request-timestamp", time);
     assert_eq!(send(&app, of(push.clone())).await.status, 401);
@@ -70,7 +67,7 @@ async fn slack_gets_its_challenge_if_it_is_signed() {
 #[tokio::test]
 async fn only_signed_forms_of_slack_reach_the_handler() {
     let (runs, (log, _guard)) = (Runs::default(), Log::capture());
-    let app = counted(&runs, world(0).0.layer().sender(pushonce::sender::Slack::secret(SLACK)));
+    let app = counted(&runs, world(0).0.layer().sender(Slack::secret(SLACK)));
     let (form, time) = ("application/x-www-form-urlencoded", "1797498000");
     for (media, body, secret, expected) in [
         (form, "command=%2Fhi&trigger_id=1", SLACK, (200, "unguarded")),
@@ -89,10 +86,8 @@ async fn only_signed_forms_of_slack_reach_the_handler() {
 
 #[tokio::test]
 async fn github_gets_an_answer_to_its_ping() {
-    let (world, _clock) = world(0);
-    let sender: Arc<dyn Sender> = Arc::new(pushonce::sender::GitHub::secret(GITHUB));
     let runs = Runs::default();
-    let app = counted(&runs, layer(&world, "github", &sender));
+    let app = counted(&runs, layer_of("github", GitHub::secret(GITHUB)));
     let signature = format!("sha256={}", signed(GITHUB, "{}"));
     let ping = Push::json("{}").header("x-github-event", "ping").header("x-hub-signature-256", signature);
     assert_eq!((send(&app, of(ping)).await.status, runs.count()), (200, 0));
@@ -100,8 +95,6 @@ async fn github_gets_an_answer_to_its_ping() {
 
 #[tokio::test]
 async fn github_may_send_a_form() {
-    let (world, _clock) = world(0);
-    let sender: Arc<dyn Sender> = Arc::new(pushonce::sender::GitHub::secret(GITHUB));
     let body = "payload=%7B%22ref%22%3A%22refs%2Fheads%2Fmain%22%7D";
     let push = Push::json(body)
         .replace("content-type", "application/x-www-form-urlencoded")
@@ -111,7 +104,7 @@ async fn github_may_send_a_form() {
     let handler = async |axum::Json(event): axum::Json<serde_json::Value>| {
         assert_eq!(event["ref"], "refs/heads/main");
     };
-    let app =
-        axum::Router::new().route("/", axum::routing::post(handler).layer(layer(&world, "github", &sender)));
+    let app = axum::Router::new()
+        .route("/", axum::routing::post(handler).layer(layer_of("github", GitHub::secret(GITHUB))));
     assert_eq!(send(&app, of(push)).await.result(), (200, "ran"));
 }

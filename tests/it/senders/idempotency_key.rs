@@ -1,33 +1,32 @@
 //! Clients of an API that send an `Idempotency-Key`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::header::{CONTENT_TYPE, LOCATION};
 use http::{HeaderName, StatusCode};
-use pushonce::sender::{IdempotencyKey, Sender};
-use pushonce::{Ack, Failure, KeyInLogs};
+use pushonce::sender::IdempotencyKey;
+use pushonce::{Ack, Failure, IdempotentLayer, KeyInLogs};
 use pushonce_testing::own::log::Log;
 use pushonce_testing::own::payload::Push;
 use serde_json::{Value, json};
 
-use super::fixture::{changed, layer, of, request, sent, world};
-use crate::fixture::{Answer, Runs, World, send};
+use super::fixture::{changed, layer_of, of, request, sent};
+use crate::fixture::{Answer, Runs, send};
 
-fn clients() -> Arc<dyn Sender> {
-    Arc::new(IdempotencyKey::of_anyone())
+fn api(consumer: &str) -> IdempotentLayer {
+    layer_of(consumer, IdempotencyKey::of_anyone())
 }
 
 /// A route that answers 201 with a number that rises with each run.
-fn charges(world: &World, runs: &Runs) -> Router {
+fn charges(runs: &Runs) -> Router {
     let runs = runs.clone();
     let handler = async move || {
         let charge = runs.add();
         (StatusCode::CREATED, [(LOCATION, format!("/charges/{charge}"))], Json(json!({ "charge": charge })))
     };
-    Router::new().route("/", post(handler).layer(layer(world, "charges", &clients())))
+    Router::new().route("/", post(handler).layer(api("charges")))
 }
 
 fn problem(answer: &Answer) -> Value {
@@ -37,8 +36,8 @@ fn problem(answer: &Answer) -> Value {
 
 #[tokio::test]
 async fn a_repeat_gets_the_first_answer() {
-    let ((world, _clock), runs) = (world(0), Runs::default());
-    let app = charges(&world, &runs);
+    let runs = Runs::default();
+    let app = charges(&runs);
     let first = sent(&app, "idempotency-key-1").await;
     assert_eq!(first.result(), (201, "ran"));
     let again = sent(&app, "idempotency-key-2-retry").await;
@@ -57,8 +56,8 @@ async fn a_repeat_gets_the_first_answer() {
 
 #[tokio::test]
 async fn another_body_under_the_same_key_is_refused() {
-    let ((world, _clock), runs) = (world(0), Runs::default());
-    let app = charges(&world, &runs);
+    let runs = Runs::default();
+    let app = charges(&runs);
     sent(&app, "idempotency-key-1").await;
     let answer = sent(&app, "idempotency-key-3-other-body").await;
     assert_eq!((answer.result(), runs.count()), ((422, "conflict"), 1));
@@ -67,8 +66,8 @@ async fn another_body_under_the_same_key_is_refused() {
 
 #[tokio::test]
 async fn a_request_without_a_key_is_refused() {
-    let ((world, _clock), runs) = (world(0), Runs::default());
-    let app = charges(&world, &runs);
+    let runs = Runs::default();
+    let app = charges(&runs);
     for key in [None, Some("\"\""), Some("\"open"), Some(&*"k".repeat(256))] {
         let answer = send(
             &app,
@@ -87,15 +86,9 @@ async fn a_request_without_a_key_is_refused() {
 
 #[tokio::test]
 async fn a_failed_charge_is_kept_and_a_failure_is_not() {
-    let ((world, _clock), runs) = (world(0), Runs::default());
-    let declined = {
-        let runs = runs.clone();
-        post(async move || {
-            runs.add();
-            (StatusCode::PAYMENT_REQUIRED, "card declined")
-        })
-    };
-    let app = Router::new().route("/", declined.layer(layer(&world, "declined", &clients())));
+    let runs = Runs::default();
+    let declined = runs.before(async || (StatusCode::PAYMENT_REQUIRED, "card declined"));
+    let app = Router::new().route("/", declined.layer(api("declined")));
     assert_eq!(sent(&app, "idempotency-key-1").await.result(), (402, "ran"));
     let again = sent(&app, "idempotency-key-2-retry").await;
     assert_eq!((again.result(), &*again.body, runs.count()), ((402, "duplicate"), &b"card declined"[..], 1));
@@ -105,18 +98,17 @@ async fn a_failed_charge_is_kept_and_a_failure_is_not() {
         let runs = retried.clone();
         post(async move || if runs.add() == 0 { Err(Failure::new("the bank is down")) } else { Ok(Ack) })
     };
-    let app = Router::new().route("/", handler.layer(layer(&world, "retried", &clients())));
+    let app = Router::new().route("/", handler.layer(api("retried")));
     assert_eq!(sent(&app, "idempotency-key-1").await.result(), (500, "failed"));
     assert_eq!(sent(&app, "idempotency-key-2-retry").await.result(), (200, "ran"));
 }
 
 #[tokio::test]
 async fn callers_do_not_share_their_keys() {
-    let (world, _clock) = world(0);
     let by_user =
         IdempotencyKey::of(|request| Some(request.headers.get("x-user")?.to_str().ok()?.to_owned()));
-    let (runs, sender): (_, Arc<dyn Sender>) = (Runs::default(), Arc::new(by_user));
-    let app = super::fixture::counted(&runs, layer(&world, "charges", &sender));
+    let runs = Runs::default();
+    let app = super::fixture::counted(&runs, layer_of("charges", by_user));
     let of_user = |user: &'static str| {
         changed("idempotency-key-1", move |push| {
             *push = push.clone().header("x-user", user);
@@ -132,14 +124,13 @@ async fn callers_do_not_share_their_keys() {
 
 #[tokio::test]
 async fn any_answer_can_be_kept() {
-    let (world, _clock) = world(0);
     let cookie = HeaderName::from_static("set-cookie");
     for (consumer, body) in
         [("bytes", vec![0, 159, 146, 150]), ("empty", vec![]), ("large", vec![b'x'; 64 * 1024])]
     {
         let (sent_body, cookie) = (body.clone(), cookie.clone());
         let handler = post(async move || ([(cookie, "session=1")], sent_body));
-        let app = Router::new().route("/", handler.layer(layer(&world, consumer, &clients())));
+        let app = Router::new().route("/", handler.layer(api(consumer)));
         assert_eq!(sent(&app, "idempotency-key-1").await.body, body);
         let again = sent(&app, "idempotency-key-1").await;
         assert_eq!(again.result(), (200, "duplicate"), "{consumer}");
@@ -150,9 +141,8 @@ async fn any_answer_can_be_kept() {
 
 #[tokio::test]
 async fn reads_need_no_key() {
-    let (world, _clock) = world(0);
     let route = get(async || "all charges").post(async || "charged");
-    let app = Router::new().route("/", route.layer(layer(&world, "charges", &clients())));
+    let app = Router::new().route("/", route.layer(api("charges")));
     let mut read = of(Push::json(""));
     *read.method_mut() = http::Method::GET;
     assert_eq!(&*send(&app, read).await.body, b"all charges");
@@ -160,12 +150,11 @@ async fn reads_need_no_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_request_waits_for_the_first_answer() {
-    let (world, _clock) = world(0);
     let handler = post(async || {
         tokio::time::sleep(Duration::from_secs(2)).await;
         "charged"
     });
-    let layer = layer(&world, "charges", &clients()).wait(Duration::from_secs(5));
+    let layer = api("charges").wait(Duration::from_secs(5));
     let app = Router::new().route("/", handler.layer(layer));
     let (first, second) =
         tokio::join!(sent(&app, "idempotency-key-1"), sent(&app, "idempotency-key-2-retry"));
@@ -176,9 +165,9 @@ async fn a_second_request_waits_for_the_first_answer() {
 #[tokio::test]
 async fn an_answer_that_accepted_nothing_is_not_kept() {
     for status in [400, 401, 422, 429, 503] {
-        let ((world, _clock), runs) = (world(0), Runs::default());
+        let runs = Runs::default();
         let route = runs.answering(&[status, 201]);
-        let app = Router::new().route("/", route.layer(layer(&world, "charges", &clients())));
+        let app = Router::new().route("/", route.layer(api("charges")));
         assert_eq!(sent(&app, "idempotency-key-1").await.status, status);
         assert_eq!(sent(&app, "idempotency-key-2-retry").await.result(), (201, "ran"), "{status}");
     }
@@ -186,9 +175,8 @@ async fn an_answer_that_accepted_nothing_is_not_kept() {
 
 #[tokio::test]
 async fn each_account_has_its_own_keys() {
-    let ((world, _clock), runs) = (world(0), Runs::default());
-    let refund =
-        Router::new().route("/refund", runs.answering(&[200]).layer(layer(&world, "refund", &clients())));
+    let runs = Runs::default();
+    let refund = Router::new().route("/refund", runs.answering(&[200]).layer(api("refund")));
     let app = Router::new().nest("/accounts/{id}", refund);
     let of_account = |uri: &str| {
         let mut request = request("idempotency-key-1");
@@ -207,9 +195,8 @@ async fn each_account_has_its_own_keys() {
 
 #[tokio::test]
 async fn a_lost_request_is_no_success() {
-    let (world, _clock) = world(0);
     let route = post(async || -> pushonce::Result { Err("the bank is down".into()) });
-    let app = Router::new().route("/", route.layer(layer(&world, "charges", &clients()).at_most_once()));
+    let app = Router::new().route("/", route.layer(api("charges").at_most_once()));
     assert_eq!(sent(&app, "idempotency-key-1").await.outcome(), "lost");
     let again = sent(&app, "idempotency-key-2-retry").await;
     assert_eq!((again.result(), problem(&again)["code"].as_str()), ((409, "lost"), Some("IDEMPOTENCY_LOST")));
@@ -217,8 +204,8 @@ async fn a_lost_request_is_no_success() {
 
 #[tokio::test]
 async fn a_hashed_key_is_not_in_the_log() {
-    let ((world, _clock), (log, _guard)) = (world(0), Log::capture());
-    let layer = layer(&world, "charges", &clients()).key_in_logs(KeyInLogs::Hashed);
+    let (log, _guard) = Log::capture();
+    let layer = api("charges").key_in_logs(KeyInLogs::Hashed);
     let app = Router::new().route("/", post(async || "charged").layer(layer));
     for file in ["idempotency-key-1", "idempotency-key-2-retry"] {
         sent(&app, file).await;

@@ -14,9 +14,7 @@ use tower::Layer as _;
 use super::fixture::{
     EVENT_BRIDGE, GITHUB, SEND_GRID, SLACK, STANDARD_WEBHOOKS, STRIPE, counted, sent, world,
 };
-use crate::fixture::{Runs, World, http, mentions, push, send};
-
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+use crate::fixture::{DAY, Runs, World, http, mentions, push, send};
 
 #[tokio::test]
 async fn whitespace_and_quotes_around_a_secret_are_ignored() {

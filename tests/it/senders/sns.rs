@@ -1,21 +1,18 @@
 //! Amazon SNS, with a fake of AWS for its certificate and its confirmations.
 
-use std::sync::Arc;
-
+use axum::Json;
 use axum::routing::post;
-use axum::{Json, Router};
-use pushonce::sender::{Sender, Sns};
+use pushonce::sender::Sns;
 use serde_json::Value;
 
-use super::fixture::{Aws, SNS, changed, counted, layer, sent, world};
-use crate::fixture::{Runs, send};
+use super::fixture::{Aws, SNS, changed, counted, layer_of, sent};
+use crate::fixture::{Runs, app, send};
 
 #[tokio::test]
 async fn the_handler_gets_the_message() {
-    let (aws, (world, _clock)) = (Aws::start().await, world(0));
-    let sender: Arc<dyn Sender> = Arc::new(Sns::topic(SNS).aws_at(&*aws.url));
+    let aws = Aws::start().await;
     let handler = async |Json(order): Json<Value>| assert_eq!(order["order"], "ORD-1001");
-    let app = Router::new().route("/", post(handler).layer(layer(&world, "sns", &sender)));
+    let app = app(post(handler), layer_of("sns", Sns::topic(SNS).aws_at(&*aws.url)));
     assert_eq!(sent(&app, "sns-1").await.result(), (200, "ran"));
     assert_eq!(sent(&app, "sns-2-retry").await.result(), (204, "duplicate"));
     assert_eq!(aws.asked.lock().unwrap().len(), 1, "the certificate is fetched once");
@@ -23,11 +20,8 @@ async fn the_handler_gets_the_message() {
 
 #[tokio::test]
 async fn another_topic_and_another_host_are_refused() {
-    let (aws, (world, _clock)) = (Aws::start().await, world(0));
-    let app = |topic: &str| {
-        let sender: Arc<dyn Sender> = Arc::new(Sns::topic(topic).aws_at(&*aws.url));
-        counted(&Runs::default(), layer(&world, "sns", &sender))
-    };
+    let aws = Aws::start().await;
+    let app = |topic: &str| counted(&Runs::default(), layer_of("sns", Sns::topic(topic).aws_at(&*aws.url)));
     // Everybody can make a topic, and AWS signs its messages with the same key.
     assert_eq!(
         sent(&app("arn:aws:sns:eu-west-1:123456789012:other"), "sns-1").await.result(),
@@ -53,10 +47,9 @@ async fn another_topic_and_another_host_are_refused() {
 
 #[tokio::test]
 async fn a_member_cannot_move_into_the_id() {
-    let (aws, (world, _clock)) = (Aws::start().await, world(0));
-    let sender: Arc<dyn Sender> = Arc::new(Sns::topic(SNS).aws_at(&*aws.url));
+    let aws = Aws::start().await;
     let runs = Runs::default();
-    let app = counted(&runs, layer(&world, "sns", &sender));
+    let app = counted(&runs, layer_of("sns", Sns::topic(SNS).aws_at(&*aws.url)));
     // The signed text stays the same, and the id is another.
     let moved = changed("sns-1", |push| {
         let mut notice: Value = serde_json::from_slice(&push.body).unwrap();

@@ -13,15 +13,13 @@ use pushonce::{Ack, Delivery, History, IdempotentLayer, Lease, Outcome, attribut
 use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{Ending, Push, PushFault, PushSimulator};
 
-use crate::fixture::{Runs, World, app};
-use crate::simulator::fixture::{Diary, endings, order, outcomes, secs, sent};
+use crate::fixture::{Diary, Runs, World, app, secs};
+use crate::simulator::fixture::{endings, order, outcomes, sent};
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_handler_never_runs_twice_at_once() {
     let (world, diary) = (World::paused(), Diary::default());
-    let mut simulator = PushSimulator::new(app(diary.noting(secs(25)), world.impatient_layer()))
-        .retry_policy(secs(10), secs(600))
-        .dead_letter_after(5);
+    let mut simulator = world.subscription(diary.noting(secs(25))).dead_letter_after(5);
     let report = simulator.publish(order("m-1", "po-1")).run().await;
     // At 10 s the ack deadline ends. At 20 s the handler still runs. It ends at 25 s. At 40 s the message is a
     // duplicate.
@@ -53,9 +51,7 @@ async fn a_retry_sees_the_history_of_its_failures() {
             StatusCode::BAD_GATEWAY
         }
     });
-    let mut simulator = PushSimulator::new(app(handler, world.impatient_layer()))
-        .retry_policy(secs(10), secs(600))
-        .dead_letter_after(5);
+    let mut simulator = world.subscription(handler).dead_letter_after(5);
     let report = simulator.publish(order("m-1", "po-1")).run().await;
     let (failed, ran) = (Some(Outcome::Failed), Some(Outcome::Ran));
     assert_eq!(outcomes(&report, "m-1"), [failed, failed, ran], "{report}");

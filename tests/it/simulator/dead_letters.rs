@@ -5,8 +5,8 @@ use axum::routing::post;
 use pushonce::{Ack, Delivery, Outcome, attribute};
 use pushonce_testing::{PushFault, PushSimulator};
 
-use crate::fixture::{Runs, World, app};
-use crate::simulator::fixture::{Diary, order, outcomes, secs};
+use crate::fixture::{Diary, Runs, World, app, secs};
+use crate::simulator::fixture::{order, outcomes};
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_message_is_dead_lettered_after_its_attempts() {
@@ -18,9 +18,7 @@ async fn a_failing_message_is_dead_lettered_after_its_attempts() {
             noted.note(id.clone());
             if id == "poison" { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK }
         });
-        let mut simulator = PushSimulator::new(app(handler, world.impatient_layer()))
-            .retry_policy(secs(10), secs(600))
-            .dead_letter_after(attempts);
+        let mut simulator = world.subscription(handler).dead_letter_after(attempts);
         for id in ["m-1", "poison", "m-2"] {
             simulator.publish(order(id, "po-1"));
         }

@@ -17,8 +17,8 @@ use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{PushFault, PushSimulator};
 use tower::{ServiceExt as _, service_fn};
 
-use crate::fixture::{World, app};
-use crate::simulator::fixture::{order, secs};
+use crate::fixture::{World, app, secs};
+use crate::simulator::fixture::order;
 
 struct Choice {
     lease: Duration,

@@ -15,8 +15,8 @@ use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{PushFault, PushSimulator, SimulationReport};
 use tower::ServiceExt as _;
 
-use crate::fixture::{World, app};
-use crate::simulator::fixture::{order, outcomes, secs};
+use crate::fixture::{World, app, secs};
+use crate::simulator::fixture::{order, outcomes};
 
 /// Sends an event to an instance that crashes after this time, and then to another instance with these settings.
 async fn crash_after(time: Duration, set: impl Fn(IdempotentLayer) -> IdempotentLayer) -> SimulationReport {

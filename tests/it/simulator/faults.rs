@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use pushonce::Outcome;
-use pushonce_testing::{Ending, PushFault, PushSimulator, SimulationReport};
+use pushonce_testing::{Ending, PushFault, SimulationReport};
 
-use crate::fixture::{World, app};
-use crate::simulator::fixture::{Diary, bare, endings, order, outcomes, secs, sent};
+use crate::fixture::{Diary, World, secs};
+use crate::simulator::fixture::{bare, endings, order, outcomes, sent};
 
 /// Delivers one message whose first delivery has a fault. The handler takes a second.
 async fn first(fault: PushFault) -> (SimulationReport, usize) {
     let (world, diary) = (World::paused(), Diary::default());
-    let mut simulator = PushSimulator::new(app(diary.noting(secs(1)), world.impatient_layer()))
-        .retry_policy(secs(10), secs(600))
+    let mut simulator = world
+        .subscription(diary.noting(secs(1)))
         .dead_letter_after(5)
         .faults(move |id, attempt| (id == "m-1" && attempt == 1).then_some(fault));
     let report = simulator.publish(order("m-1", "po-1")).run().await;
@@ -75,8 +75,8 @@ async fn after_a_lost_ack_the_redelivery_is_a_duplicate() {
 async fn every_message_runs_once_despite_all_faults() {
     for seed in 0..10 {
         let (world, diary) = (World::paused(), Diary::default());
-        let mut simulator = PushSimulator::new(app(diary.noting(secs(7)), world.impatient_layer()))
-            .retry_policy(secs(10), secs(600))
+        let mut simulator = world
+            .subscription(diary.noting(secs(7)))
             .backoff_factor(0.5..=1.5)
             .reordering(secs(60))
             .outstanding(20)

@@ -1,19 +1,15 @@
 //! What the tests of the simulator add to the fixture.
 
 use pushonce::Store;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::routing::{MethodRouter, post};
-use pushonce::{Delivery, IdempotentLayer, Outcome};
+use axum::routing::MethodRouter;
+use pushonce::{IdempotentLayer, Outcome};
 use pushonce_testing::{Chaos, Ending, Push, PushSimulator, SimulationReport};
 
-use crate::fixture::{Runs, World};
-
-pub(crate) const fn secs(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
-}
+use crate::fixture::{Runs, World, app, secs};
 
 impl World {
     /// The same store behind `chaos`.
@@ -25,33 +21,10 @@ impl World {
     pub(crate) fn impatient_layer(&self) -> IdempotentLayer {
         self.layer().wait(Duration::ZERO)
     }
-}
 
-/// Notes of the handlers, in order.
-#[derive(Clone, Default)]
-pub(crate) struct Diary(Arc<Mutex<Vec<String>>>);
-
-impl Diary {
-    pub(crate) fn note(&self, what: impl Into<String>) {
-        self.0.lock().unwrap().push(what.into());
-    }
-
-    pub(crate) fn read(&self) -> Vec<String> {
-        self.0.lock().unwrap().clone()
-    }
-
-    /// How often a text was noted.
-    pub(crate) fn count(&self, what: &str) -> usize {
-        self.read().iter().filter(|noted| *noted == what).count()
-    }
-
-    /// A handler that notes the message's id and succeeds after `work`.
-    pub(crate) fn noting(&self, work: Duration) -> MethodRouter {
-        let diary = self.clone();
-        post(async move |delivery: Delivery| {
-            diary.note(delivery.message_id().unwrap_or("none"));
-            tokio::time::sleep(work).await;
-        })
+    /// A subscription that pushes to this route under `impatient_layer`, and retries after 10 to 600 s.
+    pub(crate) fn subscription(&self, route: MethodRouter) -> PushSimulator<Router> {
+        PushSimulator::new(app(route, self.impatient_layer())).retry_policy(secs(10), secs(600))
     }
 }
 

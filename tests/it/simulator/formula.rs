@@ -9,9 +9,9 @@ use axum::routing::post;
 use pushonce::sizing::Sizing;
 use pushonce_testing::{PushFault, PushSimulator, SimulationReport};
 
-use crate::fixture::{World, app};
+use crate::fixture::{World, app, secs};
 use crate::simulator::cases::cases;
-use crate::simulator::fixture::{order, secs};
+use crate::simulator::fixture::order;
 
 /// Delivers a message whose handler never ends the first time, fails the second time and then succeeds.
 /// Pub/Sub hangs up on the first delivery after `patience`.

@@ -7,8 +7,8 @@ use axum::routing::post;
 use pushonce::{Delivery, History, Lease, Outcome};
 use pushonce_testing::{Ending, Push, PushFault, PushSimulator, SimulationReport};
 
-use crate::fixture::{World, app};
-use crate::simulator::fixture::{Diary, bare, endings, order, outcomes, secs, sent};
+use crate::fixture::{Diary, World, app, secs};
+use crate::simulator::fixture::{bare, endings, order, outcomes, sent};
 
 fn keyed(id: &str, key: &str) -> Push {
     order(id, key).ordering_key(key)

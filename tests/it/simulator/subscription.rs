@@ -10,8 +10,8 @@ use axum::routing::post;
 use pushonce::sizing::Sizing;
 use pushonce_testing::{Ending, Push, PushFault, PushSimulator};
 
-use crate::fixture::Runs;
-use crate::simulator::fixture::{bare, endings, secs, sent};
+use crate::fixture::{Runs, secs};
+use crate::simulator::fixture::{bare, endings, sent};
 
 fn m(id: &str) -> Push {
     Push::empty().id(id)

@@ -1,25 +1,21 @@
 //! The test kit on routes with timers.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
 use pushonce::{Ack, IdempotentLayer, Lease, Outcome, PubSub, Store};
 use pushonce_testing::{Chaos, ManualTimer, Push, PushSimulator, crash_window};
 
-const HOUR: Duration = Duration::from_secs(3600);
-
-type Sent = Arc<Mutex<Vec<String>>>;
+use crate::fixture::{Diary, HOUR};
 
 /// Sleeps twice for the hours in its message. Each mail is a step, except the last.
-fn reminders(layer: IdempotentLayer) -> (Router, Sent) {
-    let sent = Sent::default();
+fn reminders(layer: IdempotentLayer) -> (Router, Diary) {
+    let sent = Diary::default();
     let mails = sent.clone();
     let handler = async move |lease: Lease, PubSub(hours): PubSub<u32>| -> pushonce::Result {
         let mail = |name: &str| {
-            mails.lock().unwrap().push(format!("{name} {hours}"));
+            mails.note(format!("{name} {hours}"));
             Ok::<_, Infallible>(())
         };
         lease.sleep("a", HOUR * hours).await?;
@@ -29,10 +25,6 @@ fn reminders(layer: IdempotentLayer) -> (Router, Sent) {
         Ok(Ack)
     };
     (Router::new().route("/", post(handler).layer(layer)), sent)
-}
-
-fn take(sent: &Sent) -> String {
-    std::mem::take(&mut *sent.lock().unwrap()).join(", ")
 }
 
 #[tokio::test]
@@ -53,7 +45,7 @@ async fn advancing_wakes_only_what_is_due_and_in_order() {
         (24 * 41, "first 960, second 960"),
     ] {
         timer.advance(HOUR * hours).await;
-        assert_eq!(take(&sent), expected, "after {hours} more");
+        assert_eq!(sent.take().join(", "), expected, "after {hours} more");
     }
 }
 
@@ -80,7 +72,7 @@ async fn a_crash_window_follows_the_timers_of_its_event() {
         let report = crash_window(&app, &chaos, Push::json(&hours).id("m")).await;
         assert_eq!((report.ran_twice, report.second.outcome), (true, Some(Outcome::Ran)));
         assert_eq!(report.key.text(), "m");
-        assert_eq!(take(&sent), format!("first {hours}, second {hours}, second {hours}"));
+        assert_eq!(sent.take().join(", "), format!("first {hours}, second {hours}, second {hours}"));
     }
 }
 
@@ -91,7 +83,7 @@ async fn the_simulator_runs_sleepers_to_their_end() {
     pubsub.publish(Push::json(&72)).publish(Push::json(&50));
     let report = pubsub.run().await;
     assert!(report.all_acked(), "{report}");
-    assert_eq!(take(&sent), "first 50, first 72, second 50, second 72");
+    assert_eq!(sent.take().join(", "), "first 50, first 72, second 50, second 72");
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,6 +93,6 @@ async fn the_simulator_wakes_what_is_due_in_its_time() {
     pubsub.publish(Push::json(&2));
     for (hours, expected) in [(1, ""), (2, "first 2"), (2, "second 2")] {
         pubsub.run_for(HOUR * hours).await;
-        assert_eq!(take(&sent), expected);
+        assert_eq!(sent.take().join(", "), expected);
     }
 }

@@ -1,6 +1,5 @@
 //! A simulated subscription with push tokens, `PushAuthLayer`, and a key server that can fail.
 
-use pushonce::Store;
 use pushonce_testing::Chaos;
 use pushonce_testing::chaos::Trips;
 use std::sync::Arc;
@@ -8,12 +7,11 @@ use std::sync::Arc;
 use axum::Router;
 use pushonce::oidc::PushAuthLayer;
 use pushonce::sizing::Sizing;
-use pushonce::store::Memory;
-use pushonce::{IdempotentLayer, Outcome, attribute};
-use pushonce_testing::{Attempt, Claims, KeyServer, PushSimulator, TokioClock};
+use pushonce::{Outcome, attribute};
+use pushonce_testing::{Attempt, Claims, KeyServer, PushSimulator};
 
-use crate::fixture::app;
-use crate::simulator::fixture::{Diary, order, outcomes, secs};
+use crate::fixture::{Diary, World, app, secs};
+use crate::simulator::fixture::{order, outcomes};
 
 const AUDIENCE: &str = "https://orders.example.run.app";
 const PUSHER: &str = "pusher@project.iam.gserviceaccount.com";
@@ -29,15 +27,14 @@ struct Service {
 
 impl Service {
     async fn start() -> Self {
-        let clock = Arc::new(TokioClock::new());
+        let world = World::paused();
+        let clock = world.store.clock().clone();
         let keys = KeyServer::start().await.clock(clock.clone());
-        let store = Chaos::new(Arc::new(Memory::with_clock(clock.clone())));
         let diary = Diary::default();
-        let once = IdempotentLayer::new("orders", Store::from(&store).with_clock(clock.clone()))
-            .key(attribute("po_id"));
+        let once = world.layer().key(attribute("po_id"));
         let auth = PushAuthLayer::verify([AUDIENCE], [PUSHER]).keys_url(keys.url()).clock(clock);
         let app = app(diary.noting(secs(0)), once).layer(auth);
-        Self { keys, store, diary, app }
+        Self { keys, store: world.chaos, diary, app }
     }
 
     /// A subscription with this service account and the default sizing.

@@ -10,8 +10,8 @@ use pushonce::{Delivery, Outcome};
 use pushonce_testing::{Push, PushSimulator, Spelling};
 use serde_json::{Value, json};
 
-use crate::fixture::{World, app};
-use crate::simulator::fixture::{outcomes, secs};
+use crate::fixture::{World, panics, secs};
+use crate::simulator::fixture::outcomes;
 
 type Seen = Arc<Mutex<Vec<(HeaderMap, Bytes)>>>;
 
@@ -80,9 +80,7 @@ async fn the_layer_reads_every_shape_and_spelling() {
         assert!(delivery.publish_time().is_some());
         if delivery.attempt() < Some(2) { StatusCode::BAD_GATEWAY } else { StatusCode::OK }
     });
-    let mut simulator = PushSimulator::new(app(route, world.impatient_layer()))
-        .retry_policy(secs(10), secs(600))
-        .dead_letter_after(5);
+    let mut simulator = world.subscription(route).dead_letter_after(5);
     let push = |id: &str| Push::json("x").id(id).ordering_key("k").attribute("origin", "Zürich");
     simulator.publish(push("both")).publish(push("camel").spelling(Spelling::Camel));
     simulator.publish(push("snake").spelling(Spelling::Snake)).publish(push("unwrapped").unwrapped());
@@ -146,14 +144,7 @@ async fn any_tower_service_can_be_simulated() {
     );
     assert!(report.to_string().contains("m-2 #2, service failed: no route"), "{report}");
 
-    let panicking = Router::new().route(
-        "/",
-        post(async || {
-            if true {
-                panic!("in a bare handler")
-            }
-        }),
-    );
+    let panicking = Router::new().route("/", post(panics));
     let report =
         PushSimulator::new(panicking).dead_letter_after(2).publish(Push::empty().id("m-1")).run().await;
     assert!(report.to_string().contains("m-1 #2, service failed: the service panicked"), "{report}");

@@ -1,11 +1,13 @@
 //! `at_most_once` marks a key before the work, and never runs the work again.
 
 use pushonce::store::record::{Ended, Progress, State};
-use pushonce::{History, RunError, Skip};
+use pushonce::{History, RunError};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::log::Log;
+use tracing::Level;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{Log, begin, is_unavailable, seconds, slow};
+use crate::fixture::{Runs, World, events, secs};
+use crate::verbs::fixture::{assert_duplicate, assert_in_progress, begin, is_unavailable, slow};
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_runs_once_and_then_returns_none() {
@@ -16,8 +18,7 @@ async fn at_most_once_runs_once_and_then_returns_none() {
     assert_eq!((trips.reads, trips.swaps), (0, 2));
     assert_eq!(world.at_most_once("k").run(async { Ok("mailed") }).await.unwrap(), None);
     // For a `lock` the key is done too.
-    let shared = world.lock("k").run(async { Ok(()) }).await;
-    assert!(matches!(shared, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{shared:?}");
+    assert_duplicate(&world.lock("k").run(async { Ok(()) }).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -31,16 +32,16 @@ async fn failures_panics_and_timeouts_are_logged_as_lost() {
     for work in works {
         let (log, _guard) = Log::capture();
         let (world, again) = (World::paused(), Runs::default());
-        let guarded = world.at_most_once("k").time_limit(seconds(1));
+        let guarded = world.at_most_once("k").time_limit(secs(1));
         let failed = guarded.run(work()).await;
         assert!(matches!(failed, Err(RunError::Work(_))), "{failed:?}");
-        assert_eq!(log.event("lost").len(), 1);
+        assert_eq!(events(&log, "lost").len(), 1);
         assert_eq!(world.receipt("k").await.progress, Progress::Started);
-        tokio::time::sleep(seconds(60 * 60)).await;
+        tokio::time::sleep(secs(60 * 60)).await;
         assert_eq!(world.at_most_once("k").run(again.work()).await.unwrap(), None);
         assert_eq!(again.count(), 0);
-        let lost = log.event("lost");
-        assert!(lost.len() == 2 && lost.iter().all(|line| line.contains("ERROR")), "{lost:?}");
+        let lost = events(&log, "lost");
+        assert!(lost.len() == 2 && lost.iter().all(|line| line.level == Level::ERROR), "{lost:?}");
     }
 }
 
@@ -51,16 +52,14 @@ async fn a_duplicate_of_finished_work_is_not_lost() {
     for _ in 0..2 {
         world.at_most_once("k").run(async { Ok(()) }).await.unwrap();
     }
-    assert!(log.event("lost").is_empty());
+    assert!(events(&log, "lost").is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn running_work_is_in_progress_and_not_lost() {
     let (world, again) = (World::paused(), Runs::default());
-    let work = slow(seconds(60));
-    let first = begin(world.at_most_once("k").run(work)).await;
-    let second = world.at_most_once("k").run(again.work()).await;
-    assert!(matches!(second, Err(RunError::Skipped(Skip::InProgress { .. }))), "{second:?}");
+    let first = begin(world.at_most_once("k").run(slow(secs(60)))).await;
+    assert_in_progress(world.at_most_once("k").run(again.work()).await);
     assert_eq!(first.await.unwrap().unwrap(), Some(()));
     assert_eq!(again.count(), 0);
 }
@@ -68,10 +67,8 @@ async fn running_work_is_in_progress_and_not_lost() {
 #[tokio::test(start_paused = true)]
 async fn at_most_once_on_a_held_lock_is_in_progress() {
     let (world, again) = (World::paused(), Runs::default());
-    let work = slow(seconds(60));
-    let first = begin(world.lock("k").run(work)).await;
-    let held = world.at_most_once("k").run(again.work()).await;
-    assert!(matches!(held, Err(RunError::Skipped(Skip::InProgress { .. }))), "{held:?}");
+    let first = begin(world.lock("k").run(slow(secs(60)))).await;
+    assert_in_progress(world.at_most_once("k").run(again.work()).await);
     first.await.unwrap().unwrap();
     assert_eq!(again.count(), 0);
 }
@@ -79,11 +76,10 @@ async fn at_most_once_on_a_held_lock_is_in_progress() {
 #[tokio::test(start_paused = true)]
 async fn the_ttl_of_at_most_once_starts_at_the_claim() {
     let (world, runs) = (World::paused(), Runs::default());
-    let work = slow(seconds(40));
-    world.at_most_once("k").ttl(seconds(60)).run(work).await.unwrap();
-    tokio::time::sleep(seconds(19)).await;
+    world.at_most_once("k").ttl(secs(60)).run(slow(secs(40))).await.unwrap();
+    tokio::time::sleep(secs(19)).await;
     assert_eq!(world.at_most_once("k").run(runs.work()).await.unwrap(), None);
-    tokio::time::sleep(seconds(1)).await;
+    tokio::time::sleep(secs(1)).await;
     assert_eq!(world.at_most_once("k").run(runs.work()).await.unwrap(), Some(()));
 }
 
@@ -94,20 +90,20 @@ async fn at_most_once_sees_the_history_of_a_lock() {
     let work = |lease: pushonce::Lease| async move { Ok(lease.history()) };
     let history = world.at_most_once("k").run_with(work).await.unwrap();
     assert_eq!(history, Some(History::Failed { runs: 1 }));
-    let crashed = world.lock("lapsed").lease(seconds(10)).time_limit(seconds(1));
+    let crashed = world.lock("lapsed").lease(secs(10)).time_limit(secs(1));
     crashed.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
-    tokio::time::sleep(seconds(10)).await;
+    tokio::time::sleep(secs(10)).await;
     let history = world.at_most_once("lapsed").run_with(work).await.unwrap();
     assert_eq!(history, Some(History::Unknown { runs: 1 }));
 }
 
 #[tokio::test(start_paused = true)]
 async fn at_most_once_runs_after_a_lost_answer() {
-    for fault in [Fault::LoseAnswer, Fault::LoseBefore, Fault::Late(seconds(1))] {
+    for fault in [Fault::LoseAnswer, Fault::LoseBefore, Fault::Late(secs(1))] {
         let (world, runs) = (World::paused(), Runs::default());
         world.chaos.next(On::Claim, fault);
         assert_eq!(world.at_most_once("k").run(runs.work()).await.unwrap(), Some(()), "{fault:?}");
-        tokio::time::sleep(seconds(10)).await;
+        tokio::time::sleep(secs(10)).await;
         assert_eq!(world.at_most_once("k").run(runs.work()).await.unwrap(), None, "{fault:?}");
         assert_eq!((runs.count(), world.receipt("k").await.progress), (1, Progress::Finished), "{fault:?}");
     }
@@ -124,8 +120,7 @@ async fn an_unconfirmed_at_most_once_claim_is_undone() {
     world.chaos.heal();
     world.chaos.always(On::Release, Fault::Fail);
     // Before the undo, a redelivery sees a running holder.
-    let early = world.at_most_once("k").run(runs.work()).await;
-    assert!(matches!(early, Err(RunError::Skipped(Skip::InProgress { .. }))), "{early:?}");
+    assert_in_progress(world.at_most_once("k").run(runs.work()).await);
     world.chaos.heal();
     world.until("k", State::Released).await;
     let record = world.record("k").await.unwrap();
@@ -143,6 +138,6 @@ async fn at_most_once_is_never_uncertain() {
     assert_eq!(guarded.run(async { Ok("mailed") }).await.unwrap(), Some("mailed"));
     assert_eq!(calls.count(), 0);
     world.chaos.heal();
-    tokio::time::sleep(seconds(60)).await;
+    tokio::time::sleep(secs(60)).await;
     assert_eq!(world.receipt("k").await.progress, Progress::Finished);
 }

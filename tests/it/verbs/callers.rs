@@ -3,10 +3,11 @@
 use pushonce::RunError;
 use pushonce::store::record::State;
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::log::Log;
 use tracing::Instrument as _;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{Log, begin, hang_up, is_unavailable, seconds};
+use crate::fixture::{Runs, World, events, secs};
+use crate::verbs::fixture::{begin, hang_up, is_unavailable, slow_failure};
 
 #[tokio::test(start_paused = true)]
 async fn a_hang_up_does_not_stop_the_work() {
@@ -15,7 +16,7 @@ async fn a_hang_up_does_not_stop_the_work() {
         let (started, ended) = (started.clone(), ended.clone());
         async move {
             started.add();
-            tokio::time::sleep(seconds(10)).await;
+            tokio::time::sleep(secs(10)).await;
             ended.add();
             Ok(())
         }
@@ -30,17 +31,13 @@ async fn a_hang_up_does_not_stop_the_work() {
 #[tokio::test(start_paused = true)]
 async fn a_failure_after_a_hang_up_is_released() {
     let world = World::paused();
-    let work = async {
-        tokio::time::sleep(seconds(10)).await;
-        Err::<(), _>("no".into())
-    };
-    hang_up(begin(world.lock("k").run(work)).await).await;
+    hang_up(begin(world.lock("k").run(slow_failure(secs(10)))).await).await;
     world.until("k", State::Released).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hang_up_during_the_claim_still_runs_the_work() {
-    for fault in [Fault::Stall(seconds(2)), Fault::LoseAnswer, Fault::LoseBefore, Fault::Late(seconds(2))] {
+    for fault in [Fault::Stall(secs(2)), Fault::LoseAnswer, Fault::LoseBefore, Fault::Late(secs(2))] {
         let world = World::paused();
         world.chaos.next(On::Claim, fault);
         hang_up(begin(world.lock("k").run(async { Ok(()) })).await).await;
@@ -54,8 +51,8 @@ async fn an_unanswered_claim_is_undone_after_a_hang_up() {
     world.chaos.always(On::Claim, Fault::LoseAnswer);
     world.chaos.always(On::Read, Fault::Fail);
     world.chaos.always(On::Release, Fault::LoseBefore);
-    hang_up(begin(world.lock("k").lease(seconds(90)).run(runs.work())).await).await;
-    tokio::time::sleep(seconds(40)).await;
+    hang_up(begin(world.lock("k").lease(secs(90)).run(runs.work())).await).await;
+    tokio::time::sleep(secs(40)).await;
     assert_eq!(world.key_state("k").await, Some(State::Claimed));
     world.chaos.heal();
     world.until("k", State::Released).await;
@@ -73,8 +70,8 @@ async fn an_uncertain_outcome_is_reported_after_a_hang_up() {
         hook.add();
     });
     hang_up(begin(guarded.run(async { Ok(()) })).await).await;
-    tokio::time::sleep(seconds(20)).await;
-    assert_eq!((calls.count(), log.event("uncertain").len()), (1, 1));
+    tokio::time::sleep(secs(20)).await;
+    assert_eq!((calls.count(), events(&log, "uncertain").len()), (1, 1));
     world.chaos.heal();
     world.until("k", State::Done).await;
 }
@@ -82,6 +79,8 @@ async fn an_uncertain_outcome_is_reported_after_a_hang_up() {
 #[tokio::test(start_paused = true)]
 async fn the_work_runs_in_the_span_of_its_caller() {
     let (_log, _guard) = Log::capture();
+    // `Log` ignores spans.
+    let _spans = tracing::subscriber::set_default(tracing_subscriber::registry());
     let world = World::paused();
     let span = tracing::info_span!("request");
     let inside =
@@ -94,12 +93,12 @@ async fn the_work_runs_in_the_span_of_its_caller() {
 async fn the_undo_of_a_claim_ends_with_its_lease() {
     let world = World::paused();
     world.chaos.always(On::Swap, Fault::LoseBefore);
-    assert!(is_unavailable(&world.lock("k").lease(seconds(60)).run(async { Ok(()) }).await));
+    assert!(is_unavailable(&world.lock("k").lease(secs(60)).run(async { Ok(()) }).await));
     world.chaos.take();
-    tokio::time::sleep(seconds(20)).await;
+    tokio::time::sleep(secs(20)).await;
     assert!(world.chaos.take().swaps > 0);
-    tokio::time::sleep(seconds(100)).await;
+    tokio::time::sleep(secs(100)).await;
     world.chaos.take();
-    tokio::time::sleep(seconds(600)).await;
+    tokio::time::sleep(secs(600)).await;
     assert_eq!(world.chaos.take().swaps, 0);
 }

@@ -1,10 +1,10 @@
 //! A timeout cancels the work but keeps the claim, because something that the work started may go on.
 
 use pushonce::store::record::State;
-use pushonce::{History, RunError, Skip, TimedOut};
+use pushonce::{History, RunError, TimedOut};
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{find, seconds, slow};
+use crate::fixture::{Runs, World, secs};
+use crate::verbs::fixture::{assert_in_progress, find, slow};
 
 /// Counts when it is dropped.
 struct Dropped(Runs);
@@ -23,14 +23,13 @@ async fn a_timeout_stops_the_work_and_keeps_the_claim() {
         let _held = held;
         std::future::pending::<Result<(), _>>().await
     };
-    let late = world.lock("k").lease(seconds(60)).time_limit(seconds(10)).run(work).await.unwrap_err();
+    let late = world.lock("k").lease(secs(60)).time_limit(secs(10)).run(work).await.unwrap_err();
     assert!(matches!(late, RunError::Work(_)), "{late:?}");
-    assert_eq!(find::<TimedOut>(&late).unwrap().limit, seconds(10));
+    assert_eq!(find::<TimedOut>(&late).unwrap().limit, secs(10));
     assert_eq!((began.elapsed().as_secs(), dropped.count()), (10, 1));
-    let early = world.lock("k").run(async { Ok(()) }).await;
-    assert!(matches!(early, Err(RunError::Skipped(Skip::InProgress { .. }))), "{early:?}");
+    assert_in_progress(world.lock("k").run(async { Ok(()) }).await);
     // The lease was not renewed in these 10 s, so it ends a minute after the claim.
-    tokio::time::sleep(seconds(50)).await;
+    tokio::time::sleep(secs(50)).await;
     let history = world.lock("k").run_with(|lease| async move { Ok(lease.history()) }).await.unwrap();
     assert_eq!(history, History::Unknown { runs: 1 });
 }
@@ -38,7 +37,6 @@ async fn a_timeout_stops_the_work_and_keeps_the_claim() {
 #[tokio::test(start_paused = true)]
 async fn work_that_succeeds_at_the_limit_is_recorded() {
     let world = World::paused();
-    let work = slow(seconds(10));
-    world.lock("k").time_limit(seconds(10)).run(work).await.unwrap();
+    world.lock("k").time_limit(secs(10)).run(slow(secs(10))).await.unwrap();
     assert_eq!(world.key_state("k").await, Some(State::Done));
 }

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use pushonce::store::record::{Ended, State};
-use pushonce::{Guarded, Lock, RunError, Skip};
+use pushonce::{Guarded, Lock, RunError};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::log::Log;
 use tokio::time::Instant;
+use tracing::Level;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{Log, begin, is_unavailable, seconds, slow};
+use crate::fixture::{Runs, World, events, lines_with, secs};
+use crate::verbs::fixture::{assert_duplicate, begin, is_unavailable, slow, slow_failure};
 
 /// A lock, and the number of its calls of `on_uncertain`.
 fn watched(world: &World) -> (Guarded<Lock>, Runs) {
@@ -20,14 +22,14 @@ fn watched(world: &World) -> (Guarded<Lock>, Runs) {
 #[tokio::test(start_paused = true)]
 async fn a_completion_is_retried_before_the_answer() {
     for fault in
-        [Fault::LoseBefore, Fault::LoseAnswer, Fault::Late(seconds(1)), Fault::Fail, Fault::Stall(seconds(2))]
+        [Fault::LoseBefore, Fault::LoseAnswer, Fault::Late(secs(1)), Fault::Fail, Fault::Stall(secs(2))]
     {
         let world = World::paused();
         world.chaos.next(On::Complete, fault);
         let (guarded, calls) = watched(&world);
         guarded.run(async { Ok(()) }).await.unwrap();
         assert_eq!((world.key_state("k").await, calls.count()), (Some(State::Done), 0), "{fault:?}");
-        tokio::time::sleep(seconds(10)).await;
+        tokio::time::sleep(secs(10)).await;
         assert_eq!(world.key_state("k").await, Some(State::Done), "{fault:?}");
     }
 }
@@ -39,14 +41,14 @@ async fn a_success_during_an_outage_is_recorded_later() {
     world.chaos.always(On::Complete, Fault::LoseBefore);
     let (guarded, calls) = watched(&world);
     assert_eq!(guarded.run(async { Ok("charged") }).await.unwrap(), "charged");
-    assert!(began.elapsed() >= seconds(5) && began.elapsed() < seconds(6), "{:?}", began.elapsed());
+    assert!(began.elapsed() >= secs(5) && began.elapsed() < secs(6), "{:?}", began.elapsed());
     assert_eq!(calls.count(), 1);
-    let events = log.event("uncertain");
-    assert!(events.len() == 1 && events[0].contains("ERROR") && events[0].contains(":k"), "{events:?}");
-    tokio::time::sleep(seconds(300)).await;
+    let [line] = events(&log, "uncertain").try_into().unwrap();
+    assert!(line.level == Level::ERROR && line.field("key").contains(":k"), "{line:?}");
+    tokio::time::sleep(secs(300)).await;
     assert_eq!(world.key_state("k").await, Some(State::Claimed));
     world.chaos.heal();
-    tokio::time::sleep(seconds(31)).await;
+    tokio::time::sleep(secs(31)).await;
     assert_eq!((world.key_state("k").await, calls.count()), (Some(State::Done), 1));
 }
 
@@ -54,8 +56,8 @@ async fn a_success_during_an_outage_is_recorded_later() {
 async fn a_pending_completion_blocks_a_rerun_in_its_process() {
     let (world, again) = (World::paused(), Runs::default());
     world.chaos.always(On::Complete, Fault::LoseBefore);
-    world.lock("k").lease(seconds(10)).run(async { Ok(()) }).await.unwrap();
-    tokio::time::sleep(seconds(60)).await;
+    world.lock("k").lease(secs(10)).run(async { Ok(()) }).await.unwrap();
+    tokio::time::sleep(secs(60)).await;
     let refused = world.lock("k").run(again.work()).await;
     assert!(is_unavailable(&refused), "{refused:?}");
     world.lock("other").run(async { Ok(()) }).await.unwrap();
@@ -68,12 +70,11 @@ async fn a_pending_completion_blocks_a_rerun_in_its_process() {
 #[tokio::test(start_paused = true)]
 async fn a_stored_completion_counts_before_its_holder_knows() {
     let world = World::paused();
-    world.chaos.next(On::Complete, Fault::Stall(seconds(2)));
+    world.chaos.next(On::Complete, Fault::Stall(secs(2)));
     let holder = begin(world.lock("k").run(async { Ok(()) })).await;
     // The completion is stored, but the holder has no answer yet.
     world.until("k", State::Done).await;
-    let second = world.lock("k").run(async { Ok(()) }).await;
-    assert!(matches!(second, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{second:?}");
+    assert_duplicate(&world.lock("k").run(async { Ok(()) }).await);
     holder.await.unwrap().unwrap();
 }
 
@@ -82,9 +83,9 @@ async fn retries_slow_down_during_an_outage() {
     let world = World::paused();
     world.chaos.always(On::Complete, Fault::Fail);
     world.lock("k").run(async { Ok(()) }).await.unwrap();
-    tokio::time::sleep(seconds(700)).await;
+    tokio::time::sleep(secs(700)).await;
     world.chaos.take();
-    tokio::time::sleep(seconds(600)).await;
+    tokio::time::sleep(secs(600)).await;
     // Each round has two tries. The pause between rounds is 15 to 30 s.
     let swaps = world.chaos.take().swaps;
     assert!((2 * 18..=2 * 41).contains(&swaps), "{swaps}");
@@ -96,9 +97,9 @@ async fn a_hanging_completion_blocks_a_rerun() {
     for (lease, lapsed) in [(3, 4), (15, 17)] {
         let (world, again) = (World::paused(), Runs::default());
         world.chaos.always(On::Complete, Fault::LoseBefore);
-        world.chaos.always(On::Read, Fault::Stall(seconds(60)));
-        let holder = begin(world.lock("k").lease(seconds(lease)).run(async { Ok(()) })).await;
-        tokio::time::sleep(seconds(lapsed)).await;
+        world.chaos.always(On::Read, Fault::Stall(secs(60)));
+        let holder = begin(world.lock("k").lease(secs(lease)).run(async { Ok(()) })).await;
+        tokio::time::sleep(secs(lapsed)).await;
         let refused = world.lock("k").run(again.work()).await;
         assert!(is_unavailable(&refused), "{refused:?}");
         holder.await.unwrap().unwrap();
@@ -114,8 +115,7 @@ async fn a_run_can_wait_for_a_pending_completion() {
     world.chaos.always(On::Complete, Fault::LoseBefore);
     world.lock("k").run(async { Ok(()) }).await.unwrap();
     world.chaos.heal();
-    let waited = world.lock("k").wait(seconds(60)).run(async { Ok(()) }).await;
-    assert!(matches!(waited, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{waited:?}");
+    assert_duplicate(&world.lock("k").wait(secs(60)).run(async { Ok(()) }).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,21 +123,18 @@ async fn a_replaced_holder_cannot_complete_and_is_uncertain() {
     let (log, _guard) = Log::capture();
     let world = World::paused();
     let (guarded, calls) = watched(&world);
-    let work = slow(seconds(30));
+    let work = slow(secs(30));
     world.chaos.always(On::Renew, Fault::Fail);
-    let zombie = begin(guarded.lease(seconds(10)).run(work)).await;
-    tokio::time::sleep(seconds(10)).await;
+    let zombie = begin(guarded.lease(secs(10)).run(work)).await;
+    tokio::time::sleep(secs(10)).await;
     world.other_instance().lock("k").run(async { Ok(()) }).await.unwrap();
     let record = world.record("k").await.unwrap();
     zombie.await.unwrap().unwrap();
     assert_eq!(world.record("k").await.unwrap(), record);
-    let events = log.event("uncertain");
-    assert!(
-        calls.count() == 1 && events.len() == 1 && events[0].contains("another run took the key"),
-        "{events:?}"
-    );
+    let [line] = events(&log, "uncertain").try_into().unwrap();
+    assert!(calls.count() == 1 && line.field("error").contains("another run took the key"), "{line:?}");
     // Only a release that comes too late says this, because it loses nothing.
-    assert!(log.lines("no longer belonged to this run").is_empty());
+    assert!(lines_with(&log, "no longer belonged to this run").is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,24 +142,20 @@ async fn a_release_that_comes_too_late_is_noted() {
     let (log, _guard) = Log::capture();
     let world = World::paused();
     world.chaos.always(On::Renew, Fault::Fail);
-    let work = async {
-        tokio::time::sleep(seconds(30)).await;
-        Err::<(), _>("no".into())
-    };
-    let zombie = begin(world.lock("k").lease(seconds(10)).run(work)).await;
-    tokio::time::sleep(seconds(10)).await;
+    let zombie = begin(world.lock("k").lease(secs(10)).run(slow_failure(secs(30)))).await;
+    tokio::time::sleep(secs(10)).await;
     world.other_instance().lock("k").run(async { Ok(()) }).await.unwrap();
     assert!(zombie.await.unwrap().is_err());
-    assert_eq!(log.lines("no longer belonged to this run").len(), 1);
+    assert_eq!(lines_with(&log, "no longer belonged to this run").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_release_blocks_only_until_the_lease_lapses() {
     let (world, again) = (World::paused(), Runs::default());
     world.chaos.always(On::Release, Fault::Fail);
-    let failed = world.lock("k").lease(seconds(10)).run(async { Err::<(), _>("no".into()) }).await;
+    let failed = world.lock("k").lease(secs(10)).run(async { Err::<(), _>("no".into()) }).await;
     assert!(matches!(failed, Err(RunError::Work(_))), "{failed:?}");
-    tokio::time::sleep(seconds(10)).await;
+    tokio::time::sleep(secs(10)).await;
     world.lock("k").run(again.work()).await.unwrap();
     assert_eq!(again.count(), 1);
 }
@@ -170,14 +163,11 @@ async fn a_failed_release_blocks_only_until_the_lease_lapses() {
 #[tokio::test(start_paused = true)]
 async fn a_replaced_holder_cannot_release() {
     let world = World::paused();
-    let zombie = async {
-        tokio::time::sleep(seconds(30)).await;
-        Err::<(), _>("no".into())
-    };
+    let zombie = slow_failure(secs(30));
     world.chaos.always(On::Renew, Fault::Fail);
-    let zombie = begin(world.lock("k").lease(seconds(10)).run(zombie)).await;
-    tokio::time::sleep(seconds(10)).await;
-    let heir = slow(seconds(60));
+    let zombie = begin(world.lock("k").lease(secs(10)).run(zombie)).await;
+    tokio::time::sleep(secs(10)).await;
+    let heir = slow(secs(60));
     let other = world.other_instance();
     other.chaos.always(On::Renew, Fault::Fail);
     let heir = begin(other.lock("k").run(heir)).await;
@@ -194,7 +184,7 @@ async fn a_release_is_retried_after_an_outage() {
     world.chaos.always(On::Release, Fault::Fail);
     let failed = world.lock("k").run(async { Err::<(), _>("no".into()) }).await;
     assert!(matches!(failed, Err(RunError::Work(_))), "{failed:?}");
-    assert!(began.elapsed() < seconds(6));
+    assert!(began.elapsed() < secs(6));
     world.chaos.heal();
     world.until("k", State::Released).await;
     let record = world.record("k").await.unwrap();

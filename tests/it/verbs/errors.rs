@@ -6,8 +6,8 @@ use pushonce::store::{BoxError, StoreError};
 use pushonce::{InvalidKey, Misuse, Panicked, RunError, Shutdown, Skip, lock};
 use pushonce_testing::chaos::{Fault, On};
 
-use crate::fixture::World;
-use crate::verbs::fixture::{SECOND, begin, find};
+use crate::fixture::{SECOND, World};
+use crate::verbs::fixture::{begin, find};
 
 /// Wraps an error, as `anyhow` does with a context.
 #[derive(Debug, thiserror::Error)]

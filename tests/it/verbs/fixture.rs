@@ -1,22 +1,12 @@
 //! What the tests of the verbs add to the fixture.
 
 use std::future::Future;
-use std::io::Write;
-use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use pushonce::store::record::{Receipt, State};
-use pushonce::{AtMostOnce, Guarded, IntoKey, Lock, RunError, at_most_once, lock, mutex};
-use tracing::Dispatch;
-use tracing_subscriber::fmt::MakeWriter;
+use pushonce::{AtMostOnce, Guarded, IntoKey, Lock, RunError, Skip, at_most_once, lock, mutex};
 
-use crate::fixture::{Runs, World};
-
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
-
-pub(crate) const fn seconds(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
-}
+use crate::fixture::{Runs, World, eventually};
 
 impl World {
     /// A `lock` that does not wait for a holder.
@@ -42,12 +32,7 @@ impl World {
 
     /// Waits until the key has this state, for ten minutes at most.
     pub(crate) async fn until(&self, key: &str, state: State) {
-        let there = async {
-            while self.key_state(key).await != Some(state) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        if tokio::time::timeout(seconds(600), there).await.is_err() {
+        if !eventually(async || self.key_state(key).await == Some(state)).await {
             panic!("{key} never became {state:?}: {:?}", self.record(key).await);
         }
     }
@@ -70,6 +55,12 @@ impl Runs {
 pub(crate) async fn slow(length: Duration) -> Result<(), pushonce::store::BoxError> {
     tokio::time::sleep(length).await;
     Ok(())
+}
+
+/// Work that takes this long and fails.
+pub(crate) async fn slow_failure(length: Duration) -> Result<(), pushonce::store::BoxError> {
+    tokio::time::sleep(length).await;
+    Err("no".into())
 }
 
 /// Spawns a future, and lets it run until it waits.
@@ -110,47 +101,16 @@ pub(crate) fn is_unavailable<T>(result: &Result<T, RunError>) -> bool {
     matches!(result, Err(RunError::Store(error)) if error.is_transient())
 }
 
-/// Captures the log of this thread.
-#[derive(Clone, Default)]
-pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Log {
-    pub(crate) fn capture() -> (Self, tracing::subscriber::DefaultGuard) {
-        // If the process has only one subscriber, `tracing` may switch an event off for all threads when a thread
-        // without a subscriber meets it first. So there is always a second one.
-        static SECOND: OnceLock<Dispatch> = OnceLock::new();
-        SECOND.get_or_init(|| Dispatch::new(tracing_subscriber::fmt().with_writer(std::io::sink).finish()));
-        let log = Self::default();
-        let subscriber = tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).finish();
-        (log, tracing::subscriber::set_default(subscriber))
-    }
-
-    /// The lines of one event.
-    pub(crate) fn event(&self, name: &str) -> Vec<String> {
-        self.lines(&format!("event=\"{name}\""))
-    }
-
-    /// The lines that contain a text.
-    pub(crate) fn lines(&self, that: &str) -> Vec<String> {
-        let text = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
-        text.lines().filter(|line| line.contains(that)).map(str::to_owned).collect()
+/// Checks that the key has a holder, and returns the rest of its lease.
+#[track_caller]
+pub(crate) fn assert_in_progress<T: std::fmt::Debug>(result: Result<T, RunError>) -> Duration {
+    match result {
+        Err(RunError::Skipped(Skip::InProgress { left })) => left,
+        other => panic!("expected in progress: {other:?}"),
     }
 }
 
-impl Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for Log {
-    type Writer = Self;
-
-    fn make_writer(&'a self) -> Self {
-        self.clone()
-    }
+#[track_caller]
+pub(crate) fn assert_duplicate<T: std::fmt::Debug>(result: &Result<T, RunError>) {
+    assert!(matches!(result, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{result:?}");
 }

@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{SECOND, find, seconds};
+use crate::fixture::{Runs, SECOND, World, secs};
+use crate::verbs::fixture::find;
 
 const MIB: usize = 1024 * 1024;
 
@@ -105,7 +105,7 @@ async fn chunks_outlive_a_key_that_keeps_failing_and_are_blanked_by_its_success(
     let (world, runs) = (World::paused(), Runs::default());
     fail_after(&world, &runs, 1, "x".repeat(100_000)).await;
     for _ in 0..5 {
-        sleep(seconds(6 * 86_400)).await;
+        sleep(secs(6 * 86_400)).await;
         assert_eq!(world.memory.purge_expired(10).await.unwrap(), 0);
         fail_after(&world, &runs, 0, ()).await;
     }
@@ -124,7 +124,7 @@ async fn a_large_value_is_stored_with_the_release_after_an_outage() {
     let error = fail_after(&world, &runs, 1, "x".repeat(100_000)).await;
     assert!(matches!(find(&error), Some(StepError::Store { .. })), "{error:?}");
     world.chaos.heal();
-    sleep(seconds(3)).await;
+    sleep(secs(3)).await;
     let error = fail_after(&world, &runs, 1, "x".repeat(100_000)).await;
     assert!(matches!(&error, RunError::Work(error) if error.to_string() == "later") && runs.count() == 1);
 }

@@ -1,13 +1,14 @@
 //! Misuse of a key is refused with a remedy.
 
 use pushonce::Store;
+use pushonce_testing::own::log::Log;
 
 use pushonce::store::record::State;
 use pushonce::store::record::Verb;
 use pushonce::{InvalidKey, Misuse, RunError, lock, mutex};
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{begin, find, seconds};
+use crate::fixture::{Runs, World, lines_with, secs};
+use crate::verbs::fixture::{begin, find};
 
 fn wrong_verb<T: std::fmt::Debug>(result: Result<T, RunError>) -> (Verb, Verb) {
     match result {
@@ -20,7 +21,7 @@ fn wrong_verb<T: std::fmt::Debug>(result: Result<T, RunError>) -> (Verb, Verb) {
 async fn a_mutex_on_a_live_lock_is_misuse() {
     let (world, runs) = (World::paused(), Runs::default());
     let (release, released) = tokio::sync::oneshot::channel::<()>();
-    let holder = begin(world.lock("k").ttl(seconds(60)).run(async move { Ok(released.await?) })).await;
+    let holder = begin(world.lock("k").ttl(secs(60)).run(async move { Ok(released.await?) })).await;
     assert_eq!(wrong_verb(world.mutex("k").run(runs.work()).await), (Verb::Lock, Verb::Mutex));
     release.send(()).unwrap();
     holder.await.unwrap().unwrap();
@@ -31,7 +32,7 @@ async fn a_mutex_on_a_live_lock_is_misuse() {
     }
     assert_eq!(runs.count(), 0);
     // After the ttl, any verb may take the key.
-    tokio::time::sleep(seconds(60)).await;
+    tokio::time::sleep(secs(60)).await;
     world.mutex("k").run(runs.work()).await.unwrap();
     assert_eq!(world.record("k").await.unwrap().verb, Verb::Mutex);
 }
@@ -52,10 +53,10 @@ async fn other_verbs_on_a_held_mutex_are_misuse() {
 #[tokio::test(start_paused = true)]
 async fn a_mutex_on_a_lapsed_lock_runs() {
     let (world, runs) = (World::paused(), Runs::default());
-    let holder = world.lock("k").lease(seconds(10)).time_limit(seconds(1));
+    let holder = world.lock("k").lease(secs(10)).time_limit(secs(1));
     holder.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
     wrong_verb(world.mutex("k").run(runs.work()).await);
-    tokio::time::sleep(seconds(10)).await;
+    tokio::time::sleep(secs(10)).await;
     world.mutex("k").run(runs.work()).await.unwrap();
     assert_eq!(runs.count(), 1);
 }
@@ -68,7 +69,7 @@ async fn taking_a_key_inside_its_own_work_is_misuse() {
     let outer = world.mutex("k").run(inner).await.unwrap_err();
     assert!(matches!(outer, RunError::Work(_)), "{outer:?}");
     assert!(matches!(find::<Misuse>(&outer), Some(Misuse::Reentrant { .. })), "{outer:?}");
-    assert_eq!(began.elapsed(), seconds(0));
+    assert_eq!(began.elapsed(), secs(0));
     assert_eq!(world.key_state("k").await, Some(State::Released));
 }
 
@@ -130,7 +131,7 @@ async fn a_blank_key_is_refused_before_the_claim() {
 async fn settings_range_from_a_millisecond_to_a_century() {
     use std::time::Duration;
     let (world, work) = (World::paused(), || async { Ok(()) });
-    let (shortest, longest) = (Duration::from_millis(1), seconds(100 * 366 * 24 * 60 * 60));
+    let (shortest, longest) = (Duration::from_millis(1), secs(100 * 366 * 24 * 60 * 60));
     let least = Duration::from_nanos(1);
     for (at, (limit, beyond)) in
         [(shortest, shortest - least), (longest, longest + least)].into_iter().enumerate()
@@ -157,7 +158,7 @@ async fn settings_range_from_a_millisecond_to_a_century() {
 
 #[tokio::test(start_paused = true)]
 async fn one_step_name_in_a_loop_is_logged_once() {
-    let (world, (log, _guard)) = (World::paused(), super::fixture::Log::capture());
+    let (world, (log, _guard)) = (World::paused(), Log::capture());
     // A replay in a later run is no reuse.
     for (rounds, warnings) in [(1, 0), (1, 0), (3, 1)] {
         let ran = world.lock("k").run_with(move |lease| async move {
@@ -167,13 +168,13 @@ async fn one_step_name_in_a_loop_is_logged_once() {
             Err::<(), _>("later".into())
         });
         ran.await.unwrap_err();
-        assert_eq!(log.lines("already used its name").len(), warnings);
+        assert_eq!(lines_with(&log, "already used its name").len(), warnings);
     }
 }
 
 #[test]
 fn work_that_is_dropped_with_its_runtime_is_logged() {
-    let (log, _guard) = super::fixture::Log::capture();
+    let (log, _guard) = Log::capture();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
@@ -182,5 +183,5 @@ fn work_that_is_dropped_with_its_runtime_is_logged() {
         super::fixture::begin(world.lock("runs").run(std::future::pending::<Result<(), _>>())).await;
     });
     drop(runtime);
-    assert_eq!(log.lines("pushonce::drain").len(), 1);
+    assert_eq!(lines_with(&log, "pushonce::drain").len(), 1);
 }

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use pushonce::History;
 use pushonce::store::record::{Ended, State};
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{SECOND, begin, seconds};
+use crate::fixture::{Runs, SECOND, World, secs};
+use crate::verbs::fixture::begin;
 
 #[tokio::test(start_paused = true)]
 async fn a_mutex_runs_one_at_a_time_and_drops_none() {
@@ -22,7 +22,7 @@ async fn a_mutex_runs_one_at_a_time_and_drops_none() {
             runs.add();
             Ok(())
         };
-        callers.push(begin(world.mutex("k").wait(seconds(60)).run(work)).await);
+        callers.push(begin(world.mutex("k").wait(secs(60)).run(work)).await);
     }
     for caller in callers {
         caller.await.unwrap().unwrap();

@@ -1,28 +1,26 @@
 //! `lock` skips a completed key until its ttl is over, and runs failed work again.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use pushonce::store::record::{Progress, State};
 use pushonce::{History, RunError, Skip};
-use pushonce_testing::ManualClock;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{begin, crash, seconds, slow};
+use crate::fixture::{Runs, World, secs};
+use crate::verbs::fixture::{assert_in_progress, begin, crash, slow};
 
 #[tokio::test(start_paused = true)]
 async fn a_recorded_key_is_skipped_until_its_ttl_has_passed() {
     // After the ttl a late redelivery runs again, so the default ttl is Pub/Sub's retention.
     let (world, runs) = (World::paused(), Runs::default());
-    world.lock("k").ttl(seconds(60)).run(runs.work()).await.unwrap();
-    tokio::time::sleep(seconds(59)).await;
+    world.lock("k").ttl(secs(60)).run(runs.work()).await.unwrap();
+    tokio::time::sleep(secs(59)).await;
     // The ttl in the record counts, not the one of the second run.
-    let again = world.lock("k").ttl(seconds(1)).run(runs.work()).await;
+    let again = world.lock("k").ttl(secs(1)).run(runs.work()).await;
     let Err(RunError::Skipped(Skip::Duplicate { receipt: Some(receipt), conflict: false })) = again else {
         panic!("{again:?}");
     };
     assert_eq!(receipt.progress, Progress::Finished);
-    tokio::time::sleep(seconds(1)).await;
+    tokio::time::sleep(secs(1)).await;
     let history = world.lock("k").run_with(|lease| async move { Ok(lease.history()) }).await.unwrap();
     assert_eq!((runs.count(), history), (1, History::Fresh));
 }
@@ -54,26 +52,23 @@ async fn failed_work_runs_again_with_its_history() {
 async fn a_concurrent_duplicate_is_in_progress() {
     let world = World::paused();
     let (release, released) = tokio::sync::oneshot::channel::<()>();
-    let first = begin(world.lock("k").lease(seconds(60)).run(async move { Ok(released.await?) })).await;
+    let first = begin(world.lock("k").lease(secs(60)).run(async move { Ok(released.await?) })).await;
     // After a third of the lease it was just renewed.
-    tokio::time::sleep(seconds(20)).await;
+    tokio::time::sleep(secs(20)).await;
     let second = world.lock("k").run(async { Ok(()) }).await;
     let Err(RunError::Skipped(Skip::InProgress { left })) = second else { panic!("{second:?}") };
-    assert!(left > seconds(59) && left < seconds(60), "{left:?}");
+    assert!(left > secs(59) && left < secs(60), "{left:?}");
     release.send(()).unwrap();
     first.await.unwrap().unwrap();
 }
 
 #[test]
 fn a_crashed_holder_is_replaced_when_its_lease_lapses() {
-    let clock = ManualClock::new();
-    let world = Arc::new(World::on(Arc::new(clock.clone())));
+    let (world, clock) = World::manual();
     crash({
         let world = world.clone();
         async move {
-            drop(
-                begin(world.lock("k").lease(seconds(60)).run(std::future::pending::<Result<(), _>>())).await,
-            );
+            drop(begin(world.lock("k").lease(secs(60)).run(std::future::pending::<Result<(), _>>())).await);
         }
     });
     let fence =
@@ -82,9 +77,8 @@ fn a_crashed_holder_is_replaced_when_its_lease_lapses() {
     crash({
         let world = world.clone();
         async move {
-            let early = world.lock("k").run(async { Ok(()) }).await;
-            assert!(matches!(early, Err(RunError::Skipped(Skip::InProgress { .. }))), "{early:?}");
-            clock.advance(seconds(60));
+            assert_in_progress(world.lock("k").run(async { Ok(()) }).await);
+            clock.advance(secs(60));
             let work = |lease: pushonce::Lease| async move { Ok((lease.history(), lease.fence())) };
             let (history, second) = world.lock("k").run_with(work).await.unwrap();
             assert_eq!(history, History::Unknown { runs: 1 });
@@ -96,8 +90,7 @@ fn a_crashed_holder_is_replaced_when_its_lease_lapses() {
 #[tokio::test(start_paused = true)]
 async fn work_is_recorded_after_its_lease_if_not_replaced() {
     let world = World::paused();
-    let work = slow(seconds(30));
-    world.lock("k").lease(seconds(10)).run(work).await.unwrap();
+    world.lock("k").lease(secs(10)).run(slow(secs(30))).await.unwrap();
     assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 

@@ -3,13 +3,13 @@
 use futures_util::future::join_all;
 use pushonce::store::record::State;
 use pushonce::store::{Cached, StoreError};
-use pushonce::{RunError, Skip, Store, lock, mutex};
+use pushonce::{RunError, Store, lock, mutex};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::faulty_store::FaultyStore;
 use tokio::time::sleep;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{SECOND, begin, is_unavailable, seconds, slow};
+use crate::fixture::{Runs, SECOND, World, secs};
+use crate::verbs::fixture::{assert_in_progress, begin, is_unavailable, slow};
 
 #[tokio::test(start_paused = true)]
 async fn pending_completions_are_flushed_when_the_store_is_back() {
@@ -18,10 +18,10 @@ async fn pending_completions_are_flushed_when_the_store_is_back() {
     let keys: Vec<_> = (0..20).map(|n| n.to_string()).collect();
     let ran = join_all(keys.iter().map(|key| world.lock(key.as_str()).run(slow(SECOND)))).await;
     assert!(ran.iter().all(Result::is_ok));
-    sleep(seconds(60)).await;
+    sleep(secs(60)).await;
     assert_eq!(world.chaos.trips().reads, 0, "an error that wrote nothing needs no read");
     world.chaos.heal();
-    sleep(seconds(2)).await;
+    sleep(secs(2)).await;
     for key in keys {
         assert_eq!(world.key_state(key).await, Some(State::Done));
     }
@@ -30,11 +30,10 @@ async fn pending_completions_are_flushed_when_the_store_is_back() {
 #[tokio::test(start_paused = true)]
 async fn an_instance_does_not_take_over_its_own_running_key() {
     let (world, copies) = (World::paused(), Runs::default());
-    let running = begin(world.lock("k").run(slow(seconds(60)))).await;
+    let running = begin(world.lock("k").run(slow(secs(60)))).await;
     world.chaos.always(On::Renew, Fault::Fail);
-    sleep(seconds(35)).await;
-    let copy = world.lock("k").run(copies.work()).await;
-    assert!(matches!(copy, Err(RunError::Skipped(Skip::InProgress { .. }))), "{copy:?}");
+    sleep(secs(35)).await;
+    assert_in_progress(world.lock("k").run(copies.work()).await);
     running.await.unwrap().unwrap();
     assert_eq!((copies.count(), world.key_state("k").await), (0, Some(State::Done)));
 }
@@ -46,12 +45,12 @@ async fn a_busy_instance_does_not_starve_a_waiter_elsewhere() {
         let store = world.store.clone();
         begin(async move {
             for _ in 0..100 {
-                mutex("k", &store).wait(seconds(300)).run(slow(SECOND)).await.unwrap();
+                mutex("k", &store).wait(secs(300)).run(slow(SECOND)).await.unwrap();
             }
         })
         .await;
     }
-    mutex("k", world.other_instance().store).wait(seconds(10)).run(slow(SECOND)).await.unwrap();
+    mutex("k", world.other_instance().store).wait(secs(10)).run(slow(SECOND)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,7 +64,7 @@ async fn a_burst_on_a_distant_store_is_not_rejected() {
 #[tokio::test(start_paused = true)]
 async fn handles_of_one_backend_share_its_limit() {
     let world = World::paused();
-    world.chaos.always(On::Any, Fault::Stall(seconds(60)));
+    world.chaos.always(On::Any, Fault::Stall(secs(60)));
     let runs: Vec<_> =
         (0..500).map(|n| tokio::spawn(lock(n.to_string(), &world.chaos).run(slow(SECOND)))).collect();
     assert!(join_all(runs).await.into_iter().all(|ran| is_unavailable(&ran.unwrap())));

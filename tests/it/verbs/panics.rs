@@ -8,8 +8,8 @@ use pushonce::{History, Panicked, RunError, lock};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::faulty_store::FaultyStore;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{begin, find, hang_up, is_unavailable, seconds};
+use crate::fixture::{Runs, World, secs};
+use crate::verbs::fixture::{begin, find, hang_up, is_unavailable};
 
 /// Panics when it is dropped.
 #[derive(Debug)]
@@ -73,9 +73,9 @@ async fn cancelled_work_may_panic_when_dropped() {
         let _bomb = Bomb;
         std::future::pending::<Result<(), _>>().await
     };
-    let late = world.lock("k").time_limit(seconds(1)).run(work).await.unwrap_err();
+    let late = world.lock("k").time_limit(secs(1)).run(work).await.unwrap_err();
     assert!(find::<pushonce::TimedOut>(&late).is_some(), "{late:?}");
-    tokio::time::sleep(seconds(30)).await;
+    tokio::time::sleep(secs(30)).await;
     world.lock("k").run(async { Ok(()) }).await.unwrap();
 }
 
@@ -84,7 +84,7 @@ async fn an_unused_value_may_panic_when_dropped() {
     let world = World::paused();
     world.chaos.always(On::Complete, Fault::Fail);
     hang_up(begin(world.lock("k").run(async { Ok(Bomb) })).await).await;
-    tokio::time::sleep(seconds(10)).await;
+    tokio::time::sleep(secs(10)).await;
     world.chaos.heal();
     world.until("k", State::Done).await;
 }
@@ -94,7 +94,7 @@ async fn an_unused_error_may_panic_when_dropped() {
     let world = World::paused();
     world.chaos.always(On::Release, Fault::Fail);
     hang_up(begin(world.lock("k").run(async { Err::<(), _>(Bomb.into()) })).await).await;
-    tokio::time::sleep(seconds(10)).await;
+    tokio::time::sleep(secs(10)).await;
     world.chaos.heal();
     world.until("k", State::Released).await;
 }

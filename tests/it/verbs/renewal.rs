@@ -7,29 +7,21 @@ use std::time::Duration;
 use futures_util::future::FutureExt as _;
 use pushonce::store::BoxError;
 use pushonce::store::record::{Progress, State};
-use pushonce::{History, IntoKey, Lease, RunError, Skip};
-use pushonce_testing::ManualClock;
+use pushonce::{History, IntoKey, Lease, RunError};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::own::log::Log;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{SECOND, begin, crash, seconds, slow};
-
-fn in_progress<T: std::fmt::Debug>(result: Result<T, RunError>) -> Duration {
-    match result {
-        Err(RunError::Skipped(Skip::InProgress { left })) => left,
-        other => panic!("expected in progress: {other:?}"),
-    }
-}
+use crate::fixture::{Runs, SECOND, World, lines_with, secs, yield_while};
+use crate::verbs::fixture::{assert_in_progress, begin, crash, slow};
 
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lease_protects_long_work() {
     let (world, runs) = (World::paused(), Runs::default());
-    let work = slow(seconds(60));
-    let holder = begin(world.lock("k").lease(seconds(9)).run(work)).await;
+    let holder = begin(world.lock("k").lease(secs(9)).run(slow(secs(60)))).await;
     let fence = world.record("k").await.unwrap().fence;
     for _ in 0..59 {
         tokio::time::sleep(SECOND).await;
-        in_progress(world.lock("k").run(runs.work()).await);
+        assert_in_progress(world.lock("k").run(runs.work()).await);
     }
     holder.await.unwrap().unwrap();
     assert_eq!(runs.count(), 0);
@@ -38,13 +30,12 @@ async fn a_renewed_lease_protects_long_work() {
 
 #[test]
 fn a_crash_frees_the_key_within_a_lease() {
-    let clock = ManualClock::new();
-    let world = Arc::new(World::on(Arc::new(clock.clone())));
+    let (world, clock) = World::manual();
     crash({
         let (world, clock) = (world.clone(), clock.clone());
         async move {
             let work = std::future::pending::<Result<(), _>>();
-            let holder = begin(world.lock("k").lease(seconds(9)).run(work)).await;
+            let holder = begin(world.lock("k").lease(secs(9)).run(work)).await;
             for _ in 0..100 {
                 tokio::time::sleep(SECOND).await;
                 clock.advance(SECOND);
@@ -53,8 +44,8 @@ fn a_crash_frees_the_key_within_a_lease() {
         }
     });
     crash(async move {
-        assert!(in_progress(world.lock("k").run(async { Ok(()) }).await) <= seconds(9));
-        clock.advance(seconds(9));
+        assert!(assert_in_progress(world.lock("k").run(async { Ok(()) }).await) <= secs(9));
+        clock.advance(secs(9));
         let history = world.lock("k").run_with(|lease| async move { Ok(lease.history()) }).await.unwrap();
         assert_eq!(history, History::Unknown { runs: 1 });
     });
@@ -64,8 +55,7 @@ fn a_crash_frees_the_key_within_a_lease() {
 async fn the_first_renewal_counts_from_sending_the_claim() {
     let world = World::paused();
     world.chaos.next(On::Claim, Fault::Stall(Duration::from_millis(2900)));
-    let work = slow(seconds(20));
-    let holder = begin(world.lock("k").lease(seconds(9)).run(work)).await;
+    let holder = begin(world.lock("k").lease(secs(9)).run(slow(secs(20)))).await;
     tokio::time::sleep(Duration::from_millis(3500)).await;
     assert_eq!(world.chaos.trips().swaps, 2, "the claim and one renewal");
     holder.await.unwrap().unwrap();
@@ -74,7 +64,7 @@ async fn the_first_renewal_counts_from_sending_the_claim() {
 /// Work that ends when its lease is lost. Returns how long that took.
 async fn until_lost(lease: Lease) -> Result<Duration, BoxError> {
     // The limit makes a test fail instead of hang if the lease is never lost.
-    lost_within(seconds(600), lease).await
+    lost_within(secs(600), lease).await
 }
 
 async fn lost_within(limit: Duration, lease: Lease) -> Result<Duration, BoxError> {
@@ -92,28 +82,28 @@ async fn the_default_durations_stay_the_same() {
     assert!(matches!(endless, Err(RunError::Work(_))), "{endless:?}");
     assert_eq!(began.elapsed().as_secs(), 900);
     let record = world.record("k").await.unwrap();
-    assert_eq!((record.lease, record.ttl), (seconds(30), seconds(604_800)));
+    assert_eq!((record.lease, record.ttl), (secs(30), secs(604_800)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn renewals_stop_at_the_time_limit() {
     let world = World::paused();
-    let guarded = world.lock("k").lease(seconds(9)).time_limit(seconds(30));
+    let guarded = world.lock("k").lease(secs(9)).time_limit(secs(30));
     guarded.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
-    assert!(in_progress(world.lock("k").run(async { Ok(()) }).await) <= seconds(9));
-    tokio::time::sleep(seconds(9)).await;
+    assert!(assert_in_progress(world.lock("k").run(async { Ok(()) }).await) <= secs(9));
+    tokio::time::sleep(secs(9)).await;
     world.lock("k").run(async { Ok(()) }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_renewed_after_an_outage() {
     let (world, runs) = (World::paused(), Runs::default());
-    let holder = begin(world.lock("k").lease(seconds(30)).run(slow(seconds(600)))).await;
+    let holder = begin(world.lock("k").lease(secs(30)).run(slow(secs(600)))).await;
     world.chaos.always(On::Any, Fault::LoseBefore);
-    tokio::time::sleep(seconds(300)).await;
+    tokio::time::sleep(secs(300)).await;
     world.chaos.heal();
-    tokio::time::sleep(seconds(10)).await;
-    in_progress(world.lock("k").run(runs.work()).await);
+    tokio::time::sleep(secs(10)).await;
+    assert_in_progress(world.lock("k").run(runs.work()).await);
     holder.await.unwrap().unwrap();
     assert_eq!((runs.count(), world.key_state("k").await), (0, Some(State::Done)));
 }
@@ -163,7 +153,7 @@ fn a_handler_that_blocks_after_a_wait_keeps_its_lease() {
 
 #[tokio::test]
 async fn a_blocked_runtime_is_logged() {
-    let (log, _guard) = crate::verbs::fixture::Log::capture();
+    let (log, _guard) = Log::capture();
     let world = World::on(Arc::new(pushonce::SystemClock));
     let lease = Duration::from_millis(300);
     let blocking = async {
@@ -171,36 +161,33 @@ async fn a_blocked_runtime_is_logged() {
         Ok(())
     };
     world.lock("k").lease(lease).run(blocking).await.unwrap();
-    while log.lines("spawn_blocking").is_empty() {
-        tokio::task::yield_now().await;
-    }
+    yield_while(|| lines_with(&log, "spawn_blocking").is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pause_of_an_idle_instance_is_not_logged() {
-    let (log, _guard) = crate::verbs::fixture::Log::capture();
+    let (log, _guard) = Log::capture();
     let world = World::paused();
     world.lock("k").run(slow(SECOND)).await.unwrap();
-    tokio::time::advance(seconds(600)).await;
+    tokio::time::advance(secs(600)).await;
     world.lock("other").run(slow(SECOND)).await.unwrap();
-    assert!(log.lines("spawn_blocking").is_empty());
+    assert!(lines_with(&log, "spawn_blocking").is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn quick_work_costs_no_renewal() {
     let world = World::paused();
     for _ in 0..3 {
-        world.lock("k").run(slow(seconds(9))).await.ok();
+        world.lock("k").run(slow(secs(9))).await.ok();
     }
     assert_eq!(world.chaos.trips().swaps, 4, "a claim, a completion and two claims that fail");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_lost_during_a_suspension_is_noticed() {
-    let clock = ManualClock::new();
-    let world = World::on(Arc::new(clock.clone()));
+    let (world, clock) = World::manual();
     let work = |lease: Lease| async move {
-        let resumed = async { clock.ahead(seconds(60 * 60)) }; // no timer ran meanwhile
+        let resumed = async { clock.ahead(secs(60 * 60)) }; // no timer ran meanwhile
         let (lost, ()) = tokio::join!(tokio::time::timeout(SECOND, lease.lost()), resumed);
         Ok(lost?)
     };
@@ -211,8 +198,8 @@ async fn a_lease_lost_during_a_suspension_is_noticed() {
 async fn without_renewals_the_lease_is_lost_at_its_end() {
     let world = World::paused();
     world.chaos.always(On::Renew, Fault::Fail);
-    let held = world.lock("k").lease(seconds(9)).run_with(until_lost).await.unwrap();
-    assert!(held >= seconds(9) && held < seconds(10), "{held:?}");
+    let held = world.lock("k").lease(secs(9)).run_with(until_lost).await.unwrap();
+    assert!(held >= secs(9) && held < secs(10), "{held:?}");
     assert_eq!(world.key_state("k").await, Some(State::Done));
 }
 
@@ -221,26 +208,25 @@ async fn a_short_outage_does_not_lose_the_lease() {
     let world = World::paused();
     world.chaos.always(On::Any, Fault::Fail);
     world.chaos.heal();
-    let holder = begin(world.lock("k").lease(seconds(9)).run_with(|lease: Lease| async move {
+    let holder = begin(world.lock("k").lease(secs(9)).run_with(|lease: Lease| async move {
         tokio::select! {
             () = lease.lost() => Err("lost".into()),
-            () = tokio::time::sleep(seconds(30)) => Ok(()),
+            () = tokio::time::sleep(secs(30)) => Ok(()),
         }
     }))
     .await;
     world.chaos.always(On::Any, Fault::LoseBefore);
-    tokio::time::sleep(seconds(8)).await;
+    tokio::time::sleep(secs(8)).await;
     world.chaos.heal();
     holder.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_holder_never_takes_its_key_back() {
-    let clock = ManualClock::new();
-    let world = World::on(Arc::new(clock.clone()));
+    let (world, clock) = World::manual();
     let (noticed, uncertain) = (Runs::default(), Runs::default());
     let hook = uncertain.clone();
-    let guarded = world.lock("k").lease(seconds(9)).on_uncertain(move |_| _ = hook.add());
+    let guarded = world.lock("k").lease(secs(9)).on_uncertain(move |_| _ = hook.add());
     let lost = noticed.clone();
     let frozen = begin(guarded.run_with(|lease: Lease| async move {
         lease.lost().await;
@@ -248,7 +234,7 @@ async fn a_replaced_holder_never_takes_its_key_back() {
         Ok(())
     }))
     .await;
-    clock.advance(seconds(9)); // no timer of the holder runs meanwhile
+    clock.advance(secs(9)); // no timer of the holder runs meanwhile
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     let heir = begin(world.other_instance().lock("k").run(async move { Ok(released.await?) })).await;
     let holder = world.record("k").await.unwrap().holder;
@@ -264,11 +250,11 @@ async fn a_replaced_holder_never_takes_its_key_back() {
 async fn a_deleted_record_ends_the_lease_at_once() {
     let (world, uncertain) = (World::paused(), Runs::default());
     let hook = uncertain.clone();
-    let guarded = world.lock("k").lease(seconds(9)).on_uncertain(move |_| _ = hook.add());
+    let guarded = world.lock("k").lease(secs(9)).on_uncertain(move |_| _ = hook.add());
     let holder = begin(guarded.run_with(until_lost)).await;
     world.memory.forget(&"k".into_key().unwrap());
     let held = holder.await.unwrap().unwrap();
-    assert!(held <= seconds(4), "{held:?}");
+    assert!(held <= secs(4), "{held:?}");
     assert_eq!((world.key_state("k").await, uncertain.count()), (None, 1));
 }
 
@@ -277,9 +263,8 @@ async fn a_pending_renewal_cannot_undo_the_completion() {
     for fault in [Fault::Stall(SECOND), Fault::Late(SECOND), Fault::LoseAnswer, Fault::LoseBefore] {
         let world = World::paused();
         world.chaos.next(On::Renew, fault);
-        let work = slow(Duration::from_millis(3100));
-        world.lock("k").lease(seconds(9)).run(work).await.unwrap();
-        tokio::time::sleep(seconds(20)).await;
+        world.lock("k").lease(secs(9)).run(slow(Duration::from_millis(3100))).await.unwrap();
+        tokio::time::sleep(secs(20)).await;
         assert!(!world.chaos.has_next(), "{fault:?}: no renewal was in flight");
         assert_eq!(world.key_state("k").await, Some(State::Done), "{fault:?}");
     }
@@ -288,10 +273,9 @@ async fn a_pending_renewal_cannot_undo_the_completion() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_renewal_does_not_delay_the_answer() {
     let world = World::paused();
-    world.chaos.next(On::Renew, Fault::Stall(seconds(30)));
+    world.chaos.next(On::Renew, Fault::Stall(secs(30)));
     let began = tokio::time::Instant::now();
-    let work = slow(seconds(11));
-    world.lock("k").lease(seconds(30)).run(work).await.unwrap();
+    world.lock("k").lease(secs(30)).run(slow(secs(11))).await.unwrap();
     assert!(began.elapsed() <= Duration::from_millis(12_500), "{:?}", began.elapsed());
     assert_eq!(world.key_state("k").await, Some(State::Done));
 }
@@ -299,15 +283,15 @@ async fn a_stalled_renewal_does_not_delay_the_answer() {
 #[tokio::test(start_paused = true)]
 async fn at_most_once_renews_its_lease() {
     let (world, runs) = (World::paused(), Runs::default());
-    let first = begin(world.at_most_once("k").lease(seconds(9)).run_with(|lease: Lease| async move {
+    let first = begin(world.at_most_once("k").lease(secs(9)).run_with(|lease: Lease| async move {
         tokio::select! {
             () = lease.lost() => Err("lost".into()),
-            () = tokio::time::sleep(seconds(60)) => Ok(lease.left()),
+            () = tokio::time::sleep(secs(60)) => Ok(lease.left()),
         }
     }))
     .await;
-    tokio::time::sleep(seconds(50)).await;
-    in_progress(world.at_most_once("k").run(runs.work()).await);
-    assert!(first.await.unwrap().unwrap().unwrap() > seconds(60));
+    tokio::time::sleep(secs(50)).await;
+    assert_in_progress(world.at_most_once("k").run(runs.work()).await);
+    assert!(first.await.unwrap().unwrap().unwrap() > secs(60));
     assert_eq!((world.receipt("k").await.progress, runs.count()), (Progress::Finished, 0));
 }

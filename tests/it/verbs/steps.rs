@@ -11,8 +11,8 @@ use pushonce::{IntoKey as _, Lease, Misuse, Outcome, RunError, StepError, outcom
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::log::Log;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{find, seconds};
+use crate::fixture::{Runs, World, events, secs};
+use crate::verbs::fixture::find;
 
 /// Runs a lock whose work gets its lease.
 async fn run<T, W>(world: &World, work: impl FnOnce(Lease) -> W + Send + 'static) -> Result<T, RunError>
@@ -31,6 +31,12 @@ async fn counted(lease: &Lease, name: &str, runs: &Runs) -> Result<u32, BoxError
             Ok::<_, BoxError>(runs.count())
         })
         .await
+}
+
+/// Runs a lock whose only step is `charge`, and expects a success.
+async fn run_charge(world: &World, runs: &Runs) {
+    let runs = runs.clone();
+    run(world, move |lease| async move { counted(&lease, "charge", &runs).await }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,7 +98,7 @@ async fn a_step_costs_one_trip_and_a_kept_one_none() {
 async fn steps_that_end_together_are_stored_together() {
     let world = World::paused();
     // While the first step is being stored, the others end.
-    world.chaos.always(On::Renew, Fault::Stall(seconds(1)));
+    world.chaos.always(On::Renew, Fault::Stall(secs(1)));
     run(&world, |lease| async move {
         let steps = (0..10).map(|n| lease.step(format!("mail-{n}"), async move |_| Ok::<_, BoxError>(n)));
         let values = futures_util::future::try_join_all(steps).await?;
@@ -108,7 +114,7 @@ async fn steps_that_end_together_are_stored_together() {
 #[tokio::test(start_paused = true)]
 async fn a_step_that_is_not_polled_delays_no_other() {
     let world = World::paused();
-    world.chaos.always(On::Renew, Fault::Stall(seconds(1)));
+    world.chaos.always(On::Renew, Fault::Stall(secs(1)));
     run(&world, |lease| async move {
         let mail = |n| lease.step(format!("mail-{n}"), async move |_| Ok::<_, BoxError>(n));
         let mut mails = stream::iter(0..4).map(mail).buffer_unordered(4);
@@ -126,7 +132,7 @@ async fn a_step_that_is_not_polled_delays_no_other() {
 async fn the_same_step_twice_at_once_runs_once() {
     let (world, runs) = (World::paused(), Runs::default());
     let counter = runs.clone();
-    world.chaos.always(On::Renew, Fault::Stall(seconds(1)));
+    world.chaos.always(On::Renew, Fault::Stall(secs(1)));
     let ran = run(&world, move |lease| async move {
         let other = lease.step("charge", async |_| Ok::<_, BoxError>(()));
         let twice = async {
@@ -149,21 +155,20 @@ async fn the_same_step_twice_at_once_runs_once() {
 async fn a_run_that_is_cut_off_keeps_the_steps_that_have_ended() {
     let (world, runs) = (World::paused(), Runs::default());
     let counter = runs.clone();
-    world.chaos.next(On::Renew, Fault::Stall(seconds(60)));
+    world.chaos.next(On::Renew, Fault::Stall(secs(60)));
     let charge = move |lease: Lease| async move {
         counted(&lease, "charge", &counter).await?;
         std::future::pending::<Result<(), BoxError>>().await
     };
-    world.lock("k").time_limit(seconds(1)).run_with(charge).await.unwrap_err();
-    tokio::time::sleep(seconds(120)).await;
-    let counter = runs.clone();
-    run(&world, move |lease| async move { counted(&lease, "charge", &counter).await }).await.unwrap();
+    world.lock("k").time_limit(secs(1)).run_with(charge).await.unwrap_err();
+    tokio::time::sleep(secs(120)).await;
+    run_charge(&world, &runs).await;
     assert_eq!(runs.count(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_step_is_kept_although_its_answer_is_lost() {
-    for fault in [Fault::LoseAnswer, Fault::LoseBefore, Fault::Fail, Fault::Late(seconds(1))] {
+    for fault in [Fault::LoseAnswer, Fault::LoseBefore, Fault::Fail, Fault::Late(secs(1))] {
         let (world, runs) = (World::paused(), Runs::default());
         for fails in [true, false] {
             let (runs, chaos) = (runs.clone(), world.chaos.clone());
@@ -181,13 +186,13 @@ async fn a_step_is_kept_although_its_answer_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn a_step_is_kept_although_the_instance_was_paused_meanwhile() {
     let world = World::paused();
-    world.chaos.next(On::Renew, Fault::Stall(seconds(30)));
+    world.chaos.next(On::Renew, Fault::Stall(secs(30)));
     let ran = run(&world, |lease| async move {
         let step = lease.step("charge", async |_| Ok::<_, BoxError>(7));
         // No task runs during this time.
         let paused = async {
             tokio::task::yield_now().await;
-            tokio::time::advance(seconds(20)).await;
+            tokio::time::advance(secs(20)).await;
         };
         tokio::join!(step, paused).0
     });
@@ -206,8 +211,7 @@ async fn a_release_keeps_a_step_that_the_store_did_not_confirm() {
     assert_eq!(outcome_of(&error).outcome, Outcome::Unavailable, "{error:?}");
     assert!(find::<StoreError>(&error).is_some());
     world.chaos.heal();
-    let counter = runs.clone();
-    run(&world, move |lease| async move { counted(&lease, "charge", &counter).await }).await.unwrap();
+    run_charge(&world, &runs).await;
     assert_eq!(runs.count(), 1);
 }
 
@@ -219,7 +223,7 @@ async fn a_release_keeps_a_step_that_was_cut_off_while_it_waited_for_another() {
         let (counter, chaos) = (mails.clone(), world.chaos.clone());
         let ran = run(&world, move |lease| async move {
             if fails {
-                chaos.next(On::Renew, Fault::Stall(seconds(1)));
+                chaos.next(On::Renew, Fault::Stall(secs(1)));
             }
             // The charge is being stored when the mail ends.
             let charge = lease.step("charge", async |_| {
@@ -267,8 +271,7 @@ async fn a_replaced_holder_keeps_and_begins_no_step() {
 #[tokio::test(start_paused = true)]
 async fn a_done_key_keeps_no_steps() {
     let (world, runs) = (World::paused(), Runs::default());
-    let done = runs.clone();
-    run(&world, move |lease| async move { counted(&lease, "charge", &done).await }).await.unwrap();
+    run_charge(&world, &runs).await;
     let record = world.record("k").await.unwrap();
     assert_eq!((record.state, record.data.len()), (State::Done, 0));
 }
@@ -289,13 +292,13 @@ async fn an_occurrence_after_the_ttl_begins_without_steps() {
     let runs = Runs::default();
     let world = World::paused();
     for (pause, expected) in [(0, 1), (50, 1), (100, 2)] {
-        tokio::time::sleep(seconds(pause)).await;
+        tokio::time::sleep(secs(pause)).await;
         let counter = runs.clone();
         let work = move |lease: Lease| async move {
             counted(&lease, "charge", &counter).await?;
             Err::<(), _>("later".into())
         };
-        world.lock("k").lease(seconds(10)).ttl(seconds(60)).run_with(work).await.unwrap_err();
+        world.lock("k").lease(secs(10)).ttl(secs(60)).run_with(work).await.unwrap_err();
         assert_eq!(runs.count(), expected, "after {pause} s");
     }
 }
@@ -316,14 +319,13 @@ async fn a_step_at_most_once_is_never_repeated() {
         assert_eq!(ran.await.ok(), expected);
     }
     assert_eq!(runs.count(), 1);
-    let lines = log.lines();
-    let lost: Vec<_> = lines.iter().filter(|line| line.field("event") == "lost").collect();
+    let lost = events(&log, "lost");
     assert_eq!(lost.iter().map(|line| line.field("step")).collect::<Vec<_>>(), ["mail"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_mark_goes_if_its_work_never_began() {
-    for fault in [Fault::Fail, Fault::LoseAnswer, Fault::Stall(seconds(60)), Fault::Stall(seconds(1))] {
+    for fault in [Fault::Fail, Fault::LoseAnswer, Fault::Stall(secs(60)), Fault::Stall(secs(1))] {
         let (world, runs) = (World::paused(), Runs::default());
         for fails in [true, false] {
             let (counter, chaos) = (runs.clone(), world.chaos.clone());
@@ -424,9 +426,9 @@ async fn steps_of_different_keys_never_mix() {
 #[tokio::test(start_paused = true)]
 async fn a_long_step_keeps_its_lease() {
     let world = World::paused();
-    let ran = world.lock("k").lease(seconds(10)).run_with(|lease| async move {
+    let ran = world.lock("k").lease(secs(10)).run_with(|lease| async move {
         let wait = async |_: String| {
-            tokio::time::sleep(seconds(60)).await;
+            tokio::time::sleep(secs(60)).await;
             Ok::<_, BoxError>(())
         };
         lease.step("report", wait).await?;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Fault, On};
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{is_unavailable, seconds};
+use crate::fixture::{Runs, World, secs};
+use crate::verbs::fixture::is_unavailable;
 
-const LEASE: Duration = seconds(30);
+const LEASE: Duration = secs(30);
 
 #[tokio::test(start_paused = true)]
 async fn too_many_pending_undos_refuse_at_most_once() {

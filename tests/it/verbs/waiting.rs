@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use pushonce::store::record::{Ended, State};
-use pushonce::{RunError, Skip};
 use pushonce_testing::chaos::{Fault, On};
 use tokio::time::Instant;
 
-use crate::fixture::{Runs, World};
-use crate::verbs::fixture::{begin, hang_up, seconds, slow};
+use crate::fixture::{Runs, World, secs};
+use crate::verbs::fixture::{assert_duplicate, assert_in_progress, begin, hang_up, slow};
 
 #[tokio::test(start_paused = true)]
 async fn a_run_waits_five_seconds_for_a_holder() {
     let (world, runs) = (World::paused(), Runs::default());
     let holder = begin(world.mutex("k").run(std::future::pending::<Result<(), _>>())).await;
     let began = Instant::now();
-    let waited = world.mutex("k").run(runs.work()).await;
-    assert!(matches!(waited, Err(RunError::Skipped(Skip::InProgress { .. }))), "{waited:?}");
-    assert!(began.elapsed() >= seconds(5) && began.elapsed() < Duration::from_millis(5100));
+    assert_in_progress(world.mutex("k").run(runs.work()).await);
+    assert!(began.elapsed() >= secs(5) && began.elapsed() < Duration::from_millis(5100));
     assert_eq!(runs.count(), 0);
     holder.abort();
 }
@@ -25,11 +23,10 @@ async fn a_run_waits_five_seconds_for_a_holder() {
 #[tokio::test(start_paused = true)]
 async fn a_second_copy_waits_and_becomes_a_duplicate() {
     let world = World::paused();
-    let work = || slow(seconds(3));
+    let work = || slow(secs(3));
     let holder = begin(world.lock("k").run(work())).await;
     let began = Instant::now();
-    let copy = pushonce::lock("k", &world.store).run(work()).await;
-    assert!(matches!(copy, Err(RunError::Skipped(Skip::Duplicate { .. }))), "{copy:?}");
+    assert_duplicate(&pushonce::lock("k", &world.store).run(work()).await);
     // The holder is in this process, and wakes the copy when it ends.
     assert_eq!(began.elapsed().as_secs(), 2);
     holder.await.unwrap().unwrap();
@@ -39,7 +36,7 @@ async fn a_second_copy_waits_and_becomes_a_duplicate() {
 async fn at_most_sixteen_copies_wait() {
     let world = World::paused();
     let holder = begin(world.lock("k").run(std::future::pending::<Result<(), _>>())).await;
-    let copy = || begin(world.lock("k").wait(seconds(60)).run(async { Ok(()) }));
+    let copy = || begin(world.lock("k").wait(secs(60)).run(async { Ok(()) }));
     let mut waiting = Vec::new();
     for _ in 0..16 {
         waiting.push(copy().await);
@@ -64,27 +61,25 @@ async fn a_waiting_run_starts_when_the_lease_lapses() {
 #[tokio::test(start_paused = true)]
 async fn a_waiting_run_ends_with_its_caller() {
     let (world, runs) = (World::paused(), Runs::default());
-    let work = slow(seconds(3));
-    let holder = begin(world.mutex("k").run(work)).await;
-    let waiter = begin(world.mutex("k").wait(seconds(60)).run(runs.work())).await;
+    let holder = begin(world.mutex("k").run(slow(secs(3)))).await;
+    let waiter = begin(world.mutex("k").wait(secs(60)).run(runs.work())).await;
     hang_up(waiter).await;
     tokio::time::sleep(Duration::from_millis(1)).await;
     world.chaos.take();
-    tokio::time::sleep(seconds(2)).await;
+    tokio::time::sleep(secs(2)).await;
     assert_eq!(world.chaos.take(), pushonce_testing::chaos::Trips::default());
     holder.await.unwrap().unwrap();
-    tokio::time::sleep(seconds(60)).await;
+    tokio::time::sleep(secs(60)).await;
     assert_eq!((runs.count(), world.key_state("k").await), (0, Some(State::Released)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_claim_is_released_if_its_caller_hung_up() {
     let (world, runs) = (World::paused(), Runs::default());
-    let work = slow(seconds(3));
-    let holder = begin(world.mutex("k").run(work)).await;
+    let holder = begin(world.mutex("k").run(slow(secs(3)))).await;
     // Delays the claim that wins, so that its caller can hang up meanwhile.
-    world.chaos.next(On::Claim, Fault::Stall(seconds(2)));
-    let waiter = begin(world.mutex("k").wait(seconds(60)).run(runs.work())).await;
+    world.chaos.next(On::Claim, Fault::Stall(secs(2)));
+    let waiter = begin(world.mutex("k").wait(secs(60)).run(runs.work())).await;
     holder.await.unwrap().unwrap();
     world.until("k", State::Claimed).await;
     // The release is retried while the store fails.
@@ -94,7 +89,7 @@ async fn a_claim_is_released_if_its_caller_hung_up() {
     hang_up(waiter).await;
     world.until("k", State::Released).await;
     assert!(!world.chaos.has_next());
-    tokio::time::sleep(seconds(60)).await;
+    tokio::time::sleep(secs(60)).await;
     let record = world.record("k").await.unwrap();
     assert_eq!((runs.count(), record.state), (0, State::Released));
     assert_eq!((record.runs, record.ended), (0, Ended::Fresh));
