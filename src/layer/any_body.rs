@@ -1,4 +1,4 @@
-//! `AnyBody`: the layer between middleware that changes the type of a body.
+//! `AnyBody`: adapts `IdempotentLayer` to neighboring middleware that changes the body type.
 
 use std::task::{Context, Poll};
 
@@ -13,7 +13,7 @@ use tower_service::Service;
 use super::{IdempotentLayer, IdempotentService};
 use pushonce_core::store::BoxError;
 
-/// A body that the layer can create: that of a request which it has read, or of its own response.
+/// A body type that the layer can build from bytes, which it does for the handler's request and for its own response.
 #[doc(hidden)]
 #[diagnostic::on_unimplemented(
     message = "middleware beside `IdempotentLayer` has changed the type of a body",

@@ -30,12 +30,12 @@ use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TTL, InvalidSetting, Settings}
 /// The longest error that is stored with a request, in characters.
 const MAX_ERROR_CHARS: usize = 500;
 
-/// What a route's senders need from it.
+/// Whether a route serves events or an API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// An ack or a nack. Their requests can be stored and replayed.
+    /// The sender needs only an ack or a nack, as Pub/Sub and webhooks do. Requests can be stored and replayed.
     Events,
-    /// The handler's response, which is stored for duplicates. Clients own their retries, so requests never are.
+    /// API clients need the handler's response, so it is stored for duplicates. Requests aren't stored: clients retry them.
     Api,
 }
 
@@ -46,9 +46,9 @@ pub(super) struct Config {
     pub(super) consumer: Consumer,
     /// The push token check, if the environment asks for one.
     pub(super) auth: Option<PushAuth>,
-    /// Whether `PUSHONCE_DISABLED` applies.
+    /// True if `PUSHONCE_DISABLED` has turned deduplication off.
     pub(super) is_disabled: bool,
-    /// What the key rules read from the request.
+    /// The headers and the path, query or form parameters that the rules of `key`, `serialize` and `newest` read.
     pub(super) fields: Vec<Field>,
     pub(super) field_policy: FieldPolicy,
     pub(super) mode: Mode,
@@ -96,15 +96,15 @@ impl Config {
 
     /// Whether the layer guards requests with this method.
     pub(super) fn guards(&self, method: &Method) -> bool {
-        // A route may take any method, and each one that can change something needs a token.
+        // If push tokens are checked, guard every unsafe method too, or a PUT would reach the handler without a token.
         let is_push = || *method == Method::POST || self.auth.is_some() && !method.is_safe();
         self.sender.as_ref().map_or_else(is_push, |sender| sender.sends(method))
             || self.methods.contains(method)
     }
 
-    /// Whether `guard_methods` has added this method to the sender's own.
+    /// Whether this method becomes part of the key, which is the case if `guard_methods` has added it.
     pub(super) fn adds_method(&self, method: &Method) -> bool {
-        // A webhook sender accepts any method. Only `IdempotencyKey` already includes the method in its ids.
+        // `IdempotencyKey` already puts its own methods into the key. Webhook senders accept any method, but don't do that.
         let is_own =
             || self.sender.as_ref().is_some_and(|sender| sender.wants_answers() && sender.sends(method));
         self.methods.contains(method) && *method != Method::POST && !is_own()
@@ -133,7 +133,7 @@ impl Config {
         self.keeps_requests && !self.is_disabled
     }
 
-    /// Where its timers are created, if the route can wait.
+    /// The queue in which timers are created. `None` if the route has no timers, or pushonce is disabled.
     pub(super) fn queue(&self) -> Option<&dyn Queue> {
         self.route_timers().map(|timers| &*timers.queue)
     }
@@ -142,7 +142,7 @@ impl Config {
         self.timers.as_ref()?.as_deref().ok().filter(|_| !self.is_disabled)
     }
 
-    /// Stores that a wake with this due time is being handled, so that listings don't report later wakes as stuck.
+    /// Records that the wake due at `due_us` is being handled, so that listings don't show the wakes behind it as stuck.
     pub(super) async fn report_backlog(&self, due_us: u64) {
         if let Some(timers) = self.route_timers() {
             timers.backlog.report(&self.store, &self.consumer, self.settings.lease, due_us).await;
@@ -153,7 +153,7 @@ impl Config {
         task_id.is_none() && self.key.is_message_id()
     }
 
-    /// A hash of the key rule, which shows whether the rule has changed since a request was stored. `None` for a closure.
+    /// A hash of the key rule, to detect that it has changed since a request was stored. `None` if the rule uses a closure.
     pub(super) fn rule_tag(&self) -> Option<String> {
         self.key
             .attributes()
@@ -171,7 +171,7 @@ impl Config {
         }
     }
 
-    /// The verdict with the status that the sender understands.
+    /// Replaces the verdict's status with `duplicate_status` if that applies, or else with the one the sender expects.
     pub(super) fn for_sender(&self, verdict: Verdict) -> Verdict {
         if let Some(status) = self.duplicate_status
             && (verdict.status == StatusCode::NO_CONTENT || verdict.outcome == Outcome::Waiting)
@@ -184,8 +184,8 @@ impl Config {
         }
     }
 
-    /// Adapts the defaults to the sender. The wait and the lease get short enough for a retry to take over a crashed run
-    /// before the sender gives up. The TTL and the body limit grow to cover the sender's retries and requests.
+    /// Adapts the settings to the sender. Caps the wait at half its timeout, and the lease so that a retry can take over a
+    /// crashed run before the sender gives up. Raises the default TTL and body limit to cover its retries and requests.
     pub(super) fn fit_to_sender(&mut self) {
         let Some(sender) = &self.sender else { return };
         let (Patience { answer, retries }, window) = (sender.patience(), sender.resend_window());
@@ -214,7 +214,7 @@ impl Config {
                 self.settings.lease
             ));
         }
-        // Only a key that is the event's id gets the longer TTL, because a business key may be meant to run again.
+        // Extend the TTL only for keys with the event's id. A business key may be meant to expire and run again.
         if !self.explicit.ttl && ttl >= DEFAULT_TTL && self.key.always_has_message_id() {
             self.options.settings.ttl = ttl.max(window);
         }
@@ -381,10 +381,10 @@ pub enum InvalidLayer {
     /// A duration is zero or overflows.
     #[error(transparent)]
     Setting(InvalidSetting),
-    /// The times don't fit the push subscription that the environment describes, or can't be read.
+    /// The lease, time limit or TTL doesn't fit the push subscription, or the subscription's variables are invalid.
     #[error(transparent)]
     Sizing(InvalidSizing),
-    /// The variables for the check of the push token are wrong.
+    /// The environment variables that configure the push token check are invalid.
     #[error("{0}")]
     PushAuth(String),
     /// A key rule can never find a key.
@@ -393,7 +393,7 @@ pub enum InvalidLayer {
     /// The settings of the sender are invalid.
     #[error("{0}")]
     Sender(&'static str),
-    /// No body fits the limits.
+    /// `body_limit` is zero, or larger than `body_budget`.
     #[error(
         "`body_limit` is {body} bytes: expected more than zero, and at most the {budget} that the process may buffer"
     )]
@@ -403,13 +403,13 @@ pub enum InvalidLayer {
         /// The budget of the process.
         budget: usize,
     },
-    /// The topic of the dead letters or of the next slices is no topic.
+    /// The topic given to `dead_letters` or `slices` is invalid.
     #[error(transparent)]
     Topic(InvalidTopic),
-    /// The work can't continue in another delivery.
+    /// `slices` can't be used with this route's sender or other options.
     #[error("`slices` can't work: {0}")]
     Slices(&'static str),
-    /// No delivery of this layer ends in the hook's outcome.
+    /// A hook was registered with `on` for an outcome that this layer never reports.
     #[error(
         "the hook on `{outcome}` would never be called, because a wrong push token is refused before the message is read; \
          use the metric `pushonce_unauthorized_total` or the log"
@@ -418,19 +418,19 @@ pub enum InvalidLayer {
         /// The hook's outcome.
         outcome: Outcome,
     },
-    /// `PUSHONCE_DISABLED` is invalid here.
+    /// `PUSHONCE_DISABLED` has an invalid value, or is set on Cloud Run.
     #[error(transparent)]
     Disabled(Misplaced),
-    /// The settings of dead letters and replays contradict others.
+    /// An option for dead letters, replays or stored fields is invalid, or conflicts with another option.
     #[error("{0}")]
     DeadLetters(&'static str),
-    /// Versions can't be compared with these settings.
+    /// `newest` or `supersede` lacks an option that it needs, or conflicts with one.
     #[error("`newest` can't work: {0}")]
     Newest(&'static str),
-    /// The route can't wait with these settings, or in this environment.
+    /// `timers` or `deferred` can't be used with the other options, or in this environment.
     #[error("`timers` and `deferred` can't work: {0}")]
     Timers(String),
-    /// The limit of wakes can't apply.
+    /// `concurrency` is zero, or the route has no timers.
     #[error("`concurrency` {0}")]
     Concurrency(&'static str),
 }

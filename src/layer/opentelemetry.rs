@@ -1,4 +1,4 @@
-//! Makes a delivery's span continue its sender's OpenTelemetry trace. Without that subscriber layer it does nothing.
+//! Makes a delivery's span continue its sender's trace. Does nothing unless the app uses `tracing-opentelemetry`.
 
 use http::HeaderMap;
 use opentelemetry::Context;
@@ -18,8 +18,8 @@ pub(super) fn continue_request(span: &Span, headers: &HeaderMap) {
     }
 }
 
-/// An event's trace is known only once its body or its stored request is read. If it is not the request's, the event
-/// gets another span, and the two are linked.
+/// If the event belongs to a different trace than its HTTP request, returns a new span in the event's trace, linked to the
+/// request's span. This is a separate step because the event's trace is known only after its body is read.
 pub(super) fn continue_event(
     request: &Span,
     headers: &HeaderMap,

@@ -38,7 +38,6 @@ use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::task::{Caller, outlive_caller};
 
-/// How many events of a batch run at a time.
 const BATCH_CONCURRENCY: usize = 16;
 /// The default limit of axum's extractors, in bytes.
 const AXUM_LIMIT: usize = 2_000_000;
@@ -56,7 +55,7 @@ enum Via {
     Sender,
     /// An event of a batch, for which the wrapped service's `poll_ready` has failed.
     Unready,
-    /// A replay or a wake.
+    /// A replay or a wake, rebuilt from the stored request.
     Store(Box<Restored>),
 }
 
@@ -96,7 +95,7 @@ pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> 
         Ok(arrived) => arrived,
         Err(why) => return pipeline.reject(why),
     };
-    // Like `handle_event`. `instrument` copies its future, so it is skipped if the event has no span of its own.
+    // This is `handle_event` inlined, to avoid `instrument`, which copies the large future, if the event needs no new span.
     let span = pipeline.switch_span(&arrived);
     if span.is_none() {
         return pipeline.run_stages(ready, arrived, Via::Sender, caller).await;
@@ -109,7 +108,7 @@ impl Pipeline {
         respond(&self.config, None, None, Reply::rejected(&self.config, why))
     }
 
-    /// The sender gets one response for the whole batch, and sends all of it again if one event is not done.
+    /// Runs the events of a webhook batch. If any fails, its response is returned, and the sender retries the whole batch.
     async fn handle_batch<B: From<Bytes> + Send + 'static>(
         self,
         ready: impl Handler<B> + Clone,
@@ -193,7 +192,7 @@ impl Pipeline {
         })
     }
 
-    /// Switches to the event's own span and returns it, or returns `Span::none()` if it has none.
+    /// If the event has a different trace than its request, switches to a new span and returns it. Otherwise `Span::none()`.
     fn switch_span(&mut self, arrived: &Arrived) -> Span {
         let span = span::open_for_event(&self.config, &self.span, &arrived.head.headers, &arrived.delivery);
         if !span.is_none() {
@@ -292,7 +291,7 @@ fn handler_request<B: From<Bytes>>(config: &Config, delivery: &Delivery, head: P
     request.extensions_mut().insert(delivery.clone());
     config.add_unguarded_lease(request.extensions_mut());
     if body.len() > AXUM_LIMIT {
-        // The layer has already checked the size.
+        // The layer has enforced its own `body_limit`, so axum's extractors must not reject the body.
         DefaultBodyLimit::disable().apply(&mut request);
     }
     // Unwrapped pushes may have no content type. axum's `Json` would return 415, and nack the message forever.

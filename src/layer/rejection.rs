@@ -15,8 +15,8 @@ use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
 use pushonce_core::store::{BoxError, StoreError};
 
-/// An extension by which the proxy says that its service is down: on a request before the run, or on a response if it
-/// could not connect.
+/// An extension by which the proxy reports that its upstream service is down. It is on the request if the proxy knew that
+/// before the run, and on the response if connecting failed.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceDown;
 
@@ -69,10 +69,10 @@ pub(super) enum Rejection {
 /// Why a delivery is acked without a run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Acked {
-    /// One of the stored request's keys has succeeded for this event.
+    /// The event's work is already done. `conflict` is true if it was done with a different payload.
     #[error("{}", if *conflict { "its key was done before, with another payload" } else { "the event was done before" })]
     Done { conflict: bool },
-    /// The event's request is gone, or a tombstone leads to its success under the key of an earlier rule.
+    /// The event is done: its stored request was deleted, or it succeeded under the key that an earlier key rule gave it.
     #[error("the event was done before")]
     DoneElsewhere,
     #[error("an operator has discarded the event")]
@@ -100,12 +100,12 @@ impl Acked {
     }
 }
 
-/// How an admission has ended if the handler doesn't run.
+/// Why the admit stage didn't let the handler run.
 #[derive(Debug)]
 pub(super) enum NotRun {
     Acked(Acked),
     Rejected(Rejection),
-    /// Admission has listed the event, because another path has used its key. The response follows the inner reason.
+    /// Another URL path has used the event's key, so the event is listed for operators. The inner reason sets the response.
     OtherPath(Box<NotRun>),
 }
 
@@ -182,7 +182,7 @@ impl Rejection {
     }
 }
 
-/// The message has no key. Nothing was claimed. Return 422.
+/// A rule found no key, entity or version (`what`) in the message. Nothing was claimed, and the response is 422.
 #[derive(Debug, thiserror::Error)]
 #[error("the message has no {what}: {hint}")]
 pub(super) struct Unkeyed {
@@ -232,7 +232,7 @@ impl Unkeyed {
     }
 }
 
-/// Where a background function's event has its id.
+/// If `data` is an event of a first-generation Cloud Function, returns the JSON pointer to its id.
 fn legacy_event_id(data: &[u8]) -> Option<&'static str> {
     let has = |text: &str| pointer::parse(text).is_ok_and(|path| pointer::find(data, &path).is_some());
     ["/context/eventId", "/eventId"]
@@ -240,7 +240,8 @@ fn legacy_event_id(data: &[u8]) -> Option<&'static str> {
         .find(|id| has(id) && has(&id.replace("eventId", "eventType")))
 }
 
-/// A live record that doesn't say whose it is. This error is for the log, not for the caller.
+/// The key's record names no caller or tenant, so it may be someone else's. This error is logged, but not sent to the
+/// caller.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the record of `{0}` names no caller or tenant, so it may be another's: look at it with `pushonce show`. \

@@ -36,7 +36,6 @@ pub struct Report<'a> {
     pub lease: Option<&'a Lease>,
     /// The error that led to the outcome, if there is one.
     pub error: Option<&'a (dyn Error + 'static)>,
-    /// The entity of `serialize`.
     pub(super) entity: Option<&'a Key>,
     pub(super) clock: &'a dyn Clock,
 }
@@ -85,7 +84,7 @@ impl Report<'_> {
         hidden(self.key.into_iter().chain(self.entity), text)
     }
 
-    /// The name of the history, and the number of earlier runs.
+    /// How earlier runs of this key ended (`fresh` if there were none), and their number. `None` without a lease.
     pub(super) fn history(&self) -> Option<(&'static str, u32)> {
         Some(match self.lease?.history() {
             History::Fresh => ("fresh", 0),

@@ -12,7 +12,7 @@ use pushonce_core::key::{Key, hidden};
 
 /// Opens the span, with the consumer and the request's trace.
 ///
-/// Its level is `ERROR`, so that a filter for warnings keeps the span and the warnings keep their trace.
+/// The span's level is `ERROR`, so that it stays enabled under a `warn` filter, and warnings still carry its fields.
 pub(super) fn open(config: &Config, headers: &HeaderMap) -> Span {
     let span = create(config, headers);
     #[cfg(feature = "opentelemetry")]
@@ -20,7 +20,7 @@ pub(super) fn open(config: &Config, headers: &HeaderMap) -> Span {
     span
 }
 
-/// A span of its own for an event that belongs to another OpenTelemetry trace than its request, or else a disabled one.
+/// Opens a new span if the event belongs to a different OpenTelemetry trace than its request. Otherwise `Span::none()`.
 #[cfg_attr(not(feature = "opentelemetry"), expect(unused_variables))]
 pub(super) fn open_for_event(
     config: &Config,

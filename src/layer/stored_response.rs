@@ -25,7 +25,7 @@ use pushonce_core::task;
 
 /// The header that tells a client that it gets a stored response.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
-/// Headers of one connection or one moment. A cookie may be a session, which must not be stored.
+/// These headers are valid only for the original response. `Set-Cookie` may also hold a session secret.
 const UNSTORED_HEADERS: [HeaderName; 5] = [CONNECTION, CONTENT_LENGTH, DATE, SET_COOKIE, TRANSFER_ENCODING];
 /// The header that tells a client that the stored response lacks its body.
 const BODY_OMITTED: HeaderName = HeaderName::from_static("pushonce-body-omitted");
@@ -54,7 +54,7 @@ impl IntoResponseParts for Retryable {
     }
 }
 
-/// A response, as the record keeps it.
+/// A response in the key's record. The body is in `text` (UTF-8), `base64` (binary) or `blob` (large), or else was omitted.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredResponse {
     status: u16,
@@ -67,13 +67,13 @@ struct StoredResponse {
     blob: Option<Blob>,
 }
 
-/// Whether a duplicate gets this response too. A status that rejects the request or reports an outage is not stored.
+/// Whether a response is stored for duplicates. False if its status rejects the request or reports an outage.
 pub(super) fn is_final(status: StatusCode) -> bool {
     !matches!(status.as_u16(), 400 | 401 | 403 | 408 | 415 | 422 | 425 | 429 | 502..=504)
 }
 
-/// Stores the response with the key. If it is too large, its body is left out. An error is only logged, because the work
-/// is done.
+/// Stores the response in the key's record. A large body goes into separate chunks, or is left out if that fails. Errors are
+/// only logged, because the work is done.
 pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Duration) {
     if response.status().is_server_error() {
         tracing::warn!(
@@ -105,11 +105,11 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     if fits && try_store(&stored) {
         return;
     }
-    // Try again without the body. That fails too if the handler's transaction has completed the key, whose record is then
-    // final.
+    // The body didn't fit, so store it in chunks. If the handler's own transaction has already completed the key, the record
+    // can't change, and the attempts below fail too.
     (stored.text, stored.base64) = (None, None);
     stored.blob = write_body(lease, response.body(), ttl).await;
-    // Release 0.1.0 can't read a body from chunks, so this header is stored for it. Later releases remove the header.
+    // An instance still on 0.1.0 can't read chunks, so it needs this header to tell clients that the body is missing.
     let omitted = (BODY_OMITTED.to_string(), "true".to_owned());
     stored.headers.push(omitted.clone());
     if !try_store(&stored) {
@@ -125,7 +125,7 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     }
 }
 
-/// Stores a large body. Gives up before the work would be cancelled, because its success must be recorded.
+/// Writes a large body in chunks. `None` if it is too large, or if the write fails, times out or is cancelled.
 async fn write_body(lease: &Lease, body: &Bytes, ttl: Duration) -> Option<Blob> {
     if body.len() > VALUE_LIMIT {
         return None;
@@ -137,7 +137,7 @@ async fn write_body(lease: &Lease, body: &Bytes, ttl: Duration) -> Option<Blob> 
     }
 }
 
-/// Adds the body to a response of [`to_response`], if it is in chunks. If those are gone, it stays omitted.
+/// Loads the body of a response from [`to_response`], if it was stored in chunks. If they are gone, the body stays empty.
 pub(super) async fn load_body(entry: &Entry, response: &mut Response<Bytes>) -> Result<(), StoreError> {
     let Some(blob) = response.extensions_mut().remove::<Blob>() else { return Ok(()) };
     match blob.read(entry, Duration::ZERO).await {
@@ -160,7 +160,7 @@ pub(super) fn omit_body(headers: &mut HeaderMap) {
     headers.insert(BODY_OMITTED, HeaderValue::from_static("true"));
 }
 
-/// Returns the stored response. If nothing was kept, returns 204.
+/// Rebuilds the stored response. Returns an empty 204 if none was stored, or it can't be decoded.
 pub(super) fn to_response(stored: Option<&Value>) -> Response<Bytes> {
     let mut response = stored.and_then(read).unwrap_or_else(|| {
         let mut response = Response::default();

@@ -14,13 +14,12 @@ use pushonce_core::time::{NoAnswer, answer_within};
 use pushonce_core::verbs::Job;
 use pushonce_core::{random, task};
 
-/// The time limit of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest pause between two retries of `ended`.
+/// The longest pause between two retries of `Follow::ended`.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Asks the task whether the work is still wanted. If not, the key's record decides: work that has begun may finish,
-/// and a completed key proceeds to the claim, so that a duplicate can update the task after a crash.
+/// Rejects the event if its task was cancelled or has expired. But work that began before the expiry may finish, and a
+/// completed key passes as a duplicate, so that it updates the task in case the first run crashed before doing so.
 pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), Rejection> {
     let (Some(follow), Some(id), Some(Job { entry, .. })) = (&config.follow, &event.task_id, &event.job)
     else {
@@ -42,7 +41,7 @@ pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), R
         Some(Inspected { status: Status::Held { left }, record, .. }) if record.parked().is_none() => {
             return Err(RunError::Skipped(Skip::InProgress { left }).into());
         }
-        // The same for work that has crashed or failed.
+        // An expired task's work may also be retried if it began in time, and then crashed or failed.
         Some(Inspected { status: Status::Lapsed, .. }) if late => return Ok(()),
         Some(Inspected { status: Status::Released, record, .. })
             if late && (record.runs > 0 || !record.data.is_empty()) =>
@@ -63,8 +62,8 @@ pub(super) async fn resume(follow: &(dyn Follow + 'static), delivery: &Delivery)
     with_timeout(|| Box::pin(resume)).await.map_err(Rejection::TaskUnavailable)
 }
 
-/// Records in the message's task how the work ended. Unless `is_recorded`, no redelivery will do that after an error, so
-/// it is retried in the background.
+/// Tells the task how its work ended. If that fails and the key's record has the result (`is_recorded`), a redelivery will
+/// repeat the update. Without that record the delivery isn't nacked, so the update is retried in the background.
 pub(super) async fn record_end(
     follow: &Arc<dyn Follow>,
     id: &str,

@@ -1,4 +1,4 @@
-//! Warnings about a layer's settings. axum may apply a layer for each connection, so they are deduplicated.
+//! Logs each warning about a layer's settings once, although axum may apply the layer again for each connection.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,13 +7,13 @@ use tracing::subscriber::NoSubscriber;
 
 use pushonce_core::key::Consumer;
 
-/// Bounds the memory, because a client chooses the method that a warning names.
+/// Bounds memory use: one warning quotes the request's HTTP method, so clients could create any number of distinct ones.
 const MAX_WARNINGS: usize = 32;
 
-/// Warnings from before the process had a log. `serve` starts one only after the router is built.
+/// Warnings raised before a `tracing` subscriber was set. `serve` sets one after the router is built, and logs them then.
 pub(crate) static UNLOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// What a layer and its clones have logged, and whether the process had a log then.
+/// The warnings that a layer and its clones have logged, each with whether a `tracing` subscriber was set at the time.
 #[derive(Clone, Default)]
 pub(super) struct Warnings(Arc<Mutex<BTreeSet<(String, bool)>>>);
 

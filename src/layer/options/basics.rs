@@ -31,9 +31,10 @@ impl IdempotentLayer {
 
     /// Fails a run whose success is in doubt, so that its sender retries it. Use it for every new route.
     ///
-    /// A success is in doubt if a step failed, was dropped or still runs, unless the handler has called
-    /// [`accept_failure`](crate::Lease::accept_failure); if it uses a step's name twice; or if its response is a whole
-    /// HTML page. By default such a run is acked and logged, and one with an unfinished step is listed as incomplete.
+    /// A success is in doubt if the handler used a step's name twice, or responded with a whole HTML page. It is also in
+    /// doubt if a step failed, was dropped or still runs, unless the handler called
+    /// [`accept_failure`](crate::Lease::accept_failure). By default such a run is acked and logged, and is listed as
+    /// incomplete if a step is unfinished.
     pub fn strict(mut self) -> Self {
         self.options.is_strict = true;
         self
@@ -59,8 +60,8 @@ impl IdempotentLayer {
         self
     }
 
-    /// Call it last, if the layer shares a `ServiceBuilder` or a tuple with middleware that changes the type of a body, as
-    /// most of tower-http's does. In a `.layer(..)` call of its own, it needs none of this.
+    /// Lets the layer share a `ServiceBuilder` or a tuple with middleware that changes the body type, as most of
+    /// tower-http's does. Call it after all other options. It isn't needed if the layer has its own `.layer(..)` call.
     ///
     /// ```
     /// use axum::{Router, routing::post};
@@ -77,7 +78,7 @@ impl IdempotentLayer {
         AnyBody(self)
     }
 
-    /// Checks the options, for which `Router::layer` would panic.
+    /// Validates the options, and returns the error with which `Router::layer` would panic.
     ///
     /// # Errors
     /// [`InvalidLayer`] says what to correct. Do not start the service.

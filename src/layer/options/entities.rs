@@ -18,7 +18,7 @@ impl IdempotentLayer {
         self
     }
 
-    /// Skips an event that is older than the newest that its [entity](Self::serialize) has begun, and acks it as
+    /// Skips an event if a newer event of the same [entity](Self::serialize) has already begun to run, and acks it as
     /// [`Stale`](crate::Outcome::Stale). Use it only if each event has the entity's whole state. It implies
     /// [`allow_replay`](Self::allow_replay).
     ///
@@ -34,17 +34,18 @@ impl IdempotentLayer {
     /// assert!(layer.check().is_ok());
     /// ```
     ///
-    /// It fails startup without `serialize`, with a joined rule, and with a sender whose responses are replayed.
+    /// Startup fails without `serialize`, with a joined `version`, or with a sender that stores responses
+    /// (`IdempotencyKey`).
     #[doc(alias("out_of_order", "last_write_wins", "stale"))]
     pub fn newest(mut self, version: impl Into<KeyRule>) -> Self {
         self.options.newest = Some(version.into());
         self.allow_replay()
     }
 
-    /// Lets a newer event replace an unfinished older one, whatever steps that has finished. The older one is closed as
-    /// [`Stale`](crate::Outcome::Stale), without a dead letter: at once if it is stored, and otherwise at its next
-    /// retry. Only one that its handler has rejected stays. Of two events with the same version, the one that has begun
-    /// last counts.
+    /// Lets a newer event replace an unfinished older one, even if that has finished some steps. The older event is closed
+    /// as [`Stale`](crate::Outcome::Stale), without a dead letter: at once if it is stored, and otherwise at its next retry.
+    /// A dead letter that the handler itself returned stays listed. If two events have the same version, the one that began
+    /// to run last wins.
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};

@@ -7,11 +7,11 @@ use crate::publish::Publisher;
 
 /// # Keep failed events, and run them again
 impl IdempotentLayer {
-    /// Stores each event from before its run until it is done, for 30 days after its last arrival at most. So a webhook that is never
-    /// retried survives a crash or a failure. It implies [`allow_replay`](Self::allow_replay).
+    /// Stores each event before it runs, so that a webhook that is never retried survives a crash or a failure. The event is
+    /// kept until it is done, at most 30 days after its last arrival. It implies [`allow_replay`](Self::allow_replay).
     ///
-    /// It costs a successful request two more writes and the time of one, and credentials are left out. A request that
-    /// can't be stored gets 503 and doesn't run. It fails startup with a sender whose responses are replayed.
+    /// A successful request costs two more writes, but the latency of only one. Credentials are not stored. A request that
+    /// can't be stored gets 503 and doesn't run. Startup fails with a sender that stores responses (`IdempotencyKey`).
     #[doc(alias("inbox"))]
     pub fn keep_requests(mut self) -> Self {
         self.options.keeps_requests = true;
@@ -21,18 +21,18 @@ impl IdempotentLayer {
     /// Gives up on a message after this many failed runs, and makes it a dead letter. Default: the sender decides, and
     /// 20 after a [timer](Self::timers) has taken over. It implies [`allow_replay`](Self::allow_replay).
     ///
-    /// Errors, panics, timeouts and crashes count. Waiting for a key, overload and shutdowns don't, and a sleep starts
-    /// the count again. After a panic, a
-    /// timeout or a crash, it is the next delivery that gives up. Zero fails startup.
+    /// Errors, panics, timeouts and crashes count. Waiting for a key, overload and shutdowns don't, and a sleep resets the
+    /// count. If the last allowed run panics, times out or crashes, the message becomes a dead letter only when it is
+    /// delivered again. Zero fails startup.
     ///
-    /// An event without a key has no count, so its first failure or its 422 stores and lists it.
+    /// Failures are counted per key, so an event without a key is stored and listed at its first failure or 422 response.
     #[doc(alias("max_attempts", "poison"))]
     pub fn max_failures(mut self, runs: u32) -> Self {
         self.options.max_failures = Some(runs);
         self.allow_replay()
     }
 
-    /// Lets `pushonce replay` run this route's [dead letters](crate::inbox) again. Default: it gets 403.
+    /// Lets `pushonce replay` run this route's [dead letters](crate::inbox) again. By default a replay gets 403.
     ///
     /// A replay is authorized by write access to the store, instead of the sender's signature or token. The handler can
     /// tell by [`Delivery::is_replay`](crate::Delivery::is_replay).

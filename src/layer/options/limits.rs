@@ -24,9 +24,9 @@ impl IdempotentLayer {
         self
     }
 
-    /// How long a second copy of a message waits for the first before it gets 503. Default 5 seconds.
-    /// Most copies are then acked as duplicates, and cost the message no delivery attempt. With zero no message waits,
-    /// not even for the entity of [`serialize`](Self::serialize).
+    /// How long a copy of a message waits while another copy runs, before it gets 503. Default 5 seconds. Usually the run
+    /// ends in time, so the waiting copy is acked as a duplicate instead of using up a delivery attempt. With zero no
+    /// message waits, not even for the entity of [`serialize`](Self::serialize).
     ///
     /// It is capped, with a warning, at half of the sender's timeout.
     pub fn wait(mut self, most: Duration) -> Self {
@@ -41,7 +41,7 @@ impl IdempotentLayer {
         self
     }
 
-    /// The most bytes of bodies that this process buffers at once. Default 256 MiB. A push over it gets 503.
+    /// The limit on all bodies that this process buffers at once. Default 256 MiB. A push that would exceed it gets 503.
     pub fn body_budget(mut self, bytes: usize) -> Self {
         self.options.limits.budget = bytes;
         self

@@ -1,6 +1,6 @@
 //! `IdempotentLayer` and its options. Their defaults are in `basics.rs`.
 
-// Rustdoc shows the setters in this order, and the blank lines keep rustfmt from sorting it.
+// Rustdoc lists the setters in the order of these modules. The blank lines keep rustfmt from sorting the modules.
 mod basics;
 
 mod failures;
@@ -39,7 +39,7 @@ use pushonce_core::verbs::Settings;
 
 /// Whether a duplicate's payload is compared with the recorded one, by the SHA-256 of the data.
 ///
-/// The member order and whitespace of JSON, and the boundary of a multipart body, don't count.
+/// The comparison ignores the member order and whitespace of JSON, and the boundary of a multipart body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum PayloadCheck {
@@ -61,7 +61,7 @@ pub(crate) struct Explicit {
     pub(in crate::layer) ttl: bool,
     pub(in crate::layer) check: bool,
     pub(in crate::layer) body_limit: bool,
-    /// The setter whose second call has replaced a rule.
+    /// The name of the setter, `key` or `serialize`, that was called twice. Startup warns that only the last call counts.
     pub(in crate::layer) repeated: Option<&'static str>,
 }
 
@@ -73,14 +73,14 @@ pub(crate) struct Options {
     pub(in crate::layer) reads_env: bool,
     pub(crate) store: Store,
     pub(crate) settings: Settings,
-    /// The push subscription, if the environment describes it.
+    /// The push subscription's settings from the environment. `Ok(None)` if they aren't set, and `Err` if they are invalid.
     pub(crate) subscription: Result<Option<Sizing>, InvalidSizing>,
     pub(in crate::layer) key: KeyRule,
     pub(in crate::layer) serialize: Option<KeyRule>,
-    /// Where an event has its version.
+    /// The rule that finds an event's version. `None` unless `.newest()` was called.
     pub(in crate::layer) newest: Option<KeyRule>,
     pub(in crate::layer) supersedes: bool,
-    /// The methods that are guarded beside the sender's own.
+    /// The HTTP methods that `.guard_methods()` has added to the sender's default ones.
     pub(in crate::layer) methods: Vec<Method>,
     pub(in crate::layer) duplicate_status: Option<StatusCode>,
     pub(in crate::layer) explicit: Explicit,
@@ -90,7 +90,7 @@ pub(crate) struct Options {
     pub(in crate::layer) is_strict: bool,
     pub(in crate::layer) shares_consumer: bool,
     pub(in crate::layer) check: PayloadCheck,
-    /// When a duplicate with another payload was last logged.
+    /// When the layer last warned that a duplicate had a different payload. Limits that warning to once a minute.
     pub(in crate::layer) payload_warned_at: Arc<std::sync::Mutex<Option<tokio::time::Instant>>>,
     pub(in crate::layer) key_in_logs: KeyInLogs,
     pub(crate) limits: Limits,
@@ -98,16 +98,16 @@ pub(crate) struct Options {
     pub(in crate::layer) follow: Option<Arc<dyn Follow>>,
     /// The publisher of dead letters, and their topic.
     pub(in crate::layer) dead_letters: Option<(Arc<dyn Publisher>, Arc<str>)>,
-    /// The same for the rest of work that is longer than a delivery.
+    /// The publisher and topic to which `.slices()` republishes a message whose work is unfinished.
     pub(in crate::layer) next_slices: Option<(Arc<dyn Publisher>, Arc<str>)>,
     pub(in crate::layer) keeps_requests: bool,
     pub(in crate::layer) stored_fields: Vec<String>,
     pub(in crate::layer) omitted_fields: Vec<String>,
     pub(in crate::layer) max_failures: Option<u32>,
     pub(in crate::layer) allows_replay: bool,
-    /// Shared, because axum may build the service anew for each request.
+    /// Rate-limits lookups of invalid replay grants. In an `Arc`, because axum may rebuild the service for each request.
     pub(in crate::layer) replay_lookups: Arc<LookupLimit<16>>,
-    /// Set if the route can wait. The error says why it has no timers.
+    /// `None` unless `.timers()` was called. `Err` says why the timers couldn't be set up, and fails startup.
     pub(in crate::layer) timers: Option<Result<Arc<RouteTimers>, String>>,
     pub(in crate::layer) concurrency: Option<usize>,
     pub(in crate::layer) is_deferred: bool,
@@ -169,9 +169,10 @@ impl fmt::Debug for Options {
 ///
 /// # The environment
 ///
-/// The layer reads the variables that the Terraform module sets: the lease, time limit and ttl, which setters
-/// replace, and the check of the push token ([`PushAuthLayer::from_env`](crate::oidc::PushAuthLayer::from_env)).
-/// `docs/configuration.md` lists them all. [`without_env`](Self::without_env) reads none.
+/// The layer reads the environment variables that the Terraform module sets. They configure the lease, time limit and TTL,
+/// unless a setter overrides them, and the check of the push token
+/// ([`PushAuthLayer::from_env`](crate::oidc::PushAuthLayer::from_env)). `docs/configuration.md` lists them all.
+/// [`without_env`](Self::without_env) reads none.
 ///
 /// # Panics
 /// `Router::layer` and `MethodRouter::layer` panic at startup if the settings are invalid. [`check`](Self::check) returns

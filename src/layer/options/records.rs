@@ -25,8 +25,8 @@ impl IdempotentLayer {
 
     /// How logs and errors show this layer's keys and the entities of [`serialize`](Self::serialize). Default: in full.
     ///
-    /// If keys are hashed, their text is also removed from logged errors. A string of fewer than eight characters is
-    /// removed only where it is a whole word, or errors would be unreadable.
+    /// If keys are hashed, their text is also removed from logged errors. Text of fewer than eight characters is removed
+    /// only where it is a whole word, so that errors stay readable.
     ///
     /// Two places still show the key:
     /// - the log line of [`Uncertain`](Outcome::Uncertain), because an operator needs the key to act on it;
@@ -43,8 +43,8 @@ impl IdempotentLayer {
         self
     }
 
-    /// Leaves these fields out of a stored request, like credentials. A replay names them, and an operator can supply
-    /// them. A field of the key rule or of [`store_fields`](Self::store_fields) fails startup.
+    /// Leaves these fields out of a stored request, as credentials are. A replay reports the missing fields, and an operator
+    /// can supply them. Startup fails if the key rule reads one of them, or [`store_fields`](Self::store_fields) lists one.
     pub fn omit_fields(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options.omitted_fields.extend(fields.into_iter().map(Into::into));
         self

@@ -14,11 +14,11 @@ impl IdempotentLayer {
     /// Lets the handler wait for a [timer](crate::timer), with [`Lease::sleep`](crate::Lease::sleep) and
     /// [`RetryAfter`](crate::RetryAfter). It implies [`keep_requests`](Self::keep_requests).
     ///
-    /// A message that waits is acked with 202, and from then on pushonce retries it: with backoff, until
-    /// [`max_failures`](Self::max_failures), which defaults to 20 for it.
+    /// A message that waits is acked with 202. From then on pushonce, not the sender, retries its failures with backoff, up
+    /// to [`max_failures`](Self::max_failures) (20 by default).
     ///
-    /// It fails startup with [`at_most_once`](Self::at_most_once), with a sender whose responses are replayed, and on
-    /// Cloud Run without a queue of Cloud Tasks.
+    /// Startup fails with [`at_most_once`](Self::at_most_once), with a sender that stores responses (`IdempotencyKey`), and
+    /// on Cloud Run without a Cloud Tasks queue.
     #[doc(alias("sleep", "delay", "schedule"))]
     pub fn timers(mut self) -> Self {
         let Options { timers, store, consumer_name, reads_env, .. } = &mut self.options;
@@ -28,8 +28,8 @@ impl IdempotentLayer {
 
     /// Stores each event and returns 202 at once. A timer then runs it, with retries. It implies [`timers`](Self::timers).
     ///
-    /// An event runs before its response if it has no key, or its sender needs the response, as for a handshake. So does
-    /// one whose timer can't be created, within the route's [`concurrency`](Self::concurrency).
+    /// An event is not deferred if it has no key, or if its sender needs the handler's response, as for a handshake. If
+    /// creating the timer fails, the event also runs before the response, subject to [`concurrency`](Self::concurrency).
     #[doc(alias("background", "async"))]
     pub fn deferred(mut self) -> Self {
         self.options.is_deferred = true;
@@ -39,9 +39,10 @@ impl IdempotentLayer {
     /// Runs at most this many wakes at once on each instance. Default: 128 with the in-process timer, and no limit with
     /// Cloud Tasks.
     ///
-    /// The others wait, the oldest first. That counts as no failure, and uses none of their
-    /// [`time_limit`](Self::time_limit). A sender's delivery or a replay is not limited, so use
-    /// [`deferred`](Self::deferred) to make every run a wake. Layers with one consumer name may share the smallest limit.
+    /// Further wakes wait, oldest first. Waiting is not a failure, and doesn't count toward
+    /// [`time_limit`](Self::time_limit). Replays and a sender's deliveries are not limited, so use
+    /// [`deferred`](Self::deferred) to make every run a wake. Layers with the same consumer name may share one limit, which
+    /// is then the smallest of theirs.
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};
@@ -50,26 +51,26 @@ impl IdempotentLayer {
     /// assert!(layer.check().is_ok());
     /// ```
     ///
-    /// It fails startup if it is zero, or the route has no timers.
+    /// Startup fails if `wakes` is zero, or if the route has no timers.
     #[doc(alias("max_in_flight", "workers", "parallelism"))]
     pub fn concurrency(mut self, wakes: usize) -> Self {
         self.options.concurrency = Some(wakes);
         self
     }
 
-    /// Keeps the record of each message's task up to date, for example with `pushonce_submit::Tasks`.
+    /// Tracks the status of the task that each message was submitted for, for example with `pushonce_submit::Tasks`.
     ///
-    /// [`key`](Self::key) still decides what runs once. The task's id, in the message's
-    /// [attribute](Follow::attribute), replaces the message id, and is the key if the rule finds none. A message
-    /// without that attribute has no task.
+    /// A message names its task in an [attribute](Follow::attribute), and has no task without it. The [`key`](Self::key)
+    /// rule still decides what runs once, but wherever that rule would use the message id, it uses the task id. If the rule
+    /// finds no key, the task id is the key.
     pub fn follow(mut self, follow: impl Follow) -> Self {
         self.options.follow = Some(Arc::new(follow));
         self
     }
 
-    /// Splits work that is longer than a delivery. After `slice`, no new [step](crate::Lease::run_step) begins. When the
-    /// running ones have ended the handler is dropped, the message is published to `topic`, and this delivery is acked.
-    /// The next one continues with the step that did not begin.
+    /// Splits long work across several deliveries. Once `slice` has elapsed, no new [step](crate::Lease::run_step) begins.
+    /// When the running steps have ended, the handler is dropped, the message is published to `topic`, and this delivery is
+    /// acked. The published copy resumes the work at the first step that did not begin.
     ///
     /// A push subscription of the topic must call this route. Don't use the topic that the message came from, because
     /// its other subscriptions would get the message too. Choose a slice so short that the longest step can still end

@@ -16,24 +16,23 @@ use pushonce_core::store::record::{Record, State, Verb};
 
 /// The first part of a key that names its caller or tenant.
 const OWNED: &str = "owner";
-/// A reservation younger than this is not rewritten. That is safe, because stores keep a record for a day after its TTL.
+/// A tenant's reservation of a key is renewed at most this often. Stores keep it a day past its TTL, so that is safe.
 const REFRESH_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// How far Pub/Sub's clock may be ahead of an instance's.
 const CLOCK_SKEW: Duration = Duration::from_secs(10);
 
-/// Whether [`isolate`] has anything to do.
 pub(super) fn applies_to(delivery: &Delivery) -> bool {
     (delivery.origin().is_some() && !delivery.is_restored()) || tenant(delivery).is_some()
 }
 
-/// The hash of the message's tenant. A task with an idempotency key has its tenant in its scope.
+/// The hash of the message's tenant: from the `tenant@` prefix of `task-scope`, or else from the `TENANT` attribute.
 fn tenant(delivery: &Delivery) -> Option<String> {
     let in_scope = || Some(hash(delivery.attribute("task-scope")?.split_once('@')?.0));
     in_scope().or_else(|| delivery.attribute(TENANT).map(str::to_owned))
 }
 
-/// Returns the key to claim, given the one that the rule found.
+/// Returns the key to claim: `key`, made distinct if another caller, tenant or scheduled run could have the same one.
 pub(super) async fn isolate(
     config: &Config,
     delivery: &Delivery,
@@ -42,11 +41,12 @@ pub(super) async fn isolate(
 ) -> Result<Key, Rejection> {
     let rule = &config.key;
     let uses = |attribute| rule.uses_attribute(delivery, task, attribute);
-    // A message id already belongs to one caller, task or run, so such a key needs no owner.
+    // A message id or a task id is unique already, so a key made from one needs no caller or tenant prefix.
     let is_unique = rule.uses_message_id(delivery, task) || task == Some(key.text());
     match (delivery.origin(), tenant(delivery).as_deref()) {
         (Some(Origin::Client { caller, former_id }), _) => {
-            // Earlier releases didn't guard the methods of `guard_methods`, so no older record can exist for such a key.
+            // `former` is the key that earlier releases gave this request. If it has a record, running under the new key
+            // could repeat the work. Those releases had no `guard_methods`, so a key with an added method has no older form.
             let is_added = |parts: Vec<&str>| config.methods.iter().any(|method| method == parts[0]);
             let former_text = match former_id {
                 Some(id) if !split(key.text()).is_some_and(is_added) => {
@@ -59,8 +59,8 @@ pub(super) async fn isolate(
                 Some(caller) if !is_unique => with_prefix(config, caller, &key)?,
                 _ => key,
             };
-            // A key with an owner is never an earlier release's key. Checking it would let a caller probe another caller's
-            // ids.
+            // Earlier releases wrote no keys with the `OWNED` prefix. If `former` has it, the caller chose an id that
+            // imitates another caller's key, so don't reveal whether that key exists.
             let is_owned = split(former.text()).is_some_and(|parts| parts[0] == OWNED);
             if own != former
                 && !is_owned
@@ -87,7 +87,7 @@ pub(super) async fn isolate(
     }
 }
 
-/// Whether an earlier release's record blocks the run. Running under a new key would repeat that record's work and steps.
+/// Whether the record under the request's former key shows work or steps that a run under the new key would repeat.
 fn blocks(former: Option<Inspected>, digest: [u8; 32]) -> bool {
     former.is_some_and(|Inspected { record, status, .. }| {
         // A failed run leaves its holder in the record, whereas an operator's reset removes the holder.
@@ -105,8 +105,8 @@ async fn may_use(config: &Config, delivery: &Delivery, key: &Key, tenant: &str) 
     }
 }
 
-/// Checks a record that names no tenant. Its work may be this tenant's, and a prefixed key would repeat that. So the key
-/// stays shared, unless the message would get a result or steps that another message has stored.
+/// Decides whether a tenant's message may share a key that was used without a tenant. Normally it does, because that may
+/// have been this tenant's work, which a prefixed key would repeat. Fails if it would get another message's result or steps.
 fn check_unowned(delivery: &Delivery, key: &Key, found: &Inspected) -> Result<(), Rejection> {
     let Inspected { record, status, .. } = found;
     let is_foreign = match (status, &record.receipt) {
@@ -130,7 +130,8 @@ fn check_unowned(delivery: &Delivery, key: &Key, found: &Inspected) -> Result<()
     Ok(())
 }
 
-/// Whether the key is reserved for this tenant. `None` if it has no reservation and may not get one.
+/// Reserves an unused key for `tenant`. `Some(true)` if this tenant has the reservation, `Some(false)` if another has, and
+/// `None` if the key is already in use without a reservation.
 async fn reserve(
     config: &Config,
     key: &Key,
@@ -150,7 +151,7 @@ async fn reserve(
         if current.is_some_and(|stored| stored.age < REFRESH_AFTER && stored.record.ttl >= ttl) {
             return Ok(Amend::Leave(is_ours));
         }
-        // Every tenant extends the reservation, so that it outlives each record whose key it decided.
+        // Other tenants renew it too. If it expired, one of them would move to the plain key and repeat its work.
         let record =
             Record { state: State::Done, digest: owner, ..Record::blank(Verb::Lock, Duration::ZERO, ttl) };
         Ok(Amend::Write(Box::new(record.stamped(stamp)), is_ours))

@@ -28,11 +28,11 @@ use pushonce_core::verbs::{Job, SERIALIZE_WAIT, Settings};
 /// A decoded delivery from any sender, with its keys.
 pub(in crate::layer) struct Event {
     pub(in crate::layer) delivery: Delivery,
-    /// The guarded run; `None` for an event without a key.
+    /// The event's key, with the settings for claiming it. `None` for an event without a key.
     pub(in crate::layer) job: Option<Job>,
-    /// The job under the current rule's key, if a redriven message runs under the key of an earlier rule.
+    /// If a redriven message runs under its original's key: the job for the current rule's key, which is also claimed.
     pub(in crate::layer) alias_job: Option<Box<Job>>,
-    /// The run of an event that has no key, but an entity.
+    /// The job that locks the entity of `serialize`, for an event that has an entity but no key.
     pub(in crate::layer) keyless_job: Option<Box<Job>>,
     pub(in crate::layer) version: Option<Box<EventVersion>>,
     value_digest: OnceLock<Option<Box<[u8; 32]>>>,
@@ -81,17 +81,16 @@ impl Event {
 
     /// Whether the key was used with another payload, and this event must not be acked as its duplicate.
     pub(in crate::layer) fn is_nacked_conflict(&self, config: &Config, skip: &Skip) -> bool {
-        // A message id names one message, so another payload is other work. Without a receipt, no payload is done yet.
+        // Nack if the first payload's run is unfinished (no receipt), under `Refuse`, or if two messages share an id.
         matches!(skip, Skip::Duplicate { conflict: true, receipt }
             if receipt.is_none() || config.check == PayloadCheck::Refuse || config.is_keyed_by_id(self.task_id.as_deref()))
     }
 
-    /// A short hash of its entity.
     pub(in crate::layer) fn entity_tag(&self) -> Option<String> {
         self.entity().map(|entity| event_name(entity.text()))
     }
 
-    /// The digest of its payload in any formatting, if the route compares payloads.
+    /// A hash of the payload that ignores formatting, such as JSON whitespace. `None` if the route doesn't compare payloads.
     pub(in crate::layer) fn canonical_digest(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
         self.job.as_ref()?.digest?;
         self.value_digest
@@ -100,8 +99,8 @@ impl Event {
             .copied()
     }
 
-    /// Lets a replay or a wake use its stored key. `underived` is the current rules' error if they have found none, and is
-    /// returned only if the event can't run despite its stored key.
+    /// Prepares a replay or a wake to run under its stored key. `underived` is the error, if any, from applying the current
+    /// key rules. Returns that error if the event can't run even with its stored key, and otherwise `None`.
     pub(in crate::layer) fn fit_to_request(
         &mut self,
         config: &Config,
@@ -111,8 +110,8 @@ impl Event {
         let lacks_part = request.binding() == Binding::Missing
             || (config.newest.is_some() && self.version.is_none())
             || (request.key.is_none() && config.serialize.is_some() && self.entity().is_none());
-        // If the rule is unchanged, the stored key wins. It may have a caller's or a tenant's prefix, which a replay can't
-        // derive.
+        // If the key rule is unchanged, drop a derived key that differs from the stored one. The stored key may have a
+        // caller's or a tenant's prefix, which a replay can't derive.
         let is_same_rule = match &request.meta.rule {
             Some(rule) => config.rule_tag().as_ref() == Some(rule),
             None => (request.key.as_deref().and_then(split).zip(self.key()))
@@ -188,18 +187,17 @@ impl Event {
     }
 }
 
-/// Whether one of the route's rules finds nothing.
+/// Whether the rule of `key`, `serialize` or `newest` finds no value in the delivery.
 fn lacks_part(config: &Config, delivery: &Delivery) -> Result<bool, Rejection> {
     config.rules().try_fold(false, |lacks, rule| Ok(lacks || rule.find(delivery, None)?.is_none()))
 }
 
-/// The id of the message's task, if it has one.
 pub(in crate::layer) fn task_id<'a>(follow: &dyn Follow, delivery: &'a Delivery) -> Option<&'a str> {
     delivery.attribute(follow.attribute()).filter(|id| !id.trim().is_empty() && follow.is_id(id))
 }
 
-/// `None` if the message has no key and the layer allows that. A message without an entity is rejected, because it could
-/// run at the same time as others of its entity.
+/// Returns the message's key, or `None` if it may run without one. Under `serialize`, a message must have an entity even
+/// then, or it could run at the same time as other messages of its entity.
 fn find_key(
     config: &Config,
     method: &Method,
@@ -223,10 +221,9 @@ fn find_key(
     }
     let text = match continued_key(config, delivery) {
         Some(key) => Some(Cow::Borrowed(key)),
-        // If the rule finds no key, the id of the message's task is the key.
         None => config.key.find(delivery, task_id)?.or(task_id.map(Cow::Borrowed)),
     };
-    // A Slack command usually lacks what the key rule reads. It needs a key to be deferred, so its own id serves as that.
+    // A Slack command usually lacks the fields that the key rule reads, but can't be deferred without a key. Use its id.
     let text = text.or_else(|| {
         delivery
             .message_id()
@@ -247,7 +244,7 @@ fn find_key(
     Ok(Some(Key::new(config.consumer.clone(), text).map_err(RunError::Key)?))
 }
 
-/// The guarded run of a message under this key, with its entity under `serialize`.
+/// Builds the job that claims `key` and, under `serialize`, also locks the message's entity.
 pub(in crate::layer) fn job_under(config: &Config, delivery: &Delivery, key: Key) -> Result<Job, Rejection> {
     let note = delivery.note();
     let entity = entity_job(config, delivery, &note)?;
@@ -267,7 +264,8 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
 }
 
-/// The key that the original of a redriven message had on this route. `own` is the copy's key by the current rule.
+/// For a redriven message, returns the key that its original had on this route. `None` if it should run under `own`, the key
+/// that the current rule gives it.
 async fn find_original_key(
     config: &Config,
     delivery: &Delivery,
@@ -282,12 +280,12 @@ async fn find_original_key(
     if named.as_ref() == Some(own) {
         return Ok(None);
     }
-    // Any publisher can name a key, so its record must confirm the redrive.
+    // Any publisher could forge that attribute, so trust the named key only if its record is marked as redriven.
     let confirmed = match named {
         Some(key) if read(&key).await?.is_some_and(|found| found.record.is_redriven()) => Some(key),
         _ => None,
     };
-    // The copy may already have run under its own key. It then stays there, so that its result and its steps still count.
+    // If the redriven message has already run under `own`, keep that key, so that its result and its steps still count.
     let own = read(own).await?.map(|found| found.record);
     if own.as_ref().is_some_and(|record| record.state == State::Done) {
         return Ok(None);
@@ -296,7 +294,8 @@ async fn find_original_key(
     if let Some(key) = confirmed.as_ref().filter(|key| *key.consumer() == config.consumer) {
         return Ok((!has_own_steps).then(|| key.clone()));
     }
-    // The dead letter may be another subscription's. This subscription then had the original too, under the original's id.
+    // The dead letter may come from another subscription of the topic. This route then received the original too, so look
+    // for a record under the original's message id.
     let ids = confirmed.as_ref().map(Key::text).into_iter().chain(delivery.attribute(REDRIVEN_FROM));
     for key in
         ids.filter(|_| config.key.is_message_id()).filter_map(|id| key_of(config.consumer.as_str(), id))
@@ -313,12 +312,12 @@ async fn find_original_key(
     Ok(None)
 }
 
-/// The text of `consumer:text`, if the consumer is this layer's.
+/// Strips the `consumer:` prefix from a full key. `None` if the key belongs to another consumer.
 fn text_of<'a>(config: &Config, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(config.consumer.as_str())?.strip_prefix(':').filter(|text| !text.is_empty())
 }
 
-/// The key that an earlier slice of this work has passed on.
+/// Under `slices`, the key that the previous delivery put in this message's attributes, so that the work resumes under it.
 fn continued_key<'a>(config: &Config, delivery: &'a Delivery) -> Option<&'a str> {
     config.next_slices.as_ref()?;
     text_of(config, delivery.attribute(CONTINUED_KEY)?)

@@ -24,11 +24,11 @@ const MAX_SUPPLIED_BYTES: usize = 256 * 1024;
 pub(in crate::layer) struct Restored {
     pub(in crate::layer) record: RequestRecord,
     pub(in crate::layer) overrides: Overrides,
-    /// Set if a timer has started it.
+    /// The timer's token for a wake, and `None` for a replay.
     pub(in crate::layer) wake: Option<Token>,
 }
 
-/// Replaces the headers and the query of `head`. Nothing else of the replay's own request reaches the handler.
+/// Redeems the replay's grant, and replaces the headers and query in `head` with those of the stored request.
 pub(in crate::layer) async fn read_replay<B>(
     config: &Config,
     head: &mut Parts,
@@ -44,7 +44,7 @@ where
     Ok((delivery, Restored { record, overrides: grant.overrides, wake: None }))
 }
 
-/// The event's request, if it belongs to this route.
+/// The stored HTTP request, if its method, path and consumer match this route. `has_moved` skips the check of the path.
 pub(super) fn find_request<'a>(
     config: &Config,
     event: &'a StoredRequest,
@@ -92,7 +92,7 @@ async fn redeem(config: &Config, head: &Parts) -> Result<(Grant, RequestRecord, 
     Ok((grant, record, secret.to_owned()))
 }
 
-/// The body is read only if the grant names it.
+/// Reads the values that the operator supplied for omitted fields. They are in the replay's body, if the grant says so.
 async fn read_supplied<B>(grant: &Grant, secret: &str, body: B) -> Result<Supplied, Rejection>
 where
     B: Body<Error: Into<BoxError>>,

@@ -17,7 +17,7 @@ use pushonce_core::store::BoxError;
 pub(in crate::layer) struct Arrived {
     pub(in crate::layer) head: Parts,
     pub(in crate::layer) delivery: Delivery,
-    /// Why the event could not be decoded. It is still stored, with the whole body as its data.
+    /// Set if decoding failed on a route that keeps requests. The event is still stored, with the whole body as its data.
     pub(in crate::layer) undecoded: Option<Rejection>,
     /// Counts the body against the process's memory budget until the response is known.
     pub(in crate::layer) buffered: Buffered,
@@ -28,7 +28,7 @@ impl Arrived {
         Self { head, delivery, undecoded: None, buffered: Buffered::default() }
     }
 
-    /// If the event is only a part of the body, as in a batch, the content headers are changed to describe that part.
+    /// If the event is only part of the body, as in a batch, this changes the content headers to describe that part.
     pub(in crate::layer) fn of_sender(mut head: Parts, delivery: Delivery, body_length: usize) -> Self {
         if delivery.body().len() != body_length {
             head.headers.remove(CONTENT_LENGTH);
@@ -63,13 +63,13 @@ fn decode(config: &Config, head: &Parts, body: Bytes) -> Result<Delivery, Reject
     }?)
 }
 
-/// What a sender has found in a request.
+/// What a `Sender` has parsed from a request: its events, or a handshake with the response to return.
 pub(in crate::layer) enum Content {
     Events { events: Vec<Delivery>, body_length: usize },
     Handshake(Response<Bytes>),
 }
 
-/// Reads a request of another sender, and checks its signature.
+/// Reads a request on a route with a `sender`, such as a webhook provider, and checks its signature.
 pub(in crate::layer) async fn read_events<B>(
     sender: &dyn Sender,
     config: &Config,

@@ -23,8 +23,8 @@ pub(super) async fn read(
         return Err(Rejection::RedrivenVersion);
     }
     let mut text = rule.resolve(delivery)?;
-    // A redriven message has a new publish time. If Pub/Sub had forwarded its dead letter, the stored entry has the
-    // original.
+    // A redriven message has a new publish time, which would make it look newer. If it came through Pub/Sub's dead-letter
+    // topic, take the original time from the stored dead letter.
     if let (None, Some(id)) = (&text, delivery.attribute(REDRIVEN_FROM))
         && let Some(time) = records::find(&config.store, id).await?.and_then(|letter| letter.published_at)
     {

@@ -1,4 +1,4 @@
-//! Authenticates a timer's wake, waits for its slot, and rebuilds the stored request.
+//! Authenticates a timer's wake, waits until the `concurrency` limit lets it run, and rebuilds the stored request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::timer::wake::{Token, Wake};
 use pushonce_core::task;
 use pushonce_core::time::micros;
 
-/// How much later a wake comes again if it has found no free slot.
+/// How long a wake is postponed if the route stays at its `concurrency` limit.
 const POSTPONEMENT: Duration = Duration::from_secs(1);
 
 pub(in crate::layer) struct Woken {
@@ -98,14 +98,14 @@ async fn read_request(config: &Config, token: &Token) -> Result<Option<RequestRe
     Ok(Space::Requests.read(&config.store, &token.request).await?)
 }
 
-/// On a route that no longer has timers, a wake is still acked if an operator has since replayed or discarded its event.
+/// True if the event no longer needs this wake, as after a discard. Even a route without timers acks such a wake.
 async fn has_ended(config: &Config, token: &Token) -> bool {
     !config.is_disabled
         && config.replay_lookups.try_take()
         && read_request(config, token).await.is_ok_and(|found| found.is_none_or(|found| !token.is_of(&found)))
 }
 
-/// Checks the secret of a wake from the network. `None` if its event needs no wake.
+/// Checks the secret of a wake that came over HTTP, and returns its stored request. `None` if the wake is no longer needed.
 async fn authenticate(
     config: &Config,
     timers: &RouteTimers,
@@ -124,8 +124,8 @@ async fn authenticate(
         return Ok(None);
     };
     if !token.has_secret_of(&record) {
-        // Each signal adds a secret, and may have evicted that of this timeout. If another timer has replaced it, ack the
-        // wake.
+        // A request keeps only a few secrets, and each signal adds one, so signals may have evicted this wake's. If a newer
+        // timer has replaced this one, ack the wake instead of rejecting it.
         let has_ended = record.signal.is_some() && is_replaced(&record, token.timer).await?;
         return if has_ended { Ok(None) } else { Err(WakeRefusal::Unknown.into()) };
     }
@@ -133,8 +133,8 @@ async fn authenticate(
     Ok(Some(record))
 }
 
-/// Waits for a slot of `concurrency`, and otherwise postpones the wake. The task's deadline is one lease longer than the
-/// handler's time limit, so the wait may take half a lease.
+/// Waits up to half a lease for a `concurrency` slot, and otherwise postpones the wake and returns `None`. That wait is
+/// safe, because Cloud Tasks allows a wake one lease more than the handler's time limit.
 async fn wait_for_slot(
     config: &Config,
     timers: &RouteTimers,
@@ -149,7 +149,7 @@ async fn wait_for_slot(
         () = sleep(config.settings.lease / 2) => {}
     }
     config.report_backlog(record.place().due_us).await;
-    // A nack would slow down the whole queue and look like a failure there, so a later task replaces this one.
+    // Cloud Tasks would count a nack as a failure and slow down the whole queue, so ack this wake and create a later one.
     let (queue, at_us) =
         (config.queue().ok_or(WakeRefusal::NoTimers)?, micros(config.store.clock().wall() + POSTPONEMENT));
     create_timer(queue, &record, token.clone(), at_us, config.wake_time_limit(), CREATE_TIMEOUT).await?;

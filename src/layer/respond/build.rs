@@ -72,7 +72,7 @@ pub(in crate::layer) fn respond(
 }
 
 impl Report<'_> {
-    /// The body of an error for a client of an API.
+    /// The `application/problem+json` body of an error response to an API client.
     fn problem(&self, config: &Config, status: StatusCode) -> Bytes {
         let (code, title) = match self.outcome {
             Outcome::InProgress => ("IDEMPOTENCY_IN_PROGRESS", "The first request is in progress"),
@@ -93,8 +93,8 @@ impl Report<'_> {
         serde_json::to_vec(&Problem::new(status, code, title, reason.trim_end())).unwrap_or_default().into()
     }
 
-    /// The line that a person with `curl` reads. The error of a handler or a store may hold a secret, so only the log
-    /// has it.
+    /// The one-line explanation in an error response. Errors of a handler or a store may hold secrets, so they are only
+    /// logged.
     fn reason(&self) -> String {
         use Outcome::{Conflict, InProgress, Refused, Unauthorized, Unavailable, Unkeyed};
         match (self.outcome, self.error) {

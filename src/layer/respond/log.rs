@@ -15,7 +15,7 @@ use pushonce_core::lease::Lease;
 use pushonce_core::outcome::Verdict;
 use pushonce_core::store::record::Receipt;
 
-/// Log filters and alerts depend on it.
+/// Don't rename this target: users' log filters and alerts match it.
 const TARGET: &str = "pushonce::layer::report";
 
 pub(super) fn log(config: &Config, verdict: Verdict, report: &Report<'_>) {
@@ -93,7 +93,6 @@ fn seconds(time: Duration) -> f64 {
     Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)).as_secs_f64()
 }
 
-/// When the key was completed.
 fn at(receipt: &Receipt) -> String {
     let time = i64::try_from(receipt.at).ok().and_then(DateTime::from_timestamp_micros);
     time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Micros, true)

@@ -1,4 +1,4 @@
-//! Turns the result of a delivery into its response, its log line and its count.
+//! Turns the result of a delivery into its response, its log line and its metrics.
 
 pub(super) mod build;
 mod log;

@@ -27,14 +27,13 @@ const FAILED: Verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVE
 pub(in crate::layer) struct Reply {
     pub(in crate::layer) verdict: Verdict,
     pub(in crate::layer) response: Response<Bytes>,
-    /// The status that the handler returned.
     pub(in crate::layer) handler_status: Option<StatusCode>,
     pub(in crate::layer) error: Option<BoxError>,
-    /// The final result of the work, if it has one.
+    /// The result to report to the message's task (see `follow`). `None` if there is nothing to report, as before a retry.
     pub(in crate::layer) end: Option<End>,
-    /// Whether the end is recorded, so that a redelivery does not run the handler.
+    /// Whether the key's record has the result, so that a redelivery would not run the handler again.
     pub(in crate::layer) recorded: bool,
-    /// Whether the sender must not replace the status.
+    /// If true, the status is final, and `Config::for_sender` doesn't adapt it to the sender.
     pub(in crate::layer) has_own_status: bool,
 }
 
@@ -52,14 +51,12 @@ impl Reply {
         }
     }
 
-    /// For a request that is handled without a run.
     pub(in crate::layer) fn rejected(config: &Config, why: Rejection) -> Self {
-        // `IdempotencyKey` would return 422, which blames the request's body.
+        // Keep the 409. `IdempotencyKey` would turn it into 422, which wrongly tells the client that its payload differs.
         let has_own_status = matches!(why, Rejection::Unowned(_)) && config.mode == Mode::Api;
         Self { has_own_status, ..Self::new(why.verdict(), why) }
     }
 
-    /// For an event that was not admitted.
     pub(in crate::layer) fn not_admitted(config: &Config, event: &Event, why: NotRun) -> Self {
         match why {
             NotRun::OtherPath(why) => Self::not_admitted(config, event, *why),
@@ -74,7 +71,7 @@ impl Reply {
                 };
                 Self { end, ..Self::new(why.verdict(), why) }
             }
-            // A stale replay leaves its task open, because the operator can still override the refusal.
+            // A stale event ends its task, except in a replay without `supersede`: `--allow-stale` may still run it.
             NotRun::Rejected(why @ Rejection::Stale { .. })
                 if why.verdict().outcome == Outcome::Stale
                     && (config.supersedes || !event.delivery.is_replay()) =>
@@ -117,7 +114,7 @@ impl Reply {
                     ..reply
                 }
             }
-            // The store, a shutdown or the handler's own transaction has decided.
+            // The error comes from the store, a shutdown or the handler's transaction, and not from the handler itself.
             (Err(error), _) => Self::new(outcome_of(&error), error),
         };
         let reply = match lease.and_then(Lease::late_step).filter(|_| reply.verdict.outcome == Outcome::Ran) {
@@ -128,7 +125,7 @@ impl Reply {
             },
             None => reply,
         };
-        // `at_most_once` marked the key before the work began, so there is no second run.
+        // Under `at_most_once` a failed run is never retried, so report the work as lost.
         if config.settings.verb == Verb::AtMostOnce && lease.is_some() && !reply.verdict.status.is_success() {
             let verdict = Verdict::new(Outcome::Lost, reply.verdict.status);
             return Self { verdict, end: Some(End::Lost), recorded: true, ..reply };
@@ -147,7 +144,7 @@ impl Reply {
             None => Outcome::Ran,
             Some(_) => Outcome::Uncertain,
         };
-        // Pub/Sub acks only some of the successes, so it gets 200 for each.
+        // Pub/Sub treats only some 2xx statuses as an ack, so events always get 200.
         let status = if config.mode == Mode::Api { response.status() } else { StatusCode::OK };
         Self {
             verdict: Verdict::new(outcome, status),
@@ -160,7 +157,7 @@ impl Reply {
         }
     }
 
-    /// For work that has returned an error to its lease.
+    /// The reply for a run that didn't complete its work: it failed, became a dead letter, or continues later.
     fn stopped(event: &Event, error: BoxError, end: Option<RunEnd>, doubt: Option<Uncertain>) -> Self {
         let reply = |outcome, status, error: BoxError| Self::new(Verdict::new(outcome, status), error);
         let listed =
@@ -173,11 +170,11 @@ impl Reply {
             }
             Some(RunEnd::GivenUp | RunEnd::Stale) => match doubt {
                 None => listed(Outcome::DeadLettered, error),
-                // The message is in the topic. A nack would publish it again.
+                // The dead letter exists, but the key's record doesn't say so yet. Ack, or a retry would create it again.
                 Some(Uncertain::Unrecorded) => {
                     Self { recorded: false, ..listed(Outcome::DeadLettered, sent("not recorded yet")) }
                 }
-                // Another run has the key, and its result counts.
+                // Another run took over the key before this one could reject it. Nack, and let the other run decide.
                 Some(Uncertain::FencedOut) => {
                     reply(Outcome::DeadLettered, FAILED.status, sent("another run has the key now"))
                 }
@@ -202,7 +199,7 @@ impl Reply {
         }
     }
 
-    /// The error for an operator's listing. `diagnosis` is that of a failed handler, which says more.
+    /// The error text that operators see in listings. Prefers `diagnosis`, the more detailed error of a failed handler.
     pub(in crate::layer) fn error_to_store(
         &self,
         config: &Config,
@@ -250,8 +247,8 @@ impl Reply {
         Self { response, end, ..Self::new(verdict, skip) }
     }
 
-    /// Sets the status for a timer's queue. It avoids 429 and 503 for one event's trouble, because Cloud Tasks then slows
-    /// its whole queue.
+    /// Adapts the status for a wake. A busy key or a failed handler gets 409 or 500, because 429 or 503 would make Cloud
+    /// Tasks slow down its whole queue.
     pub(in crate::layer) fn for_timer(self) -> Self {
         let status = match (self.verdict.outcome, self.verdict.status) {
             (Outcome::InProgress, _) => StatusCode::CONFLICT,
@@ -261,7 +258,7 @@ impl Reply {
         Self { verdict: self.verdict.with_status(status), has_own_status: true, ..self }
     }
 
-    /// Reads the body of a replayed response from its chunks.
+    /// Loads the body of a stored response, if it was large enough to be stored in chunks.
     pub(in crate::layer) async fn with_large_body(mut self, entry: &Entry) -> Self {
         match stored_response::load_body(entry, &mut self.response).await {
             Ok(()) => self,
@@ -269,8 +266,8 @@ impl Reply {
         }
     }
 
-    /// The task could not be updated. A nack brings a redelivery, which tries again. If the end is not recorded the
-    /// redelivery would repeat the work, so the response stays.
+    /// Handles a failure to update the message's task. If the key's record has the result, nacks, so that the redelivery
+    /// retries the update. Otherwise a redelivery would repeat the work, so this keeps the response and only adds the error.
     pub(in crate::layer) fn note_task_not_updated(&mut self, error: BoxError) {
         if self.recorded {
             let verdict = Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE);
