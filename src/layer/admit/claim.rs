@@ -1,4 +1,4 @@
-//! Claims an event's key, with what the layer adds to its record.
+//! Builds the options for an event's claim, and claims its key.
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ pub(super) fn options(
     }
 }
 
-/// Logs a cancelled key or a different payload, as a claim would. A decision can find a duplicate without a claim.
+/// Warns of a cancelled key or a different payload. A claim does that too, but `decide` can find a duplicate without one.
 pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
     event.key().inspect(|key| done.warn_if_cancelled(key));
     if let Some((hint, job)) = payload_hint(config, event).zip(event.job.as_ref()) {
@@ -82,7 +82,7 @@ pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
 
 fn payload_hint(config: &Config, event: &Event) -> Option<PayloadHint> {
     let retries_differ = config.sender.as_ref().is_none_or(|sender| sender.retries_differ());
-    // This sender's retries may change the payload. If the key is the event's id, a different payload is just a retry.
+    // If the sender's retries may change the payload and the key is the event's id, a different payload needs no warning.
     let is_pointless =
         retries_differ && config.is_keyed_by_id(event.task_id.as_deref()) && !is_published_by_step(event);
     if config.explicit.check || config.compares_payloads() || is_pointless {
@@ -92,7 +92,8 @@ fn payload_hint(config: &Config, event: &Event) -> Option<PayloadHint> {
     Some(PayloadHint { payload, retries_differ, warned_at: config.payload_warned_at.clone() })
 }
 
-/// A step publishes under its effect id. That id repeats, perhaps with another payload, if the publisher's key runs again.
+/// Whether the event's id looks like an effect id, which a publishing step uses. If the publisher's key runs again, that id
+/// repeats, perhaps with another payload.
 fn is_published_by_step(event: &Event) -> bool {
     event
         .delivery
@@ -114,7 +115,7 @@ pub(super) async fn claim(
     }
 }
 
-/// Notes the marker and the requests that the claimed record names, and warns if the run inherits another event's steps.
+/// Tells `writer` which marker and requests the claimed key names, and warns if the run inherits another event's steps.
 pub(super) fn inspect(acquired: &Acquired, writer: &mut RequestWriter, event: &Event) {
     if acquired.record().unknown.is_empty() {
         return;

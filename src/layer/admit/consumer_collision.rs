@@ -9,7 +9,7 @@ use crate::layer::read::key::Event;
 use pushonce_core::key::split;
 use pushonce_core::store::record::Receipt;
 
-/// The most pairs that are kept, so that a service whose sources all differ does not fill the memory.
+/// Limits the memory that `LOGGED` can use. Further pairs of sources are not logged.
 const MAX_PAIRS: usize = 256;
 
 static LOGGED: Mutex<BTreeSet<[String; 2]>> = Mutex::new(BTreeSet::new());
@@ -19,8 +19,8 @@ fn is_new(pair: [&str; 2]) -> bool {
     logged.len() < MAX_PAIRS && logged.insert(pair.map(str::to_owned))
 }
 
-/// Logs, once for each pair, that an event is a duplicate of one from another source. This can be intended: an order
-/// that comes from two topics then runs once.
+/// Logs that an event is a duplicate of one from another source, once for each pair of sources. This can be intended, so
+/// that an order that arrives on two topics runs once.
 pub(super) fn log_other_source(config: &Config, receipt: &Receipt, event: &Event) {
     let (consumer, delivery) = (&config.consumer, &event.delivery);
     if config.shares_consumer {
@@ -39,12 +39,12 @@ pub(super) fn log_other_source(config: &Config, receipt: &Receipt, event: &Event
              `shared_consumer`"
         );
     }
-    // The id of such an event is a joined key, and its last part but one names the queue or job.
+    // For `Shape::Event`, the message id is a joined key, whose second-to-last part names the queue or job.
     let source = |id| split(id)?.into_iter().nth_back(1);
     let id = delivery.message_id().filter(|_| delivery.shape() == Shape::Event);
     let sources = id.and_then(source).zip(receipt.message.as_deref().and_then(source));
     let Some((here, other)) = sources.filter(|(here, other)| here != other) else { return };
-    // A query may hold a secret.
+    // Don't log the source's query string, which may hold a secret.
     let [other, here] = [other, here].map(|source| source.split('?').next().unwrap_or_default());
     if !config.is_keyed_by_id(event.task_id.as_deref()) && is_new([other, here]) {
         tracing::error!(

@@ -17,7 +17,7 @@ use pushonce_core::random::Id;
 use pushonce_core::store::record::State;
 use pushonce_core::store::{Record, Stored};
 
-/// The options of the route that matter here.
+/// The route's options that affect admission.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Policy {
     pub(super) keeps_requests: bool,
@@ -25,7 +25,6 @@ pub(super) struct Policy {
     pub(super) ttl: Duration,
 }
 
-/// What has started this delivery.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Trigger {
     Sender,
@@ -33,7 +32,7 @@ pub(super) enum Trigger {
     Wake { timer: Id },
 }
 
-/// What the delivery itself says.
+/// What is known about a delivery without reading the store.
 #[derive(Debug, Clone)]
 pub(super) struct Arrival {
     pub(super) trigger: Trigger,
@@ -51,7 +50,7 @@ pub(super) struct Arrival {
     pub(super) can_wait: bool,
 }
 
-/// What the store says.
+/// What was read from the store about the event.
 #[derive(Debug, Clone)]
 pub(super) struct Snapshot {
     pub(super) request: Request,
@@ -68,7 +67,7 @@ pub(super) enum Request {
     /// The route doesn't keep requests, and the event is not a stored dead letter.
     None,
     Open(Box<StoredRequest>),
-    /// The event has no key, and another delivery is running it for this much longer.
+    /// The event has no key, and another delivery is running it. The duration is how long that run still counts as active.
     Busy(Duration),
     Discarded,
     Done,
@@ -77,10 +76,10 @@ pub(super) enum Request {
 #[derive(Debug, Clone)]
 pub(super) enum Keys {
     None,
-    /// The event's key is decided. This is the key's record, if one was read.
+    /// The event's key is chosen. Contains the key's record, or `None` if there is none or it hasn't been read.
     Bound(Option<Stored>),
-    /// The key is not decided yet. `stored` is the key in the request, and `current` is by the current rule, if that
-    /// differs.
+    /// The key is not chosen yet. `stored` is the key that the stored request names, if any. `current` is the key that the
+    /// current key rule derives, or `None` if that rule derives the same key or none.
     Unbound {
         stored: Option<Candidate>,
         current: Option<Candidate>,
@@ -91,7 +90,7 @@ pub(super) enum Keys {
 pub(super) struct Candidate {
     pub(super) key: Key,
     pub(super) record: Option<Stored>,
-    /// The number of recorded steps. It is loaded only to choose between two keys that both have steps.
+    /// The number of recorded steps. It is loaded only to choose between two keys, and is 0 otherwise.
     pub(super) steps: usize,
 }
 
@@ -103,26 +102,26 @@ pub(super) enum Decision {
     Claim(Terms),
     /// Free a key that is rejected or past its TTL, keeping its steps, and then claim it.
     Reopen,
-    /// Choose one of the event's keys, then decide again. It `restarts` if neither key still has the event's steps.
+    /// Switch to the key `to`, then decide again. `restarts` is true if `--from-start` makes the event start over.
     Bind {
         to: Target,
         current: CurrentRuleKey,
         restarts: bool,
     },
-    /// One of the event's keys has succeeded for it. `by` is that key's record.
+    /// The event has already succeeded under one of its keys. `by` is that key's record.
     Done {
         by: Option<Stored>,
         current: CurrentRuleKey,
     },
     /// Create a timer for the event, and ack it.
     Defer,
-    /// Another event sleeps under the key. That event may never finish, so give this one a timer of its own.
+    /// Another event is sleeping under the key. It may never finish, so give the arriving event a timer of its own.
     WaitBehind(Parked),
-    /// The key is done, lost or rejected. The response depends on its receipt, and on whether the payloads conflict.
+    /// The key is done, is rejected, or was used by an at-most-once run. `Skip` has the details for the response.
     Duplicate(Skip),
     /// The key is rejected, and this is a copy of the rejected event, so it needs no stored request of its own.
     CopyOfDeadLetter(Skip),
-    /// Store and list the event, because another was rejected under its key. `Skip` is for a sender's response.
+    /// Store and list the event, because its key has another event's dead letter. `Some` is for a sender, `None` for a wake.
     ListBehind(Option<Skip>),
     Ack(Acked),
     Refuse(Rejection),
@@ -132,21 +131,21 @@ pub(super) enum Decision {
 pub(super) enum Target {
     Stored,
     Current,
-    /// A new key for this event alone. Later work has taken the usual key, and keeps its steps and effect ids.
+    /// A new key for this event alone, because later work now uses the usual key, with that key's steps and effect ids.
     Restart,
 }
 
-/// What becomes of the current rule's key while the event runs under the key that it was stored with.
+/// After a change of the key rule: what happens to the new rule's key while the event runs under its old key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum CurrentRuleKey {
     Untouched,
     /// Hold the current key too, and complete it after a success, so that a late copy is a duplicate.
     Alias,
-    /// Other work uses the current key. A late copy then finds the success through the request's tombstone.
+    /// Other work uses the current key, so leave it alone. The request's tombstone will tell late copies of the success.
     Taken,
 }
 
-/// How the event's path compares with those in the store. A route with `shared_consumer` has no path to compare.
+/// How the event's URL path compares with the paths in its records. With `shared_consumer`, no path is recorded.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Paths {
     /// Whether a request to another path has completed the event's key.
@@ -165,13 +164,13 @@ pub(super) enum RequestPath {
     Other,
 }
 
-/// What an operator is told about an event that doesn't run, beyond what the [`Decision`] has stored.
+/// Whether an event that doesn't run must be listed for an operator, in addition to what the [`Decision`] has stored.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Listing {
     Nothing,
-    /// The event is acked only because of another path's work, so it would be lost without a trace.
+    /// The event is acked only because a request to another path has used its key or id. Unless listed, it would be lost.
     SkippedForOtherPath,
-    /// No later wake could run the event either, which makes it a dead letter.
+    /// A wake could not run the event, and neither could a later wake, so the event becomes a dead letter.
     DeadLetter,
 }
 
@@ -210,7 +209,7 @@ pub(super) fn decide(
     }
 }
 
-/// The last decision about an event that doesn't run. `is_nacked` says whether a conflict of payloads gets an error status.
+/// Decides whether to list an event that doesn't run. `is_nacked` is true if it gets an error status for a payload conflict.
 pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, paths: Paths) -> Listing {
     use Outcome::{Conflict, Misuse, Refused, Unkeyed};
     let is_skipped = match (trigger, why) {
@@ -220,7 +219,7 @@ pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, pa
             return if paths.is_done_by_other { Listing::SkippedForOtherPath } else { Listing::DeadLetter };
         }
         (Trigger::Wake { .. } | Trigger::Replay { .. }, _) => false,
-        // The other path's event has the same id, and the timer will run only that event.
+        // An event on another path has stored its request under the same id, and the timer will run only that event.
         (_, NotRun::Acked(Acked::Deferred | Acked::Waiting(_))) => paths.request == RequestPath::Other,
         // The event is listed already, or was discarded.
         _ if paths.request == RequestPath::Own { is_pending: false } => false,
@@ -233,7 +232,7 @@ pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, pa
     if is_skipped { Listing::SkippedForOtherPath } else { Listing::Nothing }
 }
 
-/// For a sender's delivery, the key is deduplicated within its TTL, whichever event has used it.
+/// Decides about a sender's delivery. Within its TTL, a key deduplicates every event, whichever one has used it first.
 fn admit_sent(
     route: &Policy,
     arrival: &Arrival,
@@ -276,7 +275,7 @@ fn admit_restored(
         (Rerun::Superseded, _) => refuse(ReplayRefusal::HistoryGone),
         (_, Some(parked)) => wait_for(arrival, Some(request), parked),
         (Rerun::Held { .. }, _) => Decision::Claim(Terms::default()),
-        // Only an operator reopens a rejected key, and only for a rejection that came before the replay.
+        // A wake never reopens a rejected key. A replay does, unless another run has changed the key since the replay began.
         (Rerun::Resume, _) if is_rejected && is_wake => Decision::ListBehind(None),
         (Rerun::Resume, _) if is_rejected && found.is_contended => {
             Decision::Duplicate(arrival.duplicate_of(&key.record))
@@ -293,8 +292,8 @@ fn claim_free(arrival: &Arrival, request: Option<&StoredRequest>, key: &Stored) 
     if conflict && !key.record.data.is_empty() && !key.is_past_ttl() {
         return refuse(Skip::Duplicate { receipt: None, conflict });
     }
-    // A late retry resumes after old steps only if it has an id and first arrived within the TTL. Otherwise it may be new
-    // work.
+    // Past the key's TTL, resume after the recorded steps only if the event has a sender's id and first arrived within the
+    // TTL. Any other event may be new work.
     let resumes = request.is_some_and(|request| {
         request.source_message_id.is_some()
             && request.arrivals()[0] < key.record.window_end()
@@ -303,7 +302,7 @@ fn claim_free(arrival: &Arrival, request: Option<&StoredRequest>, key: &Stored) 
     Decision::Claim(Terms { resumes: resumes && !conflict, unparks: false })
 }
 
-/// A sender's late copy must not run if later work has replaced its steps, or if its at-most-once run was lost.
+/// Stops a sender's late copy if later work has replaced its steps, or its at-most-once run was lost. `None` lets it run.
 fn leave_to_operator(arrival: &Arrival, request: &StoredRequest, key: &Stored) -> Option<Decision> {
     needs_operator(key, request, arrival.at_us).then(|| {
         match request.is_given_up() || rerun(Some(key), request) == Rerun::Lost {
@@ -313,7 +312,7 @@ fn leave_to_operator(arrival: &Arrival, request: &StoredRequest, key: &Stored) -
     })
 }
 
-/// The key is parked for a sleep. A delivery may be acked only if its event is closed, is listed, or has a timer.
+/// Decides about a key that is parked for a timer. An ack is safe only if the event is closed, is listed, or has a timer.
 fn wait_for(arrival: &Arrival, request: Option<&StoredRequest>, parked: Parked) -> Decision {
     let Some(request) = request else { return Decision::Ack(Acked::Discarded) };
     let takes = Decision::Claim(Terms { resumes: false, unparks: true });
@@ -329,7 +328,7 @@ fn wait_for(arrival: &Arrival, request: Option<&StoredRequest>, parked: Parked) 
     }
 }
 
-/// Chooses between the stored key and the current rule's. An event stays under the key that has its steps and effect ids.
+/// Chooses between the request's stored key and the current rule's key, preferring the one that has the event's steps.
 fn choose_key(
     route: &Policy,
     arrival: &Arrival,
@@ -350,7 +349,8 @@ fn choose_key(
         Decision::Bind { to, current, restarts }
     };
     let from_start = arrival.trigger == Trigger::Replay { from_start: true };
-    // Without kept requests, a retry may have succeeded since, and its record expired. A replay could then repeat the work.
+    // Without `keep_requests`, a sender's retry may have succeeded under the current key, whose record has since expired. A
+    // replay would then repeat the work.
     let may_be_forgotten = !route.keeps_requests
         && request.is_pending()
         && (time(arrival.at_us) - request.received_at).to_std().is_ok_and(|age| age >= route.ttl)
@@ -373,7 +373,7 @@ fn choose_key(
         _ if may_be_forgotten && arrival.trigger != Trigger::Sender && !from_start => {
             refuse(ReplayRefusal::HistoryGone)
         }
-        // The old key has another event's steps. The new rule may exist to separate the two, so don't inherit those steps.
+        // The old key has another event's steps. The new rule may be meant to separate the two events, so don't reuse them.
         (Some(Resume | Held { .. }), Some(Fresh | Resume))
             if stored.is_some_and(|stored| stored.has_steps_of_another(request))
                 && current.is_some_and(|current| reruns.1 == Some(Fresh) || !current.has_steps()) =>
@@ -392,8 +392,8 @@ fn choose_key(
     }
 }
 
-/// The current rule's key is parked. This event runs under its stored key, so it waits even if it has parked that key
-/// itself.
+/// The event must resume under its stored key, but the current rule's key is parked. The event waits for that key, even if
+/// the event parked it itself.
 fn wait_behind_current(arrival: &Arrival, request: &StoredRequest, parked: Parked) -> Decision {
     match request.waiter() == parked.waiter {
         true => Decision::Ack(Acked::Waiting(parked.due_us)),
@@ -422,7 +422,7 @@ impl Arrival {
         Skip::Duplicate { receipt: key.receipt.clone(), conflict: self.conflicts_with(key) }
     }
 
-    /// Whether this is the event that was rejected under the key, or the same event published again.
+    /// Whether the arriving event is the one that was rejected under the key, either redelivered or published again.
     pub(super) fn repeats_rejected(&self, key: &Record, has_same_value: bool) -> bool {
         let (history, own) = (KeyHistory::of(key), &self.tag);
         // A different URL may mean another tenant, and different attributes a correction. Neither counts as a copy.
@@ -457,18 +457,17 @@ impl Candidate {
         })
     }
 
-    /// Whether the event's success under its stored key may also complete this key, without ending other work.
+    /// Whether this key can be completed too when the event succeeds under its stored key, without ending other work.
     fn can_be_alias(&self, request: &StoredRequest) -> bool {
         if request.binding() == Binding::Restart && request.named_key().as_ref() == Some(&self.key) {
             return false;
         }
         let Some(Stored { record, .. }) = &self.record else { return true };
         match self.rerun_of(request) {
-            // An expired key may still have steps that the replay of another event needs, and completing the key would drop
-            // them.
+            // Completing an expired key would drop its steps, which the replay of another event may still need.
             Rerun::Fresh => !(self.has_steps_of_another(request) && record.may_have_requests()),
-            // This event's own retry may have left the record: it claims the current key, finds its request, and releases
-            // the claim.
+            // The record may not be other work. A retry of this event claims the current key before it finds its stored
+            // request, and leaves a record when it releases that claim.
             Rerun::Resume => {
                 KeyHistory::of(record).is_claimed_by(request.name().as_deref())
                     || (record.runs == 0 && !record.is_rejected() && !self.has_steps())

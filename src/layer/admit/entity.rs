@@ -1,4 +1,4 @@
-//! The last part of admission under `serialize`: the entity of an event without a key, and the event's version.
+//! The last part of admission under `serialize`: checks the event's version, and claims its entity if it has no key.
 
 use http::request::Parts;
 
@@ -11,7 +11,7 @@ use pushonce_core::lease::{AttemptOutcome, RunError};
 use pushonce_core::store::Record;
 use pushonce_core::task::Caller;
 
-/// An extension by which the proxy says that the handler is in another process, which can outlive this one.
+/// A request extension that the proxy sets: the handler runs in another process, and may continue after the proxy stops.
 #[derive(Debug, Clone, Copy)]
 pub struct RemoteHandler;
 
@@ -69,7 +69,7 @@ async fn dismiss_replaced(acquired: Acquired, head: &Parts, event: &Event) {
     acquired.dismiss().await;
 }
 
-/// Whether the key was used anew after this event first arrived. That would have dropped any steps of this event.
+/// Whether new work has begun under the key since this event first arrived, which would have dropped this event's steps.
 fn may_have_lost_its_steps(writer: &RequestWriter, key: &Record) -> bool {
     // A stale replay needs no such check, because it is refused and its event stays listed.
     writer.open_record().is_some_and(|own| match writer.is_restored() {
@@ -78,7 +78,7 @@ fn may_have_lost_its_steps(writer: &RequestWriter, key: &Record) -> bool {
     })
 }
 
-/// Whether an earlier run may have continued beside a newer event, without anybody noticing.
+/// Whether the handler of an earlier run may have continued unnoticed after its lease, while a newer event ran.
 fn may_have_outlived_its_lease(head: &Parts, key: &Record) -> bool {
     let is_remote = head.extensions.get::<RemoteHandler>().is_some();
     let outcomes = key.attempts().into_iter().rev().map(|attempt| attempt.outcome);

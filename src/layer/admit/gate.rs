@@ -1,4 +1,4 @@
-//! `Gate`: loads an event's records, has `decide.rs` decide, and applies that until the event runs or has its response.
+//! `Gate`: loads an event's records, calls `decide`, and applies its decisions until the event can run or is turned away.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,11 +42,11 @@ pub(in crate::layer) struct Gate<'a> {
     head: &'a Parts,
     writer: &'a mut RequestWriter,
     caller: &'a mut Caller,
-    /// True if another path has completed the key, by the last record that was read.
+    /// Whether the key's record, as last read, shows that a request to another URL path has completed the key.
     is_done_by_other_path: bool,
 }
 
-/// The claims for the run, or `None` if the event has no key.
+/// `Ok` admits the event, with its claims or with `None` if it has nothing to claim. `Err` says why it doesn't run.
 pub(super) type Admitted = Result<Option<Acquired>, NotRun>;
 
 impl<'a> Gate<'a> {
@@ -88,7 +88,7 @@ impl<'a> Gate<'a> {
         Box::pin(self.admit_to_entity(acquired)).await
     }
 
-    /// Admits a replay or a wake. `underived` is the error if the current rules find no key, entity or version.
+    /// Admits a replay or a wake. `underived` is the error, if any, from deriving its key, entity and version again.
     pub(in crate::layer) async fn admit_restored(
         &mut self,
         restored: Restored,
@@ -108,7 +108,7 @@ impl<'a> Gate<'a> {
         Box::pin(self.admit_to_entity(acquired)).await
     }
 
-    /// Lists an event that was not admitted, if it would otherwise be lost. Returns the reason for its response.
+    /// Lists an event that was not admitted, if it would otherwise be lost. Returns `why`, updated by that listing.
     pub(in crate::layer) async fn turn_away(&mut self, why: NotRun) -> NotRun {
         let mut is_nacked = false;
         if let NotRun::Rejected(Rejection::Run(RunError::Skipped(skip))) = &why {
@@ -161,8 +161,8 @@ impl<'a> Gate<'a> {
             rejection => rejection.map_or(Ok(None), Err),
         };
         let error = deferral.as_ref().err().map(|why| self.config.error_to_store(why));
-        // Store the request first if the claim is at-most-once, which is irreversible, or if the request needs chunks,
-        // during whose upload no lease is renewed. The same applies below if the claim may wait long for an entity.
+        // Store the request before the claim if the claim is at-most-once, which is irreversible, or if the request needs
+        // chunks, whose upload could outlast the lease. The `match` below does the same if the claim may wait for an entity.
         let is_concurrent = matches!(deferral, Ok(None))
             && self.config.settings.verb != Verb::AtMostOnce
             && self.writer.arrived(self.event).fits()?;
@@ -195,7 +195,7 @@ impl<'a> Gate<'a> {
         Box::pin(self.apply(found, rejection, deferral)).await
     }
 
-    /// Continues after a first claim that has found a key with a history.
+    /// Decides about the event after its first attempt to claim has found an existing record, `key`.
     async fn decide_about(&mut self, key: Stored) -> Admitted {
         let mut found = Snapshot::of(self.writer, self.event);
         self.observe(&mut found, key).await?;
@@ -239,8 +239,8 @@ impl<'a> Gate<'a> {
                 }
                 Decision::Done { by, current } => {
                     self.set_aside(current).await?;
-                    // No claim follows, so compare the payloads here. A replay skips that, because its operator sees who
-                    // did the work.
+                    // No claim follows that would compare the payloads, so do it here. A replay needs no comparison, because
+                    // its response tells the operator who did the work.
                     let by = by.filter(|key| !self.event.delivery.is_replay() && key.has_succeeded());
                     by.iter().for_each(|key| claim::warn_of_duplicate(self.config, self.event, &key.record));
                     let conflict = by.is_some_and(|key| arrival.conflicts_with(&key.record));
@@ -282,7 +282,7 @@ impl<'a> Gate<'a> {
         Err(Skip::InProgress { left: Duration::ZERO }.into())
     }
 
-    /// Returns an inner error if the key's record has changed, so that a new decision is needed.
+    /// Claims the key. `Ok(Err(record))` means that the claim has found a record that needs a new decision.
     async fn claim(
         &mut self,
         found: &Snapshot,
@@ -301,8 +301,8 @@ impl<'a> Gate<'a> {
                 None
             }
         });
-        // A sender's delivery looks for an earlier request only once it has seen the key's record. Until then, nothing is
-        // approved.
+        // The decision for a sender's delivery is incomplete until it has seen the key's record and searched for an earlier
+        // request. So approve no record before that, and let the claim return any that it finds.
         let is_loaded = seen.is_some() || self.writer.is_restored();
         let approval =
             is_loaded.then(|| Arc::new(Approval { seen: seen.clone().map(|key| (key, terms)), decide }));
@@ -318,8 +318,8 @@ impl<'a> Gate<'a> {
             claim::inspect(&acquired, self.writer, self.event);
             return Ok(Some(acquired));
         };
-        // This delivery stores its request, a listing deletes that as covered by the key's last success, and only then does
-        // the claim start new work. So the request is stored again.
+        // Between this delivery's write of its request and its claim, a concurrent listing may have deleted the request,
+        // because the key still showed its previous success. So store the request again.
         let has_succeeded =
             previous.record.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Finished);
         if has_succeeded && self.config.stores_requests() && !self.writer.is_restored() {
@@ -337,7 +337,7 @@ impl<'a> Gate<'a> {
         Ok(Some(acquired))
     }
 
-    /// Returns false if the key has changed meanwhile.
+    /// Frees the key for a replay or a wake. Returns false if the key's record has changed since it was read.
     async fn reopen(&self, found: &mut Snapshot) -> Result<bool, NotRun> {
         let (Some(job), Keys::Bound(key)) = (&self.event.job, &mut found.keys) else { return Ok(false) };
         let is_reopened;
@@ -367,8 +367,8 @@ impl<'a> Gate<'a> {
                 (current.key, current.record)
             }
             (Target::Restart, stored, current) => {
-                // Register the restart before `rebind`. After a crash between the two, a timer could run an event that
-                // `cancel` can't find.
+                // Register the restart before `rebind`. In the other order, a crash in between would leave an event that a
+                // timer can run but `cancel` can't find.
                 if let Some(own) = self.writer.open_record() {
                     Restarts::add(own).await?;
                 }
@@ -386,7 +386,7 @@ impl<'a> Gate<'a> {
         }
         self.event.has_derived_key = self.event.key() == Some(&key);
         self.event.job = Some(job_under(self.config, &self.event.delivery, key)?);
-        // For a sender, forget the record. Its claim then reads the key again, and looks for an earlier request.
+        // For a sender's delivery, drop the record, so that the claim reads it again and `observe` loads the key's history.
         found.keys = Keys::Bound(record.filter(|_| self.writer.is_restored()));
         found.request = load::own_request(self.writer);
         Ok(())
@@ -414,8 +414,8 @@ impl<'a> Gate<'a> {
         is_down.then_some(Rejection::ServiceDown)
     }
 
-    /// Checks that the event's task still wants the work. A redriven message under an earlier rule's key also claims its
-    /// alias.
+    /// Checks that the event's `follow` task still wants the work. If the event is a redriven message that runs under an
+    /// earlier rule's key, also claims the current rule's key.
     async fn check_task_and_alias(&mut self) -> Result<(), Rejection> {
         task_tracking::check_wanted(self.config, self.event).await?;
         if let Some(job) = self.event.alias_job.take() {
@@ -424,7 +424,7 @@ impl<'a> Gate<'a> {
         Ok(())
     }
 
-    /// Reopens the task of a replayed event. An incomplete run has already completed its task, which stays completed.
+    /// Reopens the `follow` task of a replayed event, unless a run with an unfinished step has already completed the task.
     async fn resume_task(&mut self) -> Result<(), NotRun> {
         let is_incomplete = self.writer.open_record().is_some_and(|own| own.source == Source::Incomplete);
         if let Some(follow) =

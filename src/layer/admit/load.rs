@@ -15,7 +15,7 @@ use pushonce_core::lease::Status;
 use pushonce_core::store::{StoreError, Stored};
 
 impl Snapshot {
-    /// What is known without another call to the store.
+    /// Builds a snapshot from what the delivery already knows, without reading the store.
     pub(super) fn of(writer: &RequestWriter, event: &Event) -> Self {
         let keys = if event.job.is_some() { Keys::Bound(None) } else { Keys::None };
         Self { request: own_request(writer), keys, has_rejected_value: false, is_contended: false }
@@ -35,7 +35,7 @@ pub(super) fn has_stored_key(writer: &RequestWriter, event: &Event) -> bool {
     writer.record().is_none_or(|own| own.work_key().as_ref() == event.key())
 }
 
-/// Loads what a sender's stored delivery needs before its claim.
+/// Loads what `decide` needs for a sender's delivery whose request has just been stored.
 pub(super) async fn sent(
     writer: &mut RequestWriter,
     event: &Event,
@@ -45,7 +45,7 @@ pub(super) async fn sent(
     let mut found = Snapshot::of(writer, event);
     match writer.open_record() {
         Some(own) if is_rejected || (is_deferred && own.is_pending()) => {
-            // If the key is the sender's id, no discard can be under another id, so a deferred event saves this read.
+            // A deferred event skips this read if its id is unique, because a discard can't be under another id.
             let may_collide = is_rejected || identity::may_share_id(writer.config(), event);
             if may_collide && writer.delete_if_discarded_copy(event).await? {
                 found.request = Request::Discarded;
@@ -73,7 +73,7 @@ pub(super) async fn restored(writer: &RequestWriter, event: &Event) -> Result<Sn
     Ok(found)
 }
 
-/// Reads the key that the request names and the key by the current rule.
+/// Reads the records of two keys: the one that the stored request names, and the one that the current rule derives.
 async fn both_keys(
     writer: &RequestWriter,
     event: &Event,
@@ -98,7 +98,7 @@ async fn both_keys(
     Ok(Keys::Unbound { stored, current })
 }
 
-/// Loads what else a sender's delivery needs, after its claim has found that the key has a record.
+/// Adds to `found` what earlier deliveries have stored, after a sender's delivery has found that its key has a record.
 pub(super) async fn history(
     writer: &mut RequestWriter,
     event: &Event,
@@ -111,9 +111,8 @@ pub(super) async fn history(
         Status::Done { .. } if key.record.is_rejected() && !arrival.is_nacked_by(&key.record) => {
             found.has_rejected_value = !arrival.repeats_rejected(&key.record, false)
                 && has_rejected_value(writer, event, key).await?;
-            // Two copies of a dead letter arrive at once. The first creates a request and the second updates it, so the
-            // first copy's deletion fails. The second copy must therefore look for the dead letter, and delete that
-            // request.
+            // If two copies of a dead letter arrive at once, copy A creates a request and copy B may update it before A
+            // deletes it. A's deletion then fails, so B must search for the dead letter and delete the request itself.
             (is_stored && !writer.is_new())
                 || !arrival.repeats_rejected(&key.record, found.has_rejected_value)
         }

@@ -37,13 +37,13 @@ pub(in crate::layer) struct Ended {
     pub(in crate::layer) found: Snapshot,
     pub(in crate::layer) writer: RequestWriter,
     pub(in crate::layer) event: Arc<Event>,
-    /// The delivery's error, as it may be stored.
+    /// The delivery's error, in the form that may be stored. `None` if there is no error to show to an operator.
     pub(in crate::layer) error: Option<String>,
-    /// The final result for the event's task, and whether the key has recorded that result.
+    /// The final result for the event's `follow` task, if any. The flag is true if the key has recorded that result.
     pub(in crate::layer) task_end: Option<(End, bool)>,
 }
 
-/// Fails only if the task could not be updated. A failed write to the inbox is logged, and leaves the response as it is.
+/// Makes the plan's writes. Fails only if the `follow` task could not be updated. A failed inbox write is only logged.
 pub(in crate::layer) async fn apply(
     plan: Plan,
     mut ended: Ended,
@@ -60,7 +60,8 @@ pub(in crate::layer) async fn apply(
     };
     let (first, last) =
         if plan.updates_task_first { (update_task().await, None) } else { (Ok(()), Some(update_task)) };
-    // After a failed update, a wake is nacked unless that would repeat the work. Its retry needs the stored request.
+    // If a wake could not update its task although the key has recorded the result, the wake is nacked. Skip the inbox
+    // writes then, because the timer's retry needs the stored request.
     if plan.inbox.is_empty() || (first.is_err() && is_recorded) {
         drop(ended);
     } else {
@@ -87,16 +88,16 @@ pub(in crate::layer) async fn apply(
 
 struct Executor {
     ended: Ended,
-    /// The key's record, if the run knows what its completion has written.
+    /// The key's record as this run's completion wrote it. `None` if there was no completion, or the record is unknown.
     completed: Option<Box<Stored>>,
-    /// The request as it was read after a lost swap.
+    /// The stored request, read again after a concurrent change has made its deletion fail.
     latest: Option<RequestRecord>,
     is_deleted: bool,
 }
 
 enum Next {
     Continue,
-    /// The write has not taken effect, and the rest depends on it.
+    /// The write has not taken effect, so skip the remaining writes, which depend on it.
     Stop,
     PlanAgain(Request),
 }
@@ -109,7 +110,7 @@ impl Executor {
                 Ok(Next::Continue) => {}
                 Ok(Next::Stop) => return,
                 Ok(Next::PlanAgain(request)) => {
-                    // The alias and the signals come first in every plan, so both are done by now.
+                    // Every plan writes the alias and the signals first, so the new plan must not repeat those writes.
                     let found =
                         Snapshot { request, has_alias: false, has_signals: false, ..self.ended.found };
                     writes = plan(self.ended.ending, &found).inbox.into();
@@ -165,7 +166,7 @@ impl Executor {
                 }
             }
             (Write::FindAndDeleteMarker, Some(key), _) => {
-                // Release 0.1.1 stores a dead letter under the marker's id. The marker then goes with that dead letter.
+                // Release 0.1.1 stored dead letters under the marker's id. If one is left, `sweep` deletes both.
                 let marker = Marker::of_key(key);
                 match Space::Letters.read(store, &marker.id).await? {
                     Some(older) if older.state != DeadLetterState::Discarded => drop(sweep(&older).await?),
@@ -184,12 +185,12 @@ impl Executor {
     }
 }
 
-/// Returns false if the request has changed since it was read.
+/// Deletes the stored request. Returns false if the request has changed since it was read.
 async fn delete(own: &RequestRecord, ending: Ending) -> Result<bool, StoreError> {
     if ending != Ending::Stale {
         return delete_done(own).await;
     }
-    // A deletion may leave a tombstone, which would otherwise be shown as a success.
+    // Mark the request as stale first. Its deletion may leave a tombstone, which would otherwise show as a success.
     let mut stale = own.clone();
     stale.request.closed_as = Some(ClosedAs::Stale);
     delete_done(&stale).await
@@ -202,8 +203,8 @@ async fn delete_siblings(
 ) -> Result<(), StoreError> {
     for id in writer.siblings().iter().filter(|id| writer.record().is_none_or(|own| own.id != **id)) {
         let Some(sibling) = Space::Requests.read(&writer.config().store, id).await? else { continue };
-        // The run completes the key, an operator resets the key, and the sibling arrives again. So the run's own record
-        // decides only about an arrival before the completion. For a later arrival, `sweep` reads the key again.
+        // After this run completed the key, an operator may have reset it and the sibling may have arrived again. So trust
+        // `completed` only if the sibling last arrived before the completion. Otherwise `sweep` reads the key again.
         let is_covered = completed.is_some_and(|key| {
             sibling.is_open()
                 && sibling.work_key().as_ref() == event.key()
@@ -217,13 +218,14 @@ async fn delete_siblings(
     Ok(())
 }
 
-/// Warns if the event's success has closed one with another payload, which may never come again.
+/// Warns if this event's success has deleted `closed`, an event with a different payload that may never be sent again.
 fn compare_payloads(writer: &RequestWriter, event: &Event, closed: &StoredRequest) {
     let (Some(key), own) = (event.key(), writer.arrived(event)) else { return };
     let is_other =
         closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own);
     let is_silenced = writer.config().explicit.check && !writer.config().compares_payloads();
-    // A rejected event is often followed by its correction, so only the reverse is worth a warning.
+    // `Source::Duplicate` is an event listed behind a dead letter. Deleting the dead letter itself needs no warning, because
+    // the event that has succeeded is often its correction.
     if is_other && closed.is_open() && closed.source == Source::Duplicate {
         let (id, closed_message_id) =
             (closed.id.as_str(), closed.source_message_id.as_deref().map(|id| hidden([key], id)));

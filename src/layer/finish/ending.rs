@@ -11,34 +11,34 @@ use pushonce_core::verbs::{Ran, Uncertain};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(in crate::layer) enum Ending {
-    /// The handler has succeeded, or the event's task no longer wants the work.
+    /// The handler has succeeded, or the event's `follow` task no longer wants the work.
     Succeeded,
-    /// The key is done although a step is not, and no replay can finish that step.
+    /// The key is done, but one of its steps is unfinished, and no replay can finish that step.
     Incomplete,
-    /// The run has failed, and its sender or its timer will retry.
+    /// The run has failed, and has no new timer.
     Failed,
     /// The run has stored or published the event as a dead letter.
     DeadLettered,
-    /// The run has published the rest of its work as the next slice.
+    /// The run has stopped between two steps, and has published a message that continues the work (the next slice).
     Continued,
-    /// Admission or the run has already stored all there is to know, such as a timer.
+    /// Nothing is left to write, because admission or the run has already done it, such as by creating a timer.
     Settled,
     /// No run, because the key has succeeded before.
     Duplicate,
     /// No run, because one of the stored request's keys has succeeded for this event.
     AlreadyDone,
-    /// No run, because the entity has begun a newer version.
+    /// No run, because a newer version of the event's entity has already begun to run.
     Stale,
-    /// The same for a replay without `supersede`. The operator can still override that with `--allow-stale`.
+    /// A replay was refused as stale, and its event stays listed. The operator can still run it with `--allow-stale`.
     StaleReplay,
-    /// No run, because another run holds the key, or an at-most-once run has lost it.
+    /// No run, because another run holds the key, or an at-most-once run has claimed it and never finished.
     Blocked,
     /// No run, because of an error such as a missing key or a store outage.
     Rejected,
 }
 
 impl Ending {
-    /// `end` is what the run has decided. A failure to settle the key, in `ran`, overrules that.
+    /// `end` is how the handler's run has ended. If `ran` shows that the key could not be settled, that takes precedence.
     pub(in crate::layer) fn of_run(event: &Event, ran: &Ran<()>, end: Option<&RunEnd>) -> Self {
         let error = match &ran.result {
             Ok(()) => None,

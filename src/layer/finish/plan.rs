@@ -5,13 +5,13 @@
 use super::ending::Ending;
 use super::snapshot::{KeyState, MarkerState, Replaces, Request, Snapshot, Trigger};
 
-/// The writes, in the order of these fields.
+/// The writes that end a delivery. They are made in the order of these fields.
 #[derive(Debug, PartialEq)]
 pub(in crate::layer) struct Plan {
-    /// A wake updates its task first. If that fails, the stored request must stay, or the timer's retry would find
-    /// nothing to do and never update the task.
+    /// A wake updates its `follow` task before the inbox. If the update fails, the stored request must stay, or the timer's
+    /// retry would find nothing to do and never update the task.
     pub(super) updates_task_first: bool,
-    /// The first of these that fails ends the list.
+    /// If one of these writes fails, the rest are skipped, except as described at `MarkIncomplete`.
     pub(super) inbox: Vec<Write>,
     /// Closes or wakes the older event that this one has replaced under `supersede`.
     pub(super) ends_replaced: bool,
@@ -20,21 +20,21 @@ pub(in crate::layer) struct Plan {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Write {
-    /// Completes the key by the current rule. Until then, only the stored request leads a late copy to the success.
+    /// Completes the current rule's key. It precedes the request's deletion, so that a late copy always finds the success.
     CompleteAlias,
-    /// Removes the values of the key's signals. Until then, only the stored request leads a listing to them.
+    /// Removes the values of the key's signals. If this fails, the request stays, so that a listing can remove them later.
     SweepSignals,
-    /// The same under the key that the request names, for a success of an earlier delivery.
+    /// Like `SweepSignals`, for the key that the stored request names, after an earlier delivery has succeeded.
     SweepLeftoverSignals,
-    /// Removes those values, and makes later signals `late`.
+    /// Removes the values of the key's signals, and makes any further signal count as `late`.
     CloseSignals,
     /// Looks for a request that an earlier failure has stored, and plans again.
     FindRequest,
-    /// If the request has changed meanwhile, reads it and plans again.
+    /// Deletes the stored request. If the request has changed meanwhile, reads it and plans again.
     DeleteRequest,
-    /// If the request has changed meanwhile, leaves it to the next delivery or listing.
+    /// Deletes the stored request. If the request has changed meanwhile, leaves it to the next delivery or listing.
     TryDeleteRequest,
-    /// Reads the key, and deletes the request only if the key's success counts for the request's last arrival.
+    /// Reads the key, and deletes the request only if the key's success makes the request's latest arrival a duplicate.
     DeleteRequestIfDone,
     /// Replaces a dead letter with a tombstone that acks its late copies.
     DiscardRequest,
@@ -44,15 +44,16 @@ pub(super) enum Write {
     NoteFailure {
         has_run: bool,
     },
-    /// Notes in the request that its next slice is on its way.
+    /// Notes in the request that a message has been published to continue the work.
     NoteSlice,
-    /// Deletes the requests of the key's other events that this success counts for.
+    /// Deletes the stored requests of other events with the same key, if this success makes them done.
     DeleteSiblings,
-    /// Deletes the marker by the version that the key's record has, without a read.
+    /// Deletes the marker without reading it first, because the key's record has the marker's version.
     DeleteKnownMarker,
     FindAndDeleteMarker,
     WriteMarker,
-    /// Writes the marker even if an earlier write has failed, because nothing else lists the unfinished step.
+    /// Writes the marker, which alone lists the unfinished step. Of the earlier writes, only a failed `SweepSignals` or a
+    /// `Next::Stop` prevents it.
     MarkIncomplete,
 }
 
@@ -70,14 +71,14 @@ pub(in crate::layer) fn plan(ending: Ending, found: &Snapshot) -> Plan {
         ends_replaced: match found.replaces {
             Replaces::Nothing => false,
             Replaces::Older => found.supersedes,
-            // Two tied events that both sleep would wake each other forever.
+            // After a tie, a wake doesn't wake the other event, or two sleeping events would wake each other forever.
             Replaces::Tie => found.supersedes && !is_wake,
         },
         updates_task_last: found.has_task && !is_wake,
     }
 }
 
-/// A first success or a duplicate without a stored request must cost no further round trip.
+/// False where the inbox can't need a write, so that a first success or a duplicate costs no extra round trip.
 fn needs_inbox(ending: Ending, found: &Snapshot) -> bool {
     let has_lease = matches!(found.key, KeyState::FirstRun | KeyState::Retried);
     let may_be_listed = found.key == KeyState::None && found.has_max_failures;
@@ -123,7 +124,7 @@ fn plan_success(ending: Ending, found: &Snapshot) -> Vec<Write> {
         Request::Open { .. } => Some(Write::DeleteRequest),
         // The request doesn't name the key that has succeeded, so no listing could tell later that it is done.
         Request::Changed { is_open: true, names_key: false, .. } => Some(Write::TryDeleteRequest),
-        // The change may be a new arrival after a reset of the key, and that must stay.
+        // A copy may have arrived after an operator reset the key. Its request must stay, so check the key first.
         Request::Changed { .. } => Some(Write::DeleteRequestIfDone),
         Request::NotStored | Request::Absent | Request::Closed => None,
     });
@@ -145,7 +146,7 @@ fn plan_stale(found: &Snapshot) -> Vec<Write> {
         Request::NotStored => vec![Write::FindRequest],
         Request::Open { is_dead_letter, has_awaited_signal, .. } => {
             let signals = (has_awaited_signal && found.key != KeyState::None).then_some(Write::CloseSignals);
-            // A dead letter waits for an operator. Under `supersede`, the operator's replay is what closes it.
+            // A stale dead letter stays for an operator. It is discarded only under `supersede`, and not by a sender's copy.
             let discard =
                 (found.supersedes && found.trigger != Trigger::Sender).then_some(Write::DiscardRequest);
             signals
@@ -165,7 +166,7 @@ fn plan_duplicate(ending: Ending, found: &Snapshot) -> Vec<Write> {
         Request::Open { is_new: true, .. } => &[Write::TryDeleteRequest],
         // The run that has succeeded may have crashed before it removed its signals.
         Request::Open { .. } if is_done => &[Write::SweepLeftoverSignals, Write::TryDeleteRequest],
-        // The request may have arrived too long before that success to count as done.
+        // The request may have arrived more than a TTL before the key's success, and then doesn't count as done.
         Request::Open { .. } => &[Write::DeleteRequestIfDone, Write::NoteIdle],
         _ => &[],
     });

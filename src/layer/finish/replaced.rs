@@ -13,15 +13,15 @@ use crate::layer::read::key::Event;
 use crate::timer::hasten::hasten;
 use pushonce_core::key::Key;
 
-/// How long a response waits for this.
+/// How long the response waits for `end_replaced`.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
-/// Log filters depend on it.
+/// Users' log filters depend on this name.
 const TARGET: &str = "pushonce::layer::admit::entity";
 
-/// Closes the stored event that a newer one has replaced. If this fails, its timer, its retry or a replay does that.
+/// Wakes or discards the stored event `id`. If that fails, the event's timer, retry or replay closes it later.
 pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_tie: bool) {
     let end = async {
-        // Routes that share a scope share their entities, and another entity's event may have taken the id.
+        // `id` may belong to another consumer that shares the entity's scope, or another entity's event may have reused it.
         let is_own = |found: &RequestRecord| {
             found.consumer.as_deref() == Some(config.consumer.as_str())
                 && found
@@ -38,12 +38,12 @@ pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_ti
         if let Some((parked, queue)) = parked.zip(config.queue()).filter(|_| request.is_pending()) {
             return hasten(&request, parked.timer, queue, |_| false, END_TIMEOUT).await;
         }
-        // What a handler has rejected needs a person, and only a run completes a task.
+        // Discard only an event that has failed. One that its handler has rejected needs an operator.
         let has_failed = match assess(key.as_ref(), Some(&request)).state {
             EventState::Failing => key.is_some_and(|key| key.may_run_for().is_none()),
             state => state == EventState::DeadLettered && request.source == Source::Failures,
         };
-        // After a tie, the failed event may be the later one.
+        // After a tie, the failed event may be the newer one. And with `follow`, only a run can complete the event's task.
         if has_failed && !is_tie && config.follow.is_none() {
             let _ = discard_stale(&request).await?;
             tracing::info!(target: TARGET,

@@ -11,7 +11,7 @@ pub(in crate::layer) struct Snapshot {
     pub(super) key: KeyState,
     pub(super) request: Request,
     pub(super) marker: MarkerState,
-    /// Whether the delivery also holds its key by the current rule, while it runs under that of an earlier rule.
+    /// Whether the event runs under an earlier rule's key, and the delivery holds the current rule's key too.
     pub(super) has_alias: bool,
     /// Whether the key's mailbox may still have the value of a signal.
     pub(super) has_signals: bool,
@@ -21,9 +21,9 @@ pub(in crate::layer) struct Snapshot {
     pub(super) has_task: bool,
     pub(super) replaces: Replaces,
     pub(super) supersedes: bool,
-    /// `max_failures` also lists the failures of events without a key.
+    /// Whether the route sets `max_failures`, which also makes it list the failures of events without a key.
     pub(super) has_max_failures: bool,
-    /// `PUSHONCE_DISABLED`.
+    /// Whether `PUSHONCE_DISABLED` has turned the layer off.
     pub(super) is_disabled: bool,
 }
 
@@ -48,15 +48,15 @@ pub(super) enum KeyState {
 /// The event's stored request.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Request {
-    /// This delivery has neither stored one nor found one.
+    /// This delivery has neither stored a request nor found one, but one may exist.
     NotStored,
-    /// The executor has looked for one, and there is none.
+    /// `apply` has searched the store, and there is no request.
     Absent,
     /// Only its tombstone is left.
     Closed,
-    /// It `is_new` if this delivery has created it.
+    /// The request is pending or a dead letter. `is_new` is true if this delivery has created it.
     Open { is_dead_letter: bool, is_new: bool, has_awaited_signal: bool },
-    /// Another delivery or an operator has changed it, so a deletion has lost its swap. This is what was read afterwards.
+    /// The request as read again after its deletion failed, because another delivery or an operator had changed it.
     Changed { is_open: bool, is_dead_letter: bool, names_key: bool },
 }
 
@@ -70,12 +70,12 @@ pub(super) enum MarkerState {
     Written,
 }
 
-/// The stored event of the same entity that this run has replaced under `newest`.
+/// Whether this run has replaced another stored event of the same entity, under `newest`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Replaces {
     Nothing,
     Older,
-    /// Both have the same version.
+    /// The replaced event has the same version as this one.
     Tie,
 }
 

@@ -1,4 +1,4 @@
-//! While an event runs under an earlier rule's key, holds its key by the current rule too, so that late copies find it.
+//! While an event runs under an earlier rule's key, holds the current rule's key too, so that late copies are duplicates.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use pushonce_core::store::record::{Progress, Verb};
 use pushonce_core::task::{self, outlive_caller};
 use pushonce_core::verbs::{Job, Settings};
 
-/// A claim on the event's key by the current rule. Dropping the alias releases that key.
+/// A claim on the key that the current rule derives for the event. Dropping the alias releases that key.
 pub(super) struct Alias {
     succeeded: oneshot::Sender<()>,
     is_recorded: oneshot::Receiver<bool>,

@@ -1,4 +1,4 @@
-//! Which events of a deferred route are acked before their run, and what becomes of one that gets no timer.
+//! Decides which events of a deferred route are acked before they run, and handles those that get no timer.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const TARGET: &str = "pushonce::layer::admit::schedule";
 const UNDEFERRED_COMMAND: &str = "a Slack command or button runs before its response, which Slack waits three seconds for: \
     to ack it at once and reply through `response_url`, add `defer_commands` to the sender, or `defer-commands` in the proxy";
 
-/// The timer of an event that is acked before its run. `None` if it runs before its response.
+/// Prepares the timer of an event that is acked before it runs. `None` if the event must run before the response instead.
 pub(in crate::layer) fn prepare_deferral(
     writer: &mut RequestWriter,
     event: &Event,
@@ -45,7 +45,7 @@ pub(in crate::layer) fn prepare_deferral(
     Ok(Some(prepare(writer, NextWake::after(writer, WaitReason::Deferred, Duration::ZERO))))
 }
 
-/// Creates the timer. Returns false if that has failed, so that the event must run now.
+/// Creates the timer and returns true. Returns false if there is no timer, so that the event must run now.
 pub(in crate::layer) async fn defer(
     writer: &mut RequestWriter,
     event: &Event,
@@ -71,8 +71,8 @@ pub(in crate::layer) async fn defer(
     Ok(false)
 }
 
-/// Applies `concurrency` to an event that got no timer. If its sender retries, an event beyond the limit is nacked.
-/// Otherwise this returns false, and the event must wait for a slot.
+/// Applies `concurrency` to an event that got no timer. Returns true if the event can run now, and false if it must wait for
+/// a slot. An error nacks the event, and is returned only if its sender retries.
 fn take_slot(writer: &mut RequestWriter, event: &Event, why: &str) -> Result<bool, Rejection> {
     let (config, key) = (writer.config.clone(), event.key().map(ToString::to_string));
     let Some(timers) = config.route_timers() else { return Ok(true) };

@@ -1,9 +1,8 @@
 //! Builds the stored request of an event, and decides what counts as the same event.
 //!
-//! An event's id doesn't depend on the key rule, so that a retry still finds its request after the rule has changed. Two
-//! events with one id and different keys, such as those of two tenants, collide: the later one takes a second id. Ids hash
-//! the payload's value, so that a copy in another formatting is the same event. But without a sender's id and a payload
-//! check, nothing says that it is a copy.
+//! An event's id doesn't depend on the key rule, so that a retry still finds its request after the rule has changed. If two
+//! different events have the same id, such as those of two tenants, the later one takes a second id. Where an id includes
+//! the payload, it ignores formatting only if the sender gives the event an id or the route checks payloads.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -33,7 +32,7 @@ use pushonce_core::store::Stored;
 pub(super) struct Head {
     method: Method,
     uri: Uri,
-    /// The whole head, if a stored request needs its headers.
+    /// The whole head. `None` if the headers won't be stored.
     whole: Option<Box<Parts>>,
     pub(super) has_parameters: bool,
 }
@@ -60,7 +59,7 @@ impl Head {
         Cow::Owned(parts)
     }
 
-    /// `field` is written like `header:NAME`.
+    /// Whether `field`, such as `header:NAME`, is a credential that has authenticated the webhook sender.
     pub(super) fn is_senders_credential(&self, field: &str) -> bool {
         let credentials = self.whole.as_ref().and_then(|head| head.extensions.get::<Credentials>());
         credentials.is_some_and(|credentials| credentials.fields.iter().any(|own| own.to_string() == field))
@@ -84,9 +83,9 @@ pub(super) fn tag(delivery: &Delivery, url: UrlTag) -> EventTag {
     }
 }
 
-/// FNV-1a of the path's segments, without credentials. The result is stored, so this must never change.
+/// Hashes the URL path, without credentials, with FNV-1a. The result is stored, so the algorithm must never change.
 pub(super) fn route_of(config: &Config, event: &Event, head: &Parts, has_parameters: bool) -> Option<u32> {
-    // An `Idempotency-Key` has the path in its key.
+    // No hash is needed if paths share keys on purpose, or with `Idempotency-Key`, where the key includes the path.
     if config.shares_consumer || config.mode == Mode::Api {
         return None;
     }
@@ -102,18 +101,18 @@ pub(super) fn key_tag(key: &Key) -> String {
     event_name(key.text())
 }
 
-/// Whether a success with another payload makes the route nack this one.
+/// Whether the route nacks this event if its key has already succeeded with a different payload.
 pub(in crate::layer) fn needs_own_payload(config: &Config, event: &Event) -> bool {
     config.check == PayloadCheck::Refuse
         || (config.check != PayloadCheck::Off && config.is_keyed_by_id(event.task_id.as_deref()))
 }
 
-/// Whether another event may have the same first id.
+/// Whether a different event may have the same id, so that one of the two is stored under its second id.
 pub(in crate::layer) fn may_share_id(config: &Config, event: &Event) -> bool {
     !config.is_keyed_by_id(event.task_id.as_deref()) || config.check != PayloadCheck::Off
 }
 
-/// The event as it is first stored, under its first id.
+/// Builds the event's stored request, with the id that it tries first.
 pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -> StoredRequest {
     let (delivery, parts) = (&event.delivery, head.parts());
     let mut request = HttpRequest::capture(&parts, delivery, &config.field_policy, config.sender.as_deref());
@@ -175,7 +174,7 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
     request
 }
 
-/// The payload's canonical digest, if the event's ids hash that instead of the payload's bytes.
+/// The payload's digest that ignores formatting. `None` if the event's ids hash the payload's exact bytes instead.
 fn id_value(request: &StoredRequest) -> Option<&ByValue> {
     request
         .by_value
@@ -205,13 +204,13 @@ fn second_id(first: &String, request: &StoredRequest, fingerprint: Option<&Strin
     id_of(&parts.into_iter().flatten().cloned().collect::<Vec<_>>())
 }
 
-/// The request's id, and the one that it takes if another event has that.
+/// The request's first id, and the second id that it takes if a different event is stored under the first.
 pub(super) fn ids(request: &StoredRequest) -> [String; 2] {
     let fingerprint = id_value(request).map(|value| &value.fingerprint).or(request.meta.fingerprint.as_ref());
     [request.id.clone(), second_id(&request.id, request, fingerprint)]
 }
 
-/// The other ids under which release 0.1.2 stores the event, because it hashes the payload's bytes.
+/// The ids under which release 0.1.2, which hashed the payload's bytes, may have left this event's request in the store.
 pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredRequest) -> Vec<String> {
     if id_value(arrived).is_none() {
         return Vec::new();
@@ -222,7 +221,7 @@ pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredReq
     first.into_iter().chain([second]).collect()
 }
 
-/// Whether release 0.1.2 would have given the event another id than `own_id`.
+/// Whether a request that release 0.1.2 has left for this event would have an id other than `own_id`.
 pub(in crate::layer) fn may_have_bytewise_id(arrived: &StoredRequest, own_id: &str) -> bool {
     id_value(arrived).is_some() && (arrived.source_message_id.is_none() || own_id != arrived.id)
 }
@@ -248,7 +247,7 @@ fn key_input_names(config: &Config) -> Vec<String> {
         .collect()
 }
 
-/// A hash of this header, attribute or query parameter. `None` for a tombstone, which has none of them.
+/// A hash of the value of the header, attribute or query parameter `name`. `None` for a tombstone, which stores no values.
 fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     let request = letter.http.as_ref()?;
     let value = match name.strip_prefix('?') {
@@ -258,12 +257,12 @@ fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     Some(event_name(value.unwrap_or_default()))
 }
 
-/// Whether a request that was found under one of an arrived event's ids is that same event. A retry may have another
-/// payload, but after the TTL another payload means that the sender has reused the id.
+/// Whether `found`, which is stored under one of the ids of `arrived`, is the same event. A retry may have a different
+/// payload, but after the TTL a different payload means that the sender has reused the id.
 pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Duration) -> bool {
     let (theirs, own) = (&found.meta, &arrived.meta);
     if theirs.fingerprint.is_none() {
-        // Release 0.1.1 has stored this request, under an id that is derived from the key alone.
+        // Only a request left by release 0.1.1 has no fingerprint. Its id depends on the key alone, so compare the events.
         let digest = |event: &StoredRequest| event.http.as_ref().map(|http| http.digest.clone());
         return found.source_message_id == arrived.source_message_id
             && (arrived.source_message_id.is_some() || digest(found) == digest(arrived));
@@ -280,19 +279,17 @@ pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Durat
     if theirs.key_tag.is_some() && theirs.key_tag == own.key_tag {
         return has_same_content || (!is_refused && !is_late);
     }
-    // With different keys, they are one event only if neither rule can tell them apart.
+    // The keys differ. The requests are one event only if they agree on every field that either one's key rule has read.
     let agrees = |one: &StoredRequest, other: &StoredRequest| {
         one.meta.key_inputs.iter().all(|(name, value)| {
-            // A sender may have begun to send a field for the new rule, so a field that the other request lacks is no
-            // difference.
+            // The sender may have added a field for the new rule, so ignore one that the other request lacks.
             let was_read = other.meta.key_inputs.iter().any(|(read, _)| read == name);
             key_input(other, name).map_or(has_same_query || !name.starts_with('?'), |given| {
                 given == *value || (!was_read && given == event_name(""))
             })
         })
     };
-    // A redriven message may have run under its original's key, so under one rule two of its copies can have different
-    // keys.
+    // A redriven message may have run under the original's key, so its copies can differ in key even under the same rule.
     let original = arrived.attributes.get(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
     let has_original_key = original.is_some_and(|(_, text)| found.key.as_deref() == Some(text));
     let may_have_moved =
@@ -304,14 +301,14 @@ pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Durat
     has_same_content && is_comparable && !has_same_rule && agrees(found, arrived) && agrees(arrived, found)
 }
 
-/// Whether a discard holds for a copy that has just arrived. A reset of the key lifts it.
+/// Whether an operator's discard applies to a copy that has just arrived. A later reset of the key lifts the discard.
 pub(super) fn discard_stands(
     tombstone: &StoredRequest,
     arrived: &StoredRequest,
     key: Option<&Stored>,
     ttl: Duration,
 ) -> bool {
-    // A sender's id with the same payload is certainly a copy. Anything less counts as new work once the TTL has passed.
+    // The same sender's id and payload prove a copy. Without that proof, the event counts as new work after the TTL.
     let is_certain = tombstone.source_message_id.is_some()
         && (tombstone.meta.fingerprint.is_none() || tombstone.has_same_content(arrived));
     let age = (arrived.received_at - tombstone.received_at).to_std().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Looks for an event's stored request under each other id that the event may have.
+//! Searches for an event's stored request under the other ids that the event may have.
 
 use futures_util::future::try_join_all;
 
@@ -15,7 +15,7 @@ use pushonce_core::store::{StoreError, Stored};
 
 /// What earlier deliveries of an event have left.
 pub(in crate::layer) enum Earlier {
-    /// Nothing but the request that the writer has now, if any.
+    /// No discard or success was found. The writer has the event's request, if there is one.
     Current,
     Discarded,
     /// The event has succeeded under the key of an earlier rule.
@@ -23,19 +23,20 @@ pub(in crate::layer) enum Earlier {
 }
 
 impl RequestWriter {
-    /// Continues with the request that it finds, and deletes any that this delivery has stored. `key` is the record of the
-    /// event's key.
+    /// Searches for a request that an earlier delivery has stored. If there is one, the writer switches to it and deletes
+    /// its own. `key` is the record of the event's key, if that was read.
     pub(in crate::layer) async fn find_earlier(
         &mut self,
         event: &Event,
         key: Option<&Stored>,
     ) -> Result<Earlier, StoreError> {
-        // The copy that creates a request searches before it runs. Until a run has begun, it may not have searched yet.
+        // The delivery that created the request has made this search before its run. So skip it once the event has run, and
+        // for a replay or a wake.
         if self.record().is_some_and(|own| !self.is_new && (own.has_run() || self.is_restored)) {
             return Ok(Earlier::Current);
         }
         let (arrived, named) = (self.arrived(event), key.and_then(named_requests));
-        // If the key lists its requests, the ids of older releases are read only if they are in that list.
+        // Older releases used other ids. If the key's record lists its requests, save reads by skipping unlisted old ids.
         let is_named = |id: &String| named.as_ref().is_none_or(|named| named.contains(id));
         let may_be_bytewise = identity::may_have_bytewise_id(arrived, &self.id(event));
         let older = self.bytewise_ids(event).into_iter().filter(|id| may_be_bytewise || is_named(id));
@@ -45,7 +46,7 @@ impl RequestWriter {
 
         let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
             Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),
-            // A route that keeps requests has already met any tombstone of a success when it stored this copy.
+            // Look for the tombstone of a success only if this delivery stored nothing. A write would have found it.
             _ if self.record.is_none()
                 && key.is_some_and(|key| Status::of(key).is_free())
                 && is_done_elsewhere(&others).await? =>
@@ -66,7 +67,7 @@ impl RequestWriter {
         Ok(if is_open { Earlier::Current } else { Earlier::Discarded })
     }
 
-    /// Deletes the request and returns true if it is a late copy of an event that was discarded under another id.
+    /// If the event was discarded under another id, deletes the request of this late copy and returns true.
     pub(in crate::layer) async fn delete_if_discarded_copy(&self, event: &Event) -> Result<bool, StoreError> {
         let Some(own) = self.open_record().filter(|own| !own.has_run()) else { return Ok(false) };
         let ids = identity::ids(own).into_iter().chain(self.bytewise_ids(event));
@@ -82,7 +83,7 @@ impl RequestWriter {
         identity::bytewise_ids(&event.delivery, &self.head, self.arrived(event))
     }
 
-    /// Reads these ids, except that of the writer's own record, and keeps the records of the same event as `request`.
+    /// Reads the requests at `places`, except the writer's own, and returns those of the same event as `request`.
     async fn read_same_event(
         &self,
         request: &StoredRequest,
@@ -95,7 +96,7 @@ impl RequestWriter {
     }
 }
 
-/// The ids of the stored requests that a key lists, if its work is unfinished and within its TTL.
+/// The ids of the stored requests that a key lists. `None` if there are none, or the key is done or past its TTL.
 pub(in crate::layer) fn named_requests(key: &Stored) -> Option<Vec<String>> {
     let is_current = key.record.state != State::Done && !key.is_past_ttl();
     Some(KeyHistory::of(&key.record).into_requests()).filter(|named| is_current && !named.is_empty())

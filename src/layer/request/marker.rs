@@ -18,8 +18,8 @@ use pushonce_core::time::within;
 /// How long a response waits for a write to the inbox. Cloud Run may throttle the CPU after the response.
 pub(in crate::layer) const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Writes the marker of a failed run before its key is released, so that the key can name the marker's version. The
-/// retry then deletes it without a read.
+/// Writes the marker of a failed run before its key is released, so that the key's record can store the marker's version. A
+/// successful retry can then delete the marker without reading it.
 pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &Event, lease: &Lease) {
     if writer.record.is_some() || lease.is_handed_over() {
         return;
@@ -28,7 +28,7 @@ pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &E
     let (config, lease, marker) = (writer.config.clone(), lease.clone(), marker_of(lease.key(), event));
     let write = async move {
         let written = async {
-            // The marker only speeds up a listing, so an overloaded store doesn't get this write.
+            // The marker only speeds up a listing, so skip the write if the store is overloaded.
             let _permit = config.store.admit().await?;
             marker.write_versioned(&config.store, config.settings.ttl).await
         };

@@ -35,7 +35,7 @@ use pushonce_core::verbs::Job;
 #[derive(Debug, PartialEq)]
 pub(super) enum KnownMarker {
     Unknown,
-    /// The key has none, because stored requests list its failures.
+    /// The key has no marker, because stored requests list its failures.
     None,
     /// An earlier run has left the marker with this version.
     At(Box<Version>),
@@ -47,8 +47,8 @@ pub(super) enum KnownMarker {
 pub(super) struct RequestWriter {
     config: Arc<Config>,
     head: Head,
-    /// When the delivery arrived, in microseconds since the Unix epoch. Zero on a route without replays, which reads the
-    /// clock only if it stores a request.
+    /// When the delivery arrived, in microseconds since the Unix epoch. Zero on a route without replays, where `arrival()`
+    /// reads the clock on demand.
     arrival: u64,
     arrived: OnceLock<Box<StoredRequest>>,
     /// The event's stored request or tombstone, once this delivery has found or written it.
@@ -65,7 +65,7 @@ pub(super) struct RequestWriter {
     /// The ids of the stored requests that the key's record names.
     siblings: Vec<String>,
     marker: KnownMarker,
-    /// A hash of the request's path. `None` if several paths share keys on purpose.
+    /// A hash of the request's URL path. `None` if paths must not be compared, as with `shared_consumer`.
     route: Option<u32>,
     alias: Option<Box<Alias>>,
 }
@@ -95,13 +95,13 @@ impl RequestWriter {
         let Restored { record, overrides, wake } = restored;
         self.wake = wake.map(Box::new);
         if overrides.has_moved {
-            // Without a path, its success also completes the key's other events, which arrived on the old path.
+            // Clear the path's hash, so that this success also counts for the key's other events, which used the old path.
             (self.moved_to, self.route) = (Some(full_uri(head).path().into()), None);
         }
         if self.is_wake() && !overrides.skips_wait {
             timer::wait_out_skew(self, &record).await;
         }
-        // Replays of an event without a key take turns under a lock, so the previous one may have finished the event.
+        // Replays of an event without a key take turns under a lock. Read again, in case the previous one has finished it.
         let record = match record.key.is_none() && !self.is_wake() {
             true => RequestRecord::read(record.at).await?,
             false => Some(record),
@@ -124,13 +124,13 @@ impl RequestWriter {
         self.marker = KnownMarker::None;
     }
 
-    /// Claims `current`, the key by the current rule, for an event that runs under the key of an earlier rule.
+    /// Claims `current`, the current rule's key, for an event that runs under the key of an earlier rule.
     pub(super) async fn hold_alias(&mut self, current: &Job, options: ClaimOptions) -> Result<(), RunError> {
         self.alias = Alias::hold(current, options).await?.map(Box::new);
         Ok(())
     }
 
-    /// Returns false if the alias is not recorded as done.
+    /// Completes the alias key, if there is one. Returns false if the store has not confirmed that.
     pub(super) async fn complete_alias(&mut self) -> bool {
         let Some(alias) = self.alias.take() else { return true };
         alias.complete().await
@@ -209,7 +209,7 @@ impl RequestWriter {
             None => UrlTag::default(),
         };
         let tag = identity::tag(&event.delivery, url);
-        // An event without an id is named after its payload. The stored name is the same in every formatting.
+        // An event without an id is named after its payload. Prefer the stored request's name, which can ignore formatting.
         let name = match self.record() {
             _ if event.delivery.note().message.is_some() => None,
             Some(record) => record.name(),

@@ -1,6 +1,6 @@
 //! Lists an event that is skipped because a request to another path has used its key.
 //!
-//! A key's holder and a stored request each have a hash of their path, unless the route has `shared_consumer`.
+//! To detect this, a key's record and a stored request each have a hash of their URL path, except with `shared_consumer`.
 
 use super::RequestWriter;
 use crate::inbox::storage::letter::Source;
@@ -15,8 +15,8 @@ const SKIPPED: &str = "acked without a run, because a request to another path ha
     share their keys on purpose, set `shared_consumer` (`shared-consumer` in the proxy). Then discard it";
 
 impl RequestWriter {
-    /// Lists a sender's event. If the path has no parameters, the usual id doesn't include the path, and may belong to the
-    /// other path's event. The event then gets a separate id.
+    /// Lists a skipped event that its sender has delivered. If the path has no parameters, the usual id doesn't include the
+    /// path and may belong to the other path's event, so the skipped event gets a separate id.
     pub(in crate::layer) async fn list_skipped(&mut self, event: &Event) -> Result<(), StoreError> {
         let id = self.skipped_id(event);
         let Some(at) =
@@ -39,7 +39,7 @@ impl RequestWriter {
         self.delete_own_request().await
     }
 
-    /// The same for a wake, whose request is stored already.
+    /// Like `list_skipped`, but for a wake, whose request is already stored.
     pub(in crate::layer) async fn list_skipped_wake(&mut self, event: &Event) -> Result<(), StoreError> {
         if Space::Requests.read(&self.config.store, &self.skipped_id(event)).await?.is_some() {
             return self.delete_own_request().await;

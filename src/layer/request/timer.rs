@@ -1,6 +1,6 @@
 //! Notes in an event's request what it waits for, and creates its timer.
 //!
-//! The request comes first, because a wake that finds none is acked.
+//! The request is written before the timer is created, because a wake that finds no request is acked without a run.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use pushonce_core::random::{self, Id};
 use pushonce_core::store::StoreError;
 use pushonce_core::time::duration_micros;
 
-/// A longer wait takes several timers. Each wake renews the request and the chunks, and Cloud Tasks keeps a task for 31
-/// days at most.
+/// A longer wait takes several timers, because Cloud Tasks keeps a task for at most 31 days, and because the stored request
+/// and its chunks would expire unless a wake renews them.
 const MAX_TIMER: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// The queue's clock may be ahead of ours. A wake that is early by less than this sleeps in the process.
+/// The queue's clock may be ahead of ours. A wake that is early by less than this sleeps instead of setting a new timer.
 const MAX_SKEW: Duration = Duration::from_secs(1);
 
 const NO_TIMERS: &str = "`retry_after` needs a route with timers: add `.timers()` to its layer, or \
@@ -49,7 +49,7 @@ pub(in crate::layer) struct PreparedTimer {
     timer: Id,
 }
 
-/// Fails with the cause and the remedy if a timer couldn't run the event again as it arrived.
+/// Checks that a timer could run the event later with the same request. The error gives the cause and the remedy.
 pub(in crate::layer) fn check_can_wait(writer: &RequestWriter, event: &Event) -> Result<(), String> {
     writer.config.queue().ok_or(NO_TIMERS)?.check()?;
     if event.job.is_none() {
@@ -86,7 +86,7 @@ pub(super) fn warn_of_omitted_headers(writer: &RequestWriter, event: &Event) {
     }
 }
 
-/// Another event has parked the key. Sets a timer for this event, soon after the other's.
+/// Sets a timer for an event whose key another event has parked. It fires soon after the other event's timer.
 pub(in crate::layer) async fn wait_behind(
     writer: &mut RequestWriter,
     event: &Event,
@@ -106,7 +106,7 @@ pub(super) async fn wait_out_skew(writer: &RequestWriter, request: &StoredReques
     }
 }
 
-/// Notes the wait in the request and creates its timer. Returns what the key is parked with. `error` is the last run's.
+/// Notes the wait and the last run's `error` in the request, and creates the timer. Returns the data for parking the key.
 pub(in crate::layer) async fn schedule(
     writer: &mut RequestWriter,
     event: &Event,
@@ -138,8 +138,8 @@ pub(in crate::layer) async fn schedule(
         }
     };
     writer.write_after_run(event, &change).await?;
-    // The handler finds no signal, a sender then writes the signal and finds no wait to wake, and only then is the wait
-    // written. So look for the signal again, and wake at once if it is there.
+    // A signal may have arrived after the handler looked for it, but before the wait was written above. It then found
+    // nothing to wake, so check again.
     if let Some((awaited, lease)) = awaited.zip(lease)
         && lease.is_signalled(&awaited.name).await?
     {
@@ -161,7 +161,7 @@ pub(super) fn prepare(writer: &RequestWriter, NextWake { reason, step, due_us }:
     let margin = duration_micros(writer.config.settings.lease.saturating_mul(OVERDUE_LEASES));
     let secret = match &writer.wake {
         _ if writer.config.queue().is_none_or(|queue| !queue.needs_secret()) => String::new(),
-        // A request keeps only a few secrets. Reusing the wake's own means that no secret of a live timer is evicted.
+        // A request keeps only a few secrets. Reuse this wake's secret, because a new one could evict that of a live timer.
         Some(token) if !token.secret.is_empty() => token.secret.clone(),
         _ => random::id().to_string(),
     };

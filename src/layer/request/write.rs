@@ -22,12 +22,12 @@ const BY_RESET: &str = "reset the key, then send it again or redrive it";
 
 type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);
 
-/// How long a request counts as in progress after a slice: the longest backoff of Pub/Sub.
+/// How long a request counts as in progress while it waits for its next slice. This is Pub/Sub's longest backoff.
 const NEXT_SLICE_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl RequestWriter {
-    /// Stores the request before its run, with the error that rejects it or the wait that defers it. Returns false if
-    /// it was discarded.
+    /// Stores the request before its run. `error` says why the event can't run, and `deferral` is its wait if it is
+    /// deferred. Returns false if an operator has discarded the event.
     pub(in crate::layer) async fn store_arrival(
         &mut self,
         event: &Event,
@@ -50,8 +50,7 @@ impl RequestWriter {
         self.write(event, &arrive, |found| if found.is_discarded() { Merge::Leave } else { Merge::Replace })
             .await?;
         match &self.record {
-            // This links the request to a dead letter that Pub/Sub may forward. If it fails, the message is merely listed
-            // twice.
+            // Link the request to a dead letter that Pub/Sub may forward. An error only gets the message listed twice.
             Some(own) if own.is_open() => {
                 drop(LastAttempt::write(&self.config.store, self.arrived(event), own).await);
             }
@@ -62,7 +61,7 @@ impl RequestWriter {
         Ok(true)
     }
 
-    /// Whether a discard still applies to this copy. The key is read only if a reset of it could have lifted the discard.
+    /// Whether a discard still applies to this copy. If it seems to, reads the key to check for a reset, which lifts it.
     pub(super) async fn discard_stands(
         &self,
         tombstone: &StoredRequest,
@@ -76,14 +75,14 @@ impl RequestWriter {
         }
     }
 
-    /// Notes that this delivery has ended without a success. Without an `error`, the request keeps its last one.
+    /// Notes that this delivery has ended without a success. If `error` is `None`, the request keeps its previous error.
     pub(in crate::layer) async fn note_failure(
         &mut self,
         event: &Event,
         error: Option<&str>,
         has_run: bool,
     ) -> Result<(), StoreError> {
-        // The sender or the timer retries anyway, so an overloaded store doesn't get this write.
+        // Skip this write if the store is overloaded. The sender or the timer retries the event anyway.
         let config = self.config.clone();
         let _permit = config.store.admit().await?;
         let arrival = (!self.is_restored).then(|| self.arrival());
@@ -132,7 +131,7 @@ impl RequestWriter {
         .await
     }
 
-    /// Stores the request of an event that is about to be acked, because another was rejected under its key.
+    /// Stores and lists an event that is about to be acked without a run, because its key has another event's dead letter.
     pub(in crate::layer) async fn list_behind_dead_letter(
         &mut self,
         event: &Event,
@@ -164,8 +163,8 @@ impl RequestWriter {
     pub(in crate::layer) async fn drop_new_request(&mut self, event: &Event) -> Result<(), StoreError> {
         match self.record.take().filter(|_| self.is_new) {
             Some(own) if own.work_key() == self.arrived(event).work_key() => own.delete().await.map(drop),
-            // The request has replaced a tombstone that named an earlier key. Write one again, so that the next copy finds
-            // that key.
+            // The new request has replaced a tombstone that named an earlier rule's key. Write a tombstone again, so that
+            // the next copy finds that key.
             Some(own) => discard_unchanged(&own).await.map(drop),
             None => Ok(()),
         }
@@ -180,8 +179,7 @@ impl RequestWriter {
         if self.is_restored {
             let Some(record) = &self.record else { return Ok(()) };
             if self.config.queue().is_some() {
-                // An event with timers can live longer than a request's retention, so each write starts the retention
-                // again.
+                // An event with timers can outlive a request's retention, so each write restarts the retention.
                 self.record = renew(record, change).await?.map(Box::new);
                 return Ok(());
             }
@@ -198,8 +196,7 @@ impl RequestWriter {
         let was_discarded = self.record.as_ref().is_some_and(|record| record.is_discarded());
         self.write(event, change, |found| {
             let closed_at = found.discarded_at.or(found.redriven.as_ref().map(|redriven| redriven.at));
-            // An event with a key has got this far only if `find_earlier` has found that an earlier discard no longer
-            // applies.
+            // For an event with a key, `find_earlier` has already established that an earlier discard no longer applies.
             let is_overridden = !found.is_discarded() || (event.key().is_some() && !was_discarded);
             if !was_stored && closed_at < Some(arrival) && is_overridden {
                 Merge::Replace
@@ -212,7 +209,7 @@ impl RequestWriter {
         .await
     }
 
-    /// Applies `change` to the request if it is open, and creates it if it isn't stored. For a tombstone, `closed` decides.
+    /// Applies `change` to the request, creating it if needed. If it finds a tombstone, `closed` decides what to write.
     pub(super) async fn write(
         &mut self,
         event: &Event,
@@ -256,7 +253,7 @@ impl RequestWriter {
     pub(in crate::layer) async fn rebind(&mut self, key: &Key, binding: Binding) -> Result<(), StoreError> {
         let rule = self.config.rule_tag();
         self.update_open(&|stored| {
-            // A longer key may not fit the record, so it isn't stored, and the next run derives it again.
+            // A key above this limit may not fit in the record, so it isn't stored, and the next run derives it again.
             if key.text().len() <= MAX_FIELD_BYTES && stored.key.as_deref() != Some(key.text()) {
                 (stored.key, stored.meta.key_tag) =
                     (Some(key.text().to_owned()), Some(identity::key_tag(key)));
@@ -265,8 +262,7 @@ impl RequestWriter {
             stored.bind(binding);
         })
         .await?;
-        // Don't run unless the request names the key. After another change of the rule, nothing would lead to the key's
-        // steps.
+        // Don't run unless the request names the key, or the run's steps could not be found after the next key rule change.
         let is_bound = self.open_record().is_some_and(|own| {
             own.binding() == binding
                 && (key.text().len() > MAX_FIELD_BYTES || own.key.as_deref() == Some(key.text()))
@@ -278,7 +274,7 @@ impl RequestWriter {
         }
     }
 
-    /// Changes the event if it is open.
+    /// Applies `change` to the stored request, if that is pending or a dead letter.
     pub(in crate::layer) async fn update_open(&mut self, change: Change<'_>) -> Result<(), StoreError> {
         let Some(record) = self.open_record() else { return Ok(()) };
         if let Some(updated) = record.update(|stored, _| change(stored)).await? {

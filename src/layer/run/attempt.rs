@@ -1,4 +1,4 @@
-//! Describes a run for the attempts that its key records.
+//! Works out the outcome, step and error that a key's record stores for a failed run.
 
 use bytes::Bytes;
 use http::Response;
@@ -11,10 +11,10 @@ use pushonce_core::chain::{chain, find};
 use pushonce_core::lease::{DeadLetter, Lease, StepError};
 use pushonce_core::outcome::{Outcome, outcome_of};
 
-/// How much of a failed response's body stands in for an error.
+/// How much of a failed response's body is stored if the handler gave no error.
 const MAX_EXCERPT_BYTES: usize = 200;
 
-/// The proxy's error for a 5xx, which says less than the failed step or the response does.
+/// The proxy's placeholder error for a 5xx response. A diagnosis prefers the failed step's error or the response's body.
 #[derive(Debug, thiserror::Error)]
 #[error("the service failed, and its own log says why")]
 pub struct ServiceFailed;

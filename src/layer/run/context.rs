@@ -1,4 +1,4 @@
-//! `Run`: what each part of a run needs.
+//! `Run`: the context that the functions of this folder share.
 
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;

@@ -9,8 +9,8 @@ use pushonce_core::store::BoxError;
 /// How the handler's run has ended. A failure to complete or release the key can still overrule this.
 pub(in crate::layer) enum RunEnd {
     Succeeded(Response<Bytes>),
-    /// The handler has succeeded with an unfinished step. If the event `is_stored` for a replay, its key is rejected, not
-    /// done.
+    /// The handler has succeeded with an unfinished step. `is_stored` is true if the event was stored so that a replay can
+    /// finish the step. Its key is then rejected instead of completed.
     Incomplete {
         response: Response<Bytes>,
         is_stored: bool,
@@ -20,28 +20,28 @@ pub(in crate::layer) enum RunEnd {
         verdict: Verdict,
         response: Response<Bytes>,
     },
-    /// A router has responded instead of a handler.
+    /// The router has responded without calling a handler. The string says why.
     NotRouted(Response<Bytes>, &'static str),
     /// The event is stored or published as a dead letter.
     GivenUp,
-    /// The same, because its entity has begun a newer version.
+    /// The event has become a dead letter, because a newer version of its entity has begun to run.
     Stale,
     /// The event should be a dead letter, but storing or publishing it has failed.
     NotGivenUp,
-    /// The event waits for a timer. If the verdict is an error, it should wait but the timer could not be created.
+    /// The event must wait. The verdict is a success if its timer was created, and an error if that has failed.
     Parked(Verdict, BoxError),
     /// The rest of the work is published as the next slice.
     Continued,
 }
 
-/// What the run passes on to the response. Its return value goes to the lease, and can only be success or an error.
+/// Details of a run that the response needs. The run can't return them, because its lease accepts only `Ok(())` or an error.
 #[derive(Default)]
 pub(in crate::layer) struct RunNotes {
     /// `None` after a panic, a timeout or an error of the service itself.
     pub(in crate::layer) end: Option<RunEnd>,
     /// The status of a handler that has failed.
     pub(in crate::layer) handler_status: Option<StatusCode>,
-    /// Its error, as an operator should read it.
+    /// The run's error, worded for an operator.
     pub(in crate::layer) diagnosis: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Checks that a handler's success stands for finished work.
+//! Checks that a successful response really means that the handler has run and finished its steps.
 
 use axum::extract::{MatchedPath, NestedPath, OriginalUri};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use pushonce_core::__private::UnfinishedStep;
 use pushonce_core::lease::{History, Lease};
 use pushonce_core::store::BoxError;
 
-/// A compressed body up to this size is taken for a word such as `OK`, and not for an HTML page.
+/// A compressed body can't be searched for tags. Up to this size, it is assumed to be a word such as `OK`, not an HTML page.
 const MAX_COMPRESSED_WORD_BYTES: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub(super) async fn check_success(
     Ok(unfinished)
 }
 
-/// Flask gives the type `text/html` to a plain `OK` too.
+/// The content type alone is not enough, because Flask sends even a plain `OK` as `text/html`.
 fn is_html_page(response: &Response<Bytes>, is_truncated: bool) -> bool {
     let media = response.headers().get(CONTENT_TYPE).and_then(|media| media.to_str().ok());
     if media.is_none_or(|media| media_type(media) != "text/html") {
@@ -77,9 +77,9 @@ fn is_html_page(response: &Response<Bytes>, is_truncated: bool) -> bool {
 
 /// What is needed to recognize a response that comes from the router, without any handler having run.
 pub(super) struct Routing {
-    /// `Router::layer` also wraps the router's fallback.
+    /// Whether no route has matched. The layer still sees the request, because `Router::layer` also wraps the fallback.
     is_fallback: bool,
-    /// The request's URI, only on a route that stores its responses, where a redirect would be replayed forever.
+    /// The request's URI. `Some` only on a route that stores its responses, which must not store a router's redirect.
     uri: Option<Uri>,
 }
 
@@ -95,7 +95,7 @@ impl Routing {
         }
     }
 
-    /// If the router has responded instead of a handler, says why. The key is then released unchanged.
+    /// Returns the reason if the router has responded without calling a handler, and `None` otherwise.
     pub(super) fn explain(&self, response: &Response<Bytes>) -> Option<&'static str> {
         match response.status() {
             StatusCode::NOT_FOUND if self.is_fallback => {

@@ -20,14 +20,14 @@ use pushonce_core::key::hidden;
 use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
-/// A run that crashes can't create its dead letter. So the next delivery fails here if `max_failures` is reached.
+/// Fails if the previous run crashed and `max_failures` is reached, because a crashed run can't create its dead letter.
 pub(super) async fn check_failures(max: u32, event: &Event, lease: &Lease) -> Result<(), Unsuccessful> {
     let is_due = matches!(lease.history(), History::Unknown { .. }) && !event.delivery.is_replay();
     if is_due && lease.failed_runs().await >= max { Err(Unsuccessful::TooManyFailures) } else { Ok(()) }
 }
 
-/// Makes the event a dead letter if that is due. Returns how the run ends if so, and the error that settles the key.
-/// `max_failures` is `None` if this failure doesn't count.
+/// Makes the event a dead letter if its handler has rejected it or `max_failures` is reached, which is `None` if this
+/// failure doesn't count. Returns the run's end, or `None` if no dead letter is due, and the error that settles the key.
 pub(super) async fn give_up_if_due(
     run: &mut Run<'_>,
     failed: Unsuccessful,
@@ -60,13 +60,13 @@ pub(super) async fn give_up_if_due(
     }
 }
 
-/// Logs a success with an unfinished step. Where a replay can finish it, it is stored and recorded like a rejection.
+/// Logs a success with an unfinished step. If a replay can finish the step, stores a dead letter and returns true.
 pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -> Result<bool, BoxError> {
     let Run { config, event, lease, .. } = *run;
     let is_replayable =
         config.allows_replay && config.stores_dead_letters() && !lease.is_some_and(Lease::is_handed_over);
     let reason = config.text_to_store(&step.to_string());
-    // A step after a commit needs no warning here, because the delivery's own log line reports it.
+    // A step that began after the handler's transaction committed needs no warning, because the delivery's log reports it.
     if let Some(lease) = lease.filter(|lease| !is_replayable && lease.late_step().is_some()) {
         lease.mark_incomplete(step);
         return Ok(false);
@@ -117,7 +117,7 @@ pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> 
     publish(&**publisher, topic, dead_letter(config, event, reason), limit).await
 }
 
-/// The dead letter: the message with the attributes that Pub/Sub adds to a dead letter, and ours.
+/// Copies the message, adding the attributes that Pub/Sub sets on a dead letter, and pushonce's own.
 fn dead_letter(config: &Config, event: &Event, reason: &str) -> Result<Message, InvalidMessage> {
     let delivery = &event.delivery;
     let note = delivery.note();

@@ -26,10 +26,10 @@ use pushonce_core::lease::{Cause, Continued, Lease, RetryAfter, StepError};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
-/// The remedy for a handler that ends in a bare `?` on a `lock` whose work was done before.
+/// The message for a handler that has passed on, with `?`, the error of a `lock` whose work was already done.
 const DONE_INSIDE: &str = "a `lock` inside the handler was done before: wrap it in `unless_done` to go on";
 
-/// How the rejections of axum's extractors begin. Only this part is logged, because the rest may quote the request.
+/// Prefixes of the error messages of axum's extractors. Only the prefix is logged, because the rest may quote the request.
 const AXUM_REJECTIONS: [&str; 9] = [
     "Failed to deserialize the JSON body into the target type",
     "Failed to parse the request body as JSON",
@@ -42,7 +42,7 @@ const AXUM_REJECTIONS: [&str; 9] = [
     "Invalid URL",
 ];
 
-/// The size limit of a handler's response, whose body Pub/Sub ignores.
+/// The default size limit of a handler's response body. Pub/Sub ignores that body anyway.
 const RESPONSE_LIMIT: usize = 1024 * 1024;
 
 /// The wrapped service, for requests with the body `B`.
@@ -62,8 +62,8 @@ where
     type Body = R;
 }
 
-/// Calls the handler and reads its response to the end, because a streamed body may do work. If responses are replayed, each
-/// final one is a success that duplicates get again, except a [`Failure`](crate::Failure).
+/// Calls the handler and reads its response to the end, because a streamed body may do work. With `Idempotency-Key`, any
+/// final response except a [`Failure`](crate::Failure) counts as a success, and is stored for duplicates.
 pub(super) async fn call<B>(
     mut ready: impl Handler<B>,
     mut request: Request<B>,
@@ -107,7 +107,7 @@ pub(super) async fn call<B>(
         return Err(Unsuccessful::NotReached);
     }
     let status = response.status();
-    // A `Failure` can have the status 204, if another key inside the handler was a duplicate. It is still a failure.
+    // A `Failure` can have the status 204, if a `lock` inside the handler has found a duplicate. It is still a failure.
     let is_retryable = response.extensions().get::<Verdict>().is_some()
         || response.extensions().get::<Retryable>().is_some()
         || (!status.is_success() && lease.as_ref().and_then(Lease::rejection).is_some())
@@ -134,8 +134,7 @@ pub(super) async fn call<B>(
     }
     if let (Some(HandlerResult(result)), Some(lease)) = (response.extensions_mut().remove(), &lease) {
         match lease.set_result(result) {
-            // The result can't be stored. Failing the run for that would repeat the work, so the key is completed without
-            // it.
+            // The result can't be stored. Complete the key without it, because failing the run would repeat the work.
             Err(error) if error.is::<StepError>() => {
                 tracing::error!(target: "pushonce::layer::handler", %error, "the key is done without a result");
             }
@@ -145,8 +144,8 @@ pub(super) async fn call<B>(
     Ok(response)
 }
 
-/// The dead letter or retry that a failed handler has asked for, if its own error type has hidden that. The response
-/// `is_opaque` if it carries no error at all.
+/// Recovers the dead letter or retry that a failed handler has asked for, if the handler's own error type has hidden it.
+/// `is_opaque` is true if the response carries no error at all.
 fn find_hidden_cause(
     lease: Option<&Lease>,
     created: Option<Box<Intent>>,
@@ -168,7 +167,7 @@ async fn read_to_end<R: Body<Error: Into<BoxError>>>(
 ) -> Result<Option<Bytes>, BoxError> {
     let (mut body, mut whole) = (pin!(body), Some(Vec::new()));
     loop {
-        // An endless body that is always ready must not keep the time limit from ending the work.
+        // Yield, or an endless body that is always ready would keep the run's time limit from firing.
         if whole.is_none() {
             tokio::task::yield_now().await;
         }
@@ -181,16 +180,16 @@ async fn read_to_end<R: Body<Error: Into<BoxError>>>(
     }
 }
 
-/// Why a call of the handler has not ended in a success.
+/// Why a run has not succeeded.
 pub(super) enum Unsuccessful {
     Responded(Box<HandlerFailed>),
     /// The service or its response's body has failed.
     Error(BoxError),
-    /// A router has responded instead of a handler.
+    /// The router has responded without calling a handler. The string says why.
     NotRouted(Box<Response<Bytes>>, &'static str),
     /// The handler was not called, because its last run never reported back and `max_failures` is reached.
     TooManyFailures,
-    /// The handler was stopped between two steps, because its slice is over or it sleeps.
+    /// The handler was stopped between two steps, because it sleeps or has used up its time for this delivery (its slice).
     SliceEnded,
     /// The proxy could not connect to its service for a wake.
     NotReached,
@@ -225,7 +224,7 @@ pub(super) struct HandlerFailed {
     pub(super) status: StatusCode,
     pub(super) response: Response<Bytes>,
     cause: Option<Cause>,
-    /// What to change in the program, if that is known.
+    /// Advice on how to fix the handler, if the mistake is a known one.
     remedy: Option<&'static str>,
     detail: Option<String>,
 }
@@ -257,7 +256,7 @@ impl HandlerFailed {
     }
 }
 
-/// Where a redirect leads, or why an extractor of axum has rejected the request. Neither a query nor a value is quoted.
+/// Describes a redirect's target, or why an axum extractor has rejected the request. Omits queries and request values.
 fn describe(response: &Response<Bytes>) -> Option<String> {
     if let Some(target) = redirect_target(response) {
         return Some(format!(" to {}{}", target.host().unwrap_or_default(), target.path()));
@@ -270,8 +269,8 @@ fn describe(response: &Response<Bytes>) -> Option<String> {
     ))
 }
 
-/// The outcome for the layer of an error inside the handler. A duplicate or an outage inside the handler is a failure
-/// of the handler, because it says nothing about the layer's own key.
+/// Translates the verdict of an error inside the handler into the layer's verdict. A duplicate or an outage there counts as
+/// a failure of the handler, because it says nothing about the layer's own key.
 pub(in crate::layer) fn inner_verdict(found: Verdict, status: StatusCode) -> Verdict {
     match found.outcome {
         Outcome::InProgress | Outcome::Misuse => found,

@@ -1,4 +1,4 @@
-//! Ends a run with a timer: for a sleep, for a retry, or because its wake is early.
+//! Ends a run by setting a timer: for a sleep, for a retry, or to continue a wait after an early wake.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::random;
 use pushonce_core::store::BoxError;
 
-/// With the backoff below, that is about a day.
+/// The default on a route whose timers retry. With the backoff below, 20 failures take about a day.
 const DEFAULT_MAX_FAILURES: u32 = 20;
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(6 * 60 * 60);
@@ -31,8 +31,7 @@ pub(super) enum Retry {
 }
 
 impl Retry {
-    /// For a handler that has asked for no delay. Once an event is acked for a timer, no sender retries it, so a timer
-    /// must.
+    /// Who retries if the handler has asked for no delay. After an event was acked for a timer, only a timer can retry it.
     pub(super) fn by_default(Run { config, writer, .. }: &Run<'_>) -> Self {
         let has_waited = writer.open_record().is_some_and(|own| own.is_pending() && own.meta.wait.is_some());
         if has_waited && writer.is_restored() && config.queue().is_some() {
@@ -42,10 +41,9 @@ impl Retry {
         }
     }
 
-    /// Also replaces `failed` with a setup error if it asks for a delay and the event can't have a timer.
+    /// Who retries `failed`. If it asks for a delay but the event can't have a timer, replaces it with a setup error.
     pub(super) fn of(run: &Run<'_>, failed: &mut Unsuccessful) -> Self {
-        // Several steps may have asked for a delay, and the handler returns at most one of their errors. The longest delay
-        // wins.
+        // Several steps may have asked for a delay, but the handler returns only one error. Use the longest delay.
         let of_steps =
             run.lease.filter(|_| DeadLetter::find(failed.error()).is_none()).and_then(Lease::longest_delay);
         let Some(delay) = RetryAfter::find(failed.error()).max(of_steps) else {
@@ -74,14 +72,15 @@ pub(super) fn begin(run @ Run { event, writer, .. }: &Run<'_>, lease: &Lease) ->
     wait.filter(|wait| is_early(wait.due_us)).and_then(|_| current_wait(run))
 }
 
-/// The wait that is stored in the request. A wake that could not reach its handler sets a timer for that again.
+/// The wait that is stored in the request, so that a wake which doesn't run the handler can set another timer for it.
 pub(super) fn current_wait(run: &Run<'_>) -> Option<NextWake> {
     let own = run.writer.open_record()?;
     let wait = own.meta.wait.as_deref()?;
     Some(NextWake { reason: own.reason_of(wait), step: wait.step.clone(), due_us: wait.due_us })
 }
 
-/// The sleep or wait that the handler has reached, even if it has swallowed that and returned. A failed step comes first.
+/// The sleep or wait that the handler has reached, even if it then returned. `Some(Err)` if the event can't wait, such as
+/// after an unfinished step. `None` if there is no sleep, or if the handler's own failure takes precedence.
 pub(super) fn reached_sleep(
     run: &Run<'_>,
     lease: &Lease,
@@ -112,7 +111,7 @@ pub(super) async fn pause(run: &mut Run<'_>, lease: &Lease, next: NextWake) -> (
     (stop, Continued.into())
 }
 
-/// Parks a failed run. `None` leaves the retry to its sender, or to the timer that has woken it.
+/// Sets a timer to retry a failed run. `None` if none was set, so that the sender or the current timer must retry.
 pub(super) async fn retry_later(
     run: &mut Run<'_>,
     lease: &Lease,
@@ -141,8 +140,8 @@ pub(super) async fn retry_later(
     }
 }
 
-/// Renews the lease first, so that a run which has lost its key changes nothing. Once the timer exists, the event can be
-/// acked even if parking the key fails.
+/// Creates the timer, after renewing the lease so that a run which has lost its key changes nothing. The key is parked after
+/// the run. Even if that fails, the event can be acked, because the timer exists.
 async fn park(
     run: &mut Run<'_>,
     lease: &Lease,

@@ -1,4 +1,4 @@
-//! Publishes a message again on behalf of a run that still has its key.
+//! Republishes a message as a dead letter or as the next slice, provided that the run still holds its key.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use pushonce_core::time::{NoAnswer, answer_within};
 /// The time limit of a publish, even if the lease is longer.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Proves that the run still has its key, and returns the time limit of a publish.
+/// Renews the lease to confirm that the run still holds its key, and returns the time limit for a publish.
 pub(super) async fn prove(lease: Option<&Lease>) -> Result<Duration, NotOurs> {
     match lease {
         None => Ok(PUBLISH_TIMEOUT),
@@ -21,7 +21,6 @@ pub(super) async fn prove(lease: Option<&Lease>) -> Result<Duration, NotOurs> {
     }
 }
 
-/// Publishes once.
 pub(super) async fn publish(
     publisher: &dyn Publisher,
     topic: &str,

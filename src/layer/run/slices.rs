@@ -45,10 +45,10 @@ pub(super) async fn publish_next_slice(
     }
 }
 
-/// The same message, with an attribute for the key of its steps. If the layer's rule finds the key in the copy, the
-/// attribute has only the consumer, because a key can be too long for an attribute.
+/// Copies the message, with an attribute that names the key of its steps. If the key rule can derive that key from the copy,
+/// the attribute names only the consumer, because a key can be too long for an attribute.
 fn next_slice(config: &Config, event: &Event) -> Result<Message, InvalidMessage> {
-    // A replay may run under a key that the rule doesn't find.
+    // Name the key if republishing would change it, or if a replay runs under a key that the current rule doesn't derive.
     let key = event.key().filter(|_| config.key.is_of_delivery() || !event.has_derived_key);
     let text = key.map(pushonce_core::key::Key::text).unwrap_or_default();
     copy_message(config, &event.delivery, [(CONTINUED_KEY.to_owned(), format!("{}:{text}", config.consumer))])

@@ -1,4 +1,4 @@
-//! Lists the events of `newest` that can neither run nor be dropped.
+//! Under `newest`, makes dead letters of the events that must not run but can't safely be dropped either.
 
 use std::time::Duration;
 
@@ -14,13 +14,12 @@ use pushonce_core::chain::chain_about;
 use pushonce_core::lease::{NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
-/// How long a run whose lease has expired retries the read that says whether another event has taken its entity.
+/// How long a run whose lease has expired keeps trying to read whether another event has taken over its entity.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const OVERTAKEN: &str = "stale: its run lost the entity to another event, and may have overwritten newer state. Check \
     that state, finish any remaining steps by hand, then discard this event";
 
-/// Lists an event that admission has found stale.
 pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, bool)) -> (RunEnd, BoxError) {
     let reason = match stale {
         Stale::OtherSteps { .. } => stale.to_string(),
@@ -39,7 +38,7 @@ pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, b
     }
 }
 
-/// Lists the event if another event of its entity has begun during this run. `None` for any other run.
+/// Lists the event if another event of its entity has begun during this run. `None` if none has, or that is unknown.
 pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxError)> {
     let lease = run.lease?;
     let key = lease.key();
@@ -60,7 +59,7 @@ pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxE
         }
     }
     let listed = list(run, OVERTAKEN).await;
-    // The run has lost its key too. Store the event anyway, or its retry would be acked as stale and nobody would know.
+    // `give_up` fails if the run has lost its key too. Store the dead letter anyway, or a retry would be acked as stale.
     if matches!(listed.0, RunEnd::NotGivenUp) && run.config.stores_dead_letters() {
         let _ = run.writer.give_up(run.event, Source::Stale, OVERTAKEN).await;
     }

@@ -91,7 +91,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
                     if is_stored { Err(Rejected { source: error }.into()) } else { Ok(()) }
                 }
             },
-            // No handler has run, so `Continued` releases the key without counting a failure.
+            // No handler matched, so this must not count as a failure. Reuse `Continued`, which only releases the key.
             Err(Unsuccessful::NotRouted(response, why)) => {
                 Err(notes.stop((RunEnd::NotRouted(*response, why), Continued.into())))
             }
@@ -123,8 +123,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
     }
 }
 
-/// Handles a run without a success: a dead letter, a timer or a marker. Returns the error that decides how the key is
-/// settled.
+/// Writes the dead letter, timer or marker of an unsuccessful run. Returns the error that decides how the key is settled.
 async fn stop(run: &mut Run<'_>, mut failed: Unsuccessful, notes: &mut RunNotes) -> BoxError {
     let Run { config, event, lease, .. } = *run;
     if matches!(failed, Unsuccessful::SliceEnded) {

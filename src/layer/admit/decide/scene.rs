@@ -1,4 +1,4 @@
-//! Lets the real layer write the records that the tables of `tests.rs` decide about.
+//! Runs the real layer to produce the records that `tests.rs` passes to `decide`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,11 +31,11 @@ pub(super) enum End {
     Hangs,
 }
 
-/// Each event is named by its id, and has a payload of its own. `A2` is `A` published again.
+/// One action in a test's history. Events are named by their ids, and differ in payload, except that `A2` republishes `A`.
 #[derive(Clone, Copy)]
 pub(super) enum Act {
     Run(&'static str, End),
-    /// The same under a new key rule.
+    /// Like `Run`, but under a new key rule.
     RunToday(&'static str, End),
     Wait(Duration),
     Reset,

@@ -22,7 +22,7 @@ struct Case {
     arrival: Arrival,
     request: StoredRequest,
     stored: Option<Stored>,
-    /// The record of today's key, if the rule has changed.
+    /// The current rule's key and its record. `None` if the key rule hasn't changed.
     current: Option<Candidate>,
 }
 
@@ -58,9 +58,9 @@ impl Case {
         Request::Open(Box::new(self.request.clone()))
     }
 
-    /// Follows the decisions until the event runs or has its response.
+    /// Calls `decide`, again after a `Bind`, and returns the text of the table's cell.
     fn outcome(&self) -> String {
-        // Only a request that was acked for a timer has one, and `read_wake` acks that of a dead letter.
+        // No wake gets here if the route has no timers, or if the event is a dead letter, whose wake `read_wake` acks.
         if matches!(self.arrival.trigger, Trigger::Wake { .. })
             && (self.request.is_given_up() || !self.route.has_timers)
         {
@@ -161,7 +161,7 @@ async fn the_request_decides_first() {
     let (scene, mut rows) = (Scene::after([]).await, names.map(|name| (name, Vec::new())));
     for trigger in 0..TRIGGERS.len() {
         let mut case = Case::new(&scene, "A", trigger).await;
-        // A sender's copy doesn't wait for another without a key.
+        // Only a replay or a wake sees `Busy`. A sender's delivery without a key runs even while another copy is running.
         let busy = if trigger == 0 { case.open() } else { Request::Busy(TTL) };
         let mut decisions = vec![
             case.decide(Request::Discarded, Keys::Bound(None), None),
