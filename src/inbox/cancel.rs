@@ -16,9 +16,9 @@ use pushonce_core::store::{Store, StoreError};
 pub enum Cancelled {
     /// The work was waiting, failing or a dead letter. The rest of it never runs.
     Unfinished,
-    /// A run was in flight. It can't record a step any more, but one more may have its effect.
+    /// A run was in flight. It can't record any more steps, but one more step may still have its side effect.
     Running,
-    /// No work had begun, or its ttl was over. An event that comes within the ttl is a duplicate.
+    /// No work had begun, or the key's TTL was over. An event that arrives within the new TTL is skipped as a duplicate.
     NotBegun,
     /// The work had succeeded, or was cancelled before. Nothing has changed.
     AlreadyDone,
@@ -28,7 +28,7 @@ pub enum Cancelled {
 pub(super) async fn cancel(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     let mut found = Vec::new();
     for key in resolve(store, key).await? {
-        // Cancel the keys of restarted events first. They are found through requests that cancelling this key may close.
+        // Cancel the separate keys of `--from-start` runs first: cancelling `key` may close the requests that lead to them.
         for key in Restarts::own_keys(store, &key).await?.into_iter().chain([key]) {
             found.push(cancel_one(store, &key).await?);
             Mailbox::of(store, &key)?.sweep().await?;
@@ -46,7 +46,7 @@ async fn cancel_one(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     for id in KeyHistory::of(&found.record).into_requests().into_iter().chain(parked) {
         let Some(request) = Space::Requests.read(store, &id).await? else { continue };
         let state = assess(read_work_key(&request).await?.as_ref(), Some(&request)).state;
-        // The cancel has dropped the key's steps. Leave a tombstone, or a copy under a new key rule would start over.
+        // The cancel dropped the key's steps. Without a tombstone, a late copy under a new key rule would repeat them.
         if is_replaced && request.is_open() && state == EventState::Done {
             erase_event(&request).await?;
         } else {

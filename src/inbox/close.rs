@@ -30,7 +30,7 @@ pub(crate) async fn read_work_key(record: &RequestRecord) -> Result<Option<Store
     }
 }
 
-/// Deletes the event if it is done, and returns whether it is. The deletion is conditional, so a later arrival stays.
+/// Deletes the request if its event is done, and returns whether it is done. If a copy arrives meanwhile, the request stays.
 pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     if record.state == DeadLetterState::Discarded {
         return record.finish_erasing().await.map(|()| record.is_done());
@@ -43,7 +43,7 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     delete_leftover(record).await.map(|_| true)
 }
 
-/// Deletes a request that has outlived its key's success. Its signals go first, because only the request leads to them.
+/// Deletes a request whose key has succeeded. Clears the key's signals first: without the request, nothing would find them.
 pub(crate) async fn delete_leftover(record: &RequestRecord) -> Result<bool, StoreError> {
     if let Some(key) = record.work_key() {
         Mailbox::of(&record.at.store, &key)?.sweep().await?;
@@ -51,7 +51,7 @@ pub(crate) async fn delete_leftover(record: &RequestRecord) -> Result<bool, Stor
     delete_done(record).await
 }
 
-/// Returns false if the event has changed.
+/// Deletes a done request and any marker. Returns false, and deletes nothing, if the record has changed since it was read.
 pub(crate) async fn delete_done(record: &RequestRecord) -> Result<bool, StoreError> {
     let is_deleted = record.delete().await?;
     if is_deleted && record.is_in(Space::Letters) {
@@ -66,12 +66,12 @@ pub(crate) async fn discard(store: Store, id: String) -> Result<Discarded, Store
     discard_as(&found, None, None).await
 }
 
-/// The same, unless the event has changed, as by the run of another copy.
+/// Like `discard`, but does nothing if the record has changed since `found` was read, as when another copy has run.
 pub(crate) async fn discard_unchanged(found: &RequestRecord) -> Result<Discarded, StoreError> {
     discard_as(found, None, Some(&found.stored.version)).await
 }
 
-/// The same for an event that a newer one has replaced.
+/// Like `discard`, but marks the tombstone as stale, because a newer event has replaced this one.
 pub(crate) async fn discard_stale(known: &RequestRecord) -> Result<Discarded, StoreError> {
     let found = RequestRecord::read(known.at.clone()).await?.filter(|found| known.is_still(found));
     let Some(found) = found else { return Ok(Discarded::Unknown) };
@@ -92,8 +92,8 @@ async fn discard_as(
         }) else {
             return Ok(Amend::Leave(()));
         };
-        // Late copies are acked only if they wouldn't have run anyway. If the sender was still retrying, its next retry
-        // runs.
+        // If the sender was still retrying this event, its next retry must run despite the discard. Otherwise the discard is
+        // final, and a late copy is acked without a run.
         let is_final = matches!(state, EventState::DeadLettered | EventState::Lost | EventState::Incomplete)
             || found.meta.wait.is_some()
             || key.as_ref().is_some_and(|key| needs_operator(key, found, stamp.now));
@@ -127,14 +127,14 @@ async fn discard_as(
     Ok(Discarded::Discarded(record.request.letter))
 }
 
-/// Leaves a tombstone that acks a late copy, even under another key rule. Returns false if another event has taken
-/// its id.
+/// Replaces the request with a tombstone, so that a late copy is acked without a run, even after a new key rule. Returns
+/// false, and leaves the record alone, if another event now has the request's id.
 pub(super) async fn erase_event(found: &RequestRecord) -> Result<bool, StoreError> {
     let is_cancelled =
         found.is_open() && read_work_key(found).await?.is_none_or(|key| key.record.is_cancelled());
     let erased = found.at.amend(First::Unread, |current, stamp| {
-        // The key is cancelled, so the event counts as done, and a delivery or a listing may have deleted its request just
-        // now.
+        // The caller has already made the key done, so a concurrent delivery or listing may have deleted the request. In
+        // that case, build the tombstone from `found`.
         let live = StoredRequest::find(current).ok().flatten();
         let (stored, request) = live.unwrap_or_else(|| (&found.stored, found.request.clone()));
         if !found.is_still(&request) {

@@ -1,7 +1,7 @@
 //! Erases all that is stored about keys.
 //!
-//! It scans first, so that it also finds the chunks that no record names, and none of later events. Then it closes each
-//! key, which fences out its run, and only then removes the key's events. After a crash, it can simply be repeated.
+//! The scan for chunks comes first, so it finds orphaned chunks but not those of events that arrive later. Each key is then
+//! made done, which fences out its run, before its events are removed. An interrupted erase can simply be repeated.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use pushonce_core::store::record::{Record, State, Verb};
 use pushonce_core::store::{Filter, Found, Page, Store, StoreError, Stored};
 
 const PAGE_SIZE: usize = 1000;
-/// Redis deletes an expired record after a millisecond.
+/// The pause before checking that a deleted record is gone, because Redis takes a millisecond to expire it.
 const EXPIRY_DELAY: Duration = Duration::from_millis(3);
 /// For this long, a chunk that no record names may belong to a request that is about to be stored.
 const UPLOAD_MARGIN: Duration = Duration::from_secs(600);
@@ -34,16 +34,16 @@ const UPLOAD_MARGIN: Duration = Duration::from_secs(600);
 pub struct Erased {
     /// The key.
     pub key: Key,
-    /// [`Unfinished`](Cancelled::Unfinished) if it is cancelled now, and [`NotBegun`](Cancelled::NotBegun) if nothing was
-    /// stored. After [`Running`](Cancelled::Running), erase it again once that run has ended, or
-    /// the upload of a large request.
+    /// [`Unfinished`](Cancelled::Unfinished) if this call cancelled the key, and [`NotBegun`](Cancelled::NotBegun) if
+    /// nothing was stored. [`Running`](Cancelled::Running) means that a run or the upload of a large request was in
+    /// progress: erase the key again once that has ended.
     pub found: Cancelled,
     /// How many stored requests and dead letters it had.
     pub requests: usize,
-    /// Whether the store still has the key's text.
+    /// Whether the store still has a record that contains the key's text.
     pub has_record: bool,
-    /// Keys of an earlier key rule, under which an event of this key is still stored. Other work may share them, so they
-    /// are erased only if you name them.
+    /// Keys from an earlier key rule under which an event of this key is still stored. Other work may share those keys, so
+    /// they are erased only if you pass them too.
     pub earlier_keys: Vec<Key>,
 }
 
@@ -59,13 +59,13 @@ struct Holdings {
     chunks: Vec<Key>,
     /// The chunks of requests that a crash has left without a record.
     orphans: Vec<Key>,
-    /// Whether a delivery may be about to store a request with those chunks. Erasing them would break it, so the key is
-    /// cancelled.
+    /// Whether an orphan is so recent that a delivery may still be uploading its request. If so, the key is cancelled, so
+    /// that the delivery doesn't run with erased chunks.
     has_upload: bool,
 }
 
 impl Holdings {
-    /// The key, and those that its replays have run under.
+    /// The key, and the separate keys under which `--from-start` has run its events.
     fn work_keys(&self) -> Vec<Key> {
         let own = self.events.iter().filter(|event| event.binding() == Binding::Restart);
         own.filter_map(|event| event.work_key()).chain([self.key.clone()]).collect()
@@ -93,7 +93,7 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
         chunks.push(Chunk { is_recent: found.stored.as_ref().is_ok_and(is_recent), name: found.key });
     })
     .await?;
-    // A redriven or discarded dead letter of a topic has no marker.
+    // Scan for the dead letters of topics, because a redriven or discarded one has no marker.
     let prefix = format!("{}:", Space::Letters.consumer());
     scan(store, prefix.clone(), |found| letters.push(found.key[prefix.len()..].to_owned())).await?;
     let matters = |event: &RequestRecord| {
@@ -114,7 +114,7 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
         let (own, others): (Vec<_>, Vec<_>) =
             chunks.iter().partition(|chunk| prefixes.iter().any(|prefix| chunk.name.starts_with(prefix)));
         let infix = Blob::key_infix(&holdings.key);
-        // A request may have moved to another key since its chunks were written.
+        // A chunk named after this key is no orphan if a request still uses it: that request may have moved to another key.
         let is_named = |chunk: &str| {
             events.iter().flat_map(|found| found.chunks.values()).any(|blob| blob.has_chunk(chunk))
         };
@@ -210,7 +210,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
     Ok(Erased { requests: holdings.events.len(), key: holdings.key, found, has_record, earlier_keys })
 }
 
-/// The chunks of a stored response, and the copies of a task's result.
+/// Erases the chunks of the key's stored response, and the copies of its result in the records of `pushonce-submit`.
 async fn erase_result(at: &Entry, found: &Stored) -> Result<(), StoreError> {
     let result = found.record.receipt.as_ref().and_then(|receipt| receipt.result.as_ref());
     // A handler's own result may happen to look like a stored response, so a result that doesn't parse is left alone.
@@ -249,7 +249,7 @@ async fn remove_result(at: &Entry) -> Result<Option<Map<String, Value>>, StoreEr
     Ok(removed.await?.value)
 }
 
-/// If the store can't delete, it writes an empty record that has expired.
+/// Deletes a record. If the store can't delete, overwrites the record with an empty, expired one.
 async fn delete(at: &Entry) -> Result<(), StoreError> {
     let Some(stored) = read_key(&at.store, &at.key).await? else { return Ok(()) };
     if matches!(at.store.delete(&at.key, &stored.version).await, Ok(true)) {

@@ -24,9 +24,8 @@ pub enum RedriveError {
         /// The id.
         id: String,
     },
-    /// Release 0.1.0 could not keep the data, so it can't be published from here. The message is still in the
-    /// dead-letter subscription. Pull it from there, publish it by hand, then discard the entry. The
-    /// message's next delivery is then acked.
+    /// The entry has no data to publish, because release 0.1.0 stored large messages without it. Pull the message from the
+    /// dead-letter subscription, publish it by hand, then discard the entry. The original's next delivery is then acked.
     #[error(
         "dead letter `{id}` has {bytes} bytes of data, too many to keep here: pull its message from the dead-letter subscription, publish it by hand, then discard this entry"
     )]
@@ -36,8 +35,8 @@ pub enum RedriveError {
         /// The length of its data in bytes.
         bytes: u64,
     },
-    /// The dead letter is being received, redriven or discarded by another call. Nothing was published. Try
-    /// again after `left`; if that other call redrives it, you get its result.
+    /// Another call is receiving, redriving or discarding the dead letter. Nothing was published. Try again after `left`. If
+    /// the other call has redriven it by then, your retry returns that call's result.
     #[error("another call is using this dead letter: try again in {left:?}")]
     InProgress {
         /// The time until the other call's lease ends.
@@ -51,10 +50,9 @@ pub enum RedriveError {
         /// The time until the lease ends.
         left: Duration,
     },
-    /// The key's record doesn't say which message was rejected. Either the last run crashed before it
-    /// recorded that, or its push had no message id. Nothing was published. If no handler is running under
-    /// the key, reset it with [`Store::reset`](crate::Store::reset) or `pushonce reset`, then redrive
-    /// again.
+    /// The key's record doesn't say which message was rejected: the last run crashed before recording that, or its push had
+    /// no message id. Nothing was published. If no handler is running under the key, reset the key with
+    /// [`Store::reset`](crate::Store::reset) or `pushonce reset`, then redrive again.
     #[error(
         "the record of `{key}` does not say that this message was rejected: if no handler is running under it, reset it with `pushonce reset`, then redrive again"
     )]
@@ -62,8 +60,8 @@ pub enum RedriveError {
         /// The key.
         key: Key,
     },
-    /// The key has no record any more, or that of later work, so the run would repeat any step that had finished. Nothing was published.
-    /// [`from_start`](crate::dead_letter::Redrive::from_start) accepts that.
+    /// The key's record is gone or belongs to later work, so the run would repeat finished steps. Nothing was published. To
+    /// accept that, use [`from_start`](crate::dead_letter::Redrive::from_start).
     #[error(
         "the history of `{key}` is gone, so its finished steps would run again: to accept that, use `--from-start`"
     )]
@@ -80,8 +78,7 @@ pub enum RedriveError {
         /// The message that did the work, if known.
         message: Option<String>,
     },
-    /// An at-most-once run of the key has begun and has no success, so the message would be skipped. Nothing was
-    /// published.
+    /// An at-most-once run of the key began and never succeeded, so the message would be skipped. Nothing was published.
     #[error(
         "`{key}` is at-most-once, and its run has no success: check downstream, then use `pushonce reset` first"
     )]
@@ -101,8 +98,8 @@ pub enum RedriveError {
     /// The task's state could not be changed. Nothing was published. Redrive again.
     #[error("the task's state could not be changed: redrive again")]
     Follow(#[source] BoxError),
-    /// The message was not published, and its task is still failed. Correct what the source names, or wait.
-    /// Then redrive again.
+    /// The message was not published, and its task is still marked as failed. Fix the cause in the `PublishError`, or wait
+    /// for it to pass, then redrive again.
     #[error("the message was not published: correct the cause or wait, then redrive again")]
     NotPublished(#[source] PublishError),
     /// The message was not published, but its task says `processing`. Redrive again. Discarding the dead
@@ -115,9 +112,8 @@ pub enum RedriveError {
         #[source]
         follow: BoxError,
     },
-    /// The message may or may not be published. Check whether the work is done. If not, redrive again. This
-    /// may publish a second copy. The copy is harmless if the consumer's key is a task id or a business key,
-    /// but it runs again if the key is the message id.
+    /// The message may or may not be published. Redrive again unless the work is done. That may publish a second copy, which
+    /// is deduplicated if the consumer's key is a task id or a business key, but runs again if it is the message id.
     #[error(
         "the message may or may not be published: redriving again may publish a second copy, which is harmless under a task id or a business key, but runs again under the message id"
     )]
@@ -156,8 +152,8 @@ fn discard_or_ack(id: Option<&str>) -> String {
 #[non_exhaustive]
 #[doc(alias = "ReceiveError")]
 pub enum NotKept {
-    /// Status 400. The push has no message id, so copies could not be recognised. Let the subscription wrap its
-    /// pushes, or set `write_metadata`.
+    /// Status 400. The push has no message id, so its redeliveries can't be recognized. Turn off payload unwrapping on the
+    /// subscription, or set `write_metadata`.
     #[error(
         "the push has no message id: let the dead-letter subscription wrap its pushes, or set `write_metadata` on it"
     )]
@@ -171,7 +167,7 @@ pub enum NotKept {
         discard_or_ack(.id.as_deref())
     )]
     TooLarge {
-        /// The id of its entry. `None` if the attributes don't fit either.
+        /// The id of the entry that was stored without the data. `None` if even the attributes were too large to store.
         id: Option<String>,
         /// The length of its data in bytes.
         bytes: u64,

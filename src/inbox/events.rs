@@ -24,7 +24,7 @@ use pushonce_core::store::{Filter, Found, Page, StoreError, Stored};
 #[derive(Debug, Default)]
 pub struct KeyEvents {
     pub stored: Option<Stored>,
-    /// Its last run, by its record alone.
+    /// The key's last run, judged by the key's record without any stored request.
     pub own: Option<Summary>,
     /// In the order of their arrival.
     pub events: Vec<Summary>,
@@ -41,7 +41,7 @@ impl KeyEvents {
         !(self.events.iter().any(|event| event.is_open) || (is_closed && is_remembered))
     }
 
-    /// What stands for the key: its most urgent open event, the closing of its failure, or else its last run.
+    /// The key's row: its most urgent open event, else the closed event that ended its failure, else its last run.
     pub fn summary(&self) -> Option<&Summary> {
         let open = self.events.iter().filter(|event| event.is_open && event.status <= EventStatus::Stale);
         let closed = self.events.iter().filter(|event| !event.is_open).max_by_key(|event| event.last_at);
@@ -59,7 +59,7 @@ impl KeyEvents {
 
 #[doc(hidden)]
 impl Inbox {
-    /// `on_page` gets the number of records that a scan has read.
+    /// Lists the events that match `query`. During a scan, `on_page` gets the number of records read so far.
     pub async fn events(&self, query: Query, on_page: impl FnMut(u64) + Send) -> Result<Events, StoreError> {
         let (scans, mut left) = (query.scans, query.max_records);
         let collector = Arc::new(Collector::new(query));
@@ -81,8 +81,7 @@ impl Inbox {
         Ok(Events { has_unread_keys, unreadable: failures.unreadable, ..collector.take() })
     }
 
-    /// The event of a record that the listing of failures doesn't reach: a key without a failure, or a topic's closed dead
-    /// letter.
+    /// The row for a record that a listing of failures misses: a key that hasn't failed, or a topic's closed dead letter.
     fn unlisted(&self, Found { key, stored, .. }: Found) -> Option<Summary> {
         let ((consumer, text), stored) = (key.split_once(':')?, stored.ok()?);
         if consumer == Space::Letters.consumer().as_str() {
@@ -102,7 +101,7 @@ impl Inbox {
         }
     }
 
-    /// Whether an event with other data is listed behind a dead letter of this key. Whichever succeeds closes the other.
+    /// Whether the key has a dead letter and a later event with different data. If either succeeds, the other is closed.
     pub async fn has_correction(&self, key: &Key) -> Result<bool, StoreError> {
         let mut named = self.named_by(key, Vec::new()).await?;
         named.retain(|request| request.is_open());
@@ -114,7 +113,7 @@ impl Inbox {
         Ok(whole.windows(2).any(|pair| pair[0].data != pair[1].data && !pair[0].has_same_value(&pair[1])))
     }
 
-    /// Deletes a request that the cancel of its key has not found. Returns whether the event is closed.
+    /// Closes a request whose key is cancelled, in case `cancel` missed it. Returns whether the event is now closed or gone.
     pub async fn close_if_cancelled(&self, id: &str) -> Result<bool, StoreError> {
         let Some(found) = records::find(self.store(), id).await?.filter(|found| found.is_open()) else {
             return Ok(true);

@@ -20,9 +20,9 @@ const STALE: &str = "stale: a newer event of its entity has begun, so discard it
 #[non_exhaustive]
 pub struct OpenFailure {
     /// A status that [needs attention](EventStatus::needs_attention), or [`Stale`](EventStatus::Stale) if a newer event has
-    /// replaced it since it failed.
+    /// replaced this one since it failed.
     pub status: EventStatus,
-    /// The same without `stale`. Prefer [`status`](Self::status).
+    /// Like [`status`](Self::status), but never `stale`. Prefer `status`.
     #[doc(hidden)]
     pub state: EventState,
     /// Its key, if it has one.
@@ -41,9 +41,9 @@ pub struct OpenFailure {
     pub retry_at: Option<DateTime<Utc>>,
     /// Whether a run has its key now.
     pub is_running: bool,
-    /// Whether its key's history is gone or belongs to other work, so that a replay must start over.
+    /// Whether a replay must start over, because the key's record has expired or other work has since used the key.
     pub needs_from_start: bool,
-    /// Whether a request to another path has used its key, so that it may be a true duplicate.
+    /// Whether a request to another path has used the key. If so, this event may be a true duplicate of that request.
     #[doc(hidden)]
     pub is_of_other_route: bool,
     /// Its stored request or dead letter, without the data.
@@ -80,7 +80,7 @@ impl OpenFailure {
         let is_open = matches!(status, Some(Status::Held { .. } | Status::Lapsed));
         let has_uncounted_run = is_open || matches!(state, EventState::Lost | EventState::Incomplete);
         let runs = record.map_or(0, |key| key.runs + u32::from(has_uncounted_run || key.is_rejected()));
-        // All events of a key share its attempts. Prefer the request's own error, which another event's attempt would hide.
+        // All events of a key share its list of attempts. If another event claimed the key last, show this request's error.
         let own_error = event.and_then(|event| event.meta.error.clone());
         let claimed_by = record.and_then(|record| Some(KeyHistory::of(record).claimant()?.name.clone()));
         let is_of_another =

@@ -33,11 +33,11 @@ pub struct Failures {
 /// What one stored request or marker contributes to the listing of its key.
 struct Case {
     failure: Option<Box<OpenFailure>>,
-    /// The key's record, if a marker has led to it.
+    /// The key's record, if this case comes from a marker.
     marked: Option<Box<Stored>>,
-    /// When an operator has discarded or redriven the request.
+    /// When an operator discarded or redrove the request. `None` if neither has happened.
     settled_at: Option<DateTime<Utc>>,
-    /// Whether the event's wake is only queued behind others, so that its overdue key is not a failure.
+    /// Whether the event's wake is late only because it is queued behind others. Its overdue key is then not a failure.
     is_in_backlog: bool,
 }
 
@@ -104,7 +104,8 @@ async fn read_page(
     Ok(cases)
 }
 
-/// Reads the request before its key. If a copy arrives in between, the conditional deletion below fails, as it should.
+/// Reads the request before its key. If a copy arrives between the two reads, it changes the request's version, so the
+/// deletion below can't remove a request that is in use again.
 async fn read_case(
     store: &Store,
     source: Result<RequestRecord, Marker>,
@@ -157,10 +158,10 @@ async fn read_case(
     Ok((key, case))
 }
 
-/// One for each event of a key. The key itself is listed only if no stored event accounts for its last run.
+/// Returns one failure for each failed event of the key, plus one for the key itself if no event explains its last run.
 fn failures_of_key(key: Key, mut cases: Vec<Case>) -> Vec<OpenFailure> {
     let mut failures: Vec<_> = cases.iter_mut().filter_map(|case| Some(*case.failure.take()?)).collect();
-    // A dead letter that was both stored and published is also received from the topic. List only the replayable entry.
+    // If a route stored a dead letter and also published it, the topic's copy can be a second entry. List only the route's.
     let message = |failure: &OpenFailure| failure.request.as_ref()?.source_message_id.clone();
     let has_route =
         |failure: &OpenFailure| failure.request.as_ref().is_some_and(|request| request.route().is_some());

@@ -1,4 +1,4 @@
-//! Ends an operation early that a lock on the store's SQLite file blocks.
+//! Fails an operation early if a lock on the store's SQLite file blocks it.
 
 use std::time::Duration;
 

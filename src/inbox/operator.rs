@@ -71,8 +71,8 @@ impl Inbox {
         Self { sweeps: false, ..self }
     }
 
-    /// Lists every stored request that needs attention, and the failed keys that have none. It deletes the requests that
-    /// it finds done, if it may write.
+    /// Lists every stored request that needs attention, and every failed key without a stored request. Given write access to
+    /// the store, it also deletes the requests that turn out to be done.
     pub async fn failures(&self) -> Result<Failures, StoreError> {
         self.list(None::<fn(u64)>, None).await
     }
@@ -98,7 +98,7 @@ impl Inbox {
         }
     }
 
-    /// The failures that a key's record names, without a listing. It may miss events that never claimed the key.
+    /// The failures of one key, found through its record instead of a listing. May miss events that never claimed the key.
     #[doc(hidden)]
     pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
         let requests = self.named_by(key, Vec::new()).await?;
@@ -112,7 +112,7 @@ impl Inbox {
         Ok(found)
     }
 
-    /// The requests of a key that its record names, or that have one of these ids.
+    /// Reads the requests in `ids` and those that the key's record names, and returns the ones that belong to `key`.
     pub(super) async fn named_by(
         &self,
         key: &Key,
@@ -132,8 +132,8 @@ impl Inbox {
         self.with_letters(keys, sources::find_requests(&self.store, is_wanted).await?).await
     }
 
-    /// Like [`requests_of`](Self::requests_of), without a listing if each key names an open request, or has only
-    /// succeeded. It may then miss an event that has never claimed its key.
+    /// Like [`requests_of`](Self::requests_of), but skips the listing if every key's record names an open request or shows a
+    /// single success. In that case it may miss an event that never claimed its key.
     #[doc(hidden)]
     pub async fn current_requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
         let mut found = Vec::new();
@@ -166,15 +166,15 @@ impl Inbox {
         Ok(letters)
     }
 
-    /// The status of the stored request with this id, such as `dl-3f0c…`. `None` if it isn't stored, as once it is done.
-    /// For a key, use [`key_status`](Self::key_status).
+    /// The status of the stored request with this id, such as `dl-3f0c…`. `None` if there is none, for example because the
+    /// event is done and its request was deleted. For a key, use [`key_status`](Self::key_status).
     pub async fn status(&self, id: &str) -> Result<Option<EventStatus>, StoreError> {
         Ok(self.event(id).await?.map(|event| event.status))
     }
 
-    /// The status of a key: that of its most urgent stored event, or else of its last run. `None` if the store has
-    /// neither. Unless the key is done or names an open event, this reads every stored request. Otherwise it reads the first
-    /// 500, and may miss an event from before the key was reused.
+    /// The status of a key's most urgent stored event, or else of its last run. `None` if the store has neither. If the key
+    /// is done or its record names an open event, this reads only the first 500 stored requests, and may miss an event from
+    /// before the key was reused. Otherwise it reads every stored request.
     pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
         Ok(self.events_of(key, Depth::Search).await?.summary().map(|event| event.status))
     }
@@ -188,14 +188,14 @@ impl Inbox {
         Ok(Some(assess(read_work_key(&found).await?.as_ref(), Some(&found)).state))
     }
 
-    /// The state of a key's last run, whatever its requests.
+    /// The state of a key's last run, ignoring its stored requests.
     #[doc(hidden)]
     #[deprecated(since = "0.1.3", note = "use `key_status`")]
     pub async fn key_state(&self, key: &Key) -> Result<Option<EventState>, StoreError> {
         Ok(read_key(&self.store, key).await?.map(|stored| assess(Some(&stored), None).state))
     }
 
-    /// The event with this id, and its data.
+    /// The stored event with this id, including its data. `None` if there is none, or if it was removed as done.
     pub async fn show(&self, id: &str) -> Result<Option<DeadLetterEntry>, StoreError> {
         let Some(found) = records::find(&self.store, id).await? else { return Ok(None) };
         let found = found.with_payload().await?.filter(|found| !found.is_done());
@@ -212,8 +212,8 @@ impl Inbox {
         Redrive::new(self.store.clone(), id.into())
     }
 
-    /// Deletes an event's data and request. A late copy of a dead letter is then acked without a run, unless its key is
-    /// reset. If the event was only failing, its sender's retry runs.
+    /// Deletes an event's data and request. If the event was a dead letter, a late copy is acked without a run until the key
+    /// is reset. If the event was only failing, its sender's next retry still runs.
     pub async fn discard(&self, id: &str) -> Result<Discarded, DiscardError> {
         if Space::Requests.entry(&self.store, id).is_none() {
             return Ok(Discarded::Unknown);
@@ -221,8 +221,7 @@ impl Inbox {
         Ok(with_lock(&self.store, id, close::discard(self.store.clone(), id.to_owned())).await??)
     }
 
-    /// Like [`Store::reset`], and closes the key's failure unless it has a stored request. The steps and
-    /// signals stay.
+    /// Like [`Store::reset`], but also closes the key's failure if the key has no stored request. Steps and signals stay.
     pub async fn reset(&self, key: &Key, force: Force) -> Result<Reset, StoreError> {
         reopen::reset(&self.store, key, force, false).await
     }
@@ -242,7 +241,7 @@ impl Inbox {
         reopen::forget_signals(&self.store, key, reset, Some(step)).await.map(|()| reset)
     }
 
-    /// Like [`reset`](Self::reset), and accepts a step whose value could not be stored. Later runs get `null` for it.
+    /// Like [`reset`](Self::reset), but treats a step whose value couldn't be stored as done. Later runs get `null` for it.
     ///
     /// # Errors
     /// [`StoreError::Refused`] if the key has no such step.
@@ -250,13 +249,13 @@ impl Inbox {
         self.store.repair_step(key, force, Repair::Skip(step)).await
     }
 
-    /// Lists the events that wait for a timer, the next one first. An overdue one is a [failure](Self::failures) instead.
-    /// It reads every stored request.
+    /// Lists the events that wait for a timer, earliest first, by reading every stored request. Overdue events are listed as
+    /// [failures](Self::failures) instead.
     pub async fn waiting(&self) -> Result<Vec<Waiting>, StoreError> {
         self.next_waiting(None, usize::MAX, std::convert::identity).await
     }
 
-    /// The first of [`waiting`](Self::waiting), each as `convert` has shrunk it.
+    /// The first `limit` events of [`waiting`](Self::waiting), each passed through `convert` to save memory.
     #[doc(hidden)]
     pub async fn next_waiting<T: Send>(
         &self,
@@ -267,17 +266,17 @@ impl Inbox {
         Box::pin(Finder::new(&self.store, consumer).next(limit, convert)).await
     }
 
-    /// The event that has parked this key. To run it now, [replay](Self::replay) its request with
+    /// The event that is waiting under this key, if any. To run it at once, [replay](Self::replay) its request with
     /// [`now`](Replay::now).
     pub async fn waiting_for(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
         Finder::new(&self.store, None).under_key(key).await
     }
 
-    /// Makes a key done without running the rest of its work, and deletes its steps, signals and stored requests.
-    /// It also stops the events that [`from_start`](Replay::from_start) has run beside later work.
+    /// Makes a key done without running the rest of its work, and deletes its steps, signals and stored requests. It also
+    /// stops any of the key's events that [`from_start`](Replay::from_start) has moved to a separate key.
     ///
-    /// A key without a record is done for 7 days, so an event that comes later is skipped **from its first step**. To skip
-    /// only a reminder, send a [`signal`](Self::signal).
+    /// If the key has no record yet, it is marked done for 7 days, so an event that arrives in that time is skipped **from
+    /// its first step**. To skip only a later step, such as a reminder, send a [`signal`](Self::signal) instead.
     ///
     /// ```
     /// use pushonce::{IntoKey, inbox::Inbox};
@@ -309,13 +308,13 @@ impl Inbox {
         Box::pin(erase_all(&self.store, keys, false)).await
     }
 
-    /// Like [`erase`](Self::erase), and also deletes the keys, so that **a late copy runs again**. A key whose run is in
-    /// flight is only erased.
+    /// Like [`erase`](Self::erase), but also deletes the keys, so that **a late copy runs again**. A key whose run is in
+    /// flight is erased but not deleted.
     pub async fn forget(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
         Box::pin(erase_all(&self.store, keys, true)).await
     }
 
-    /// `id` is the sender's, or that of a stored request. It reads at most `pages` of requests and of markers.
+    /// Searches by a sender's event id or a stored request's id. Reads at most `pages` pages each of requests and markers.
     #[doc(hidden)]
     pub async fn search(&self, id: &str, pages: usize) -> Result<Unfinished, StoreError> {
         search(&self.store, id, pages).await

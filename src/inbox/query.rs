@@ -18,27 +18,27 @@ pub(super) const PAGE_SIZE: usize = 500;
 #[expect(missing_debug_implementations)]
 pub struct Query {
     pub is_wanted: Box<dyn Fn(&Summary) -> bool + Send + Sync>,
-    /// It doesn't count failures.
+    /// The most events to return, not counting failures, which are all returned.
     pub limit: usize,
     /// Whether to look for failures in every record, and not only in the index.
     pub scans: bool,
-    /// How many records to read for the keys that have neither failed nor a stored request.
+    /// The most records to read in search of keys that have no failure and no stored request, such as done keys.
     pub max_records: usize,
 }
 
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Events {
-    /// Failures, then running, waiting and closed events. The next to wake, or else the newest, is the first of each.
+    /// Failures, then running, waiting and closed events. Waiting events are sorted by due time, the others newest first.
     pub found: Vec<Summary>,
-    /// By consumer and status, including those beyond the limit.
+    /// The number of matching events by consumer and status, including those beyond the limit.
     pub counts: BTreeMap<(Option<String>, EventStatus), usize>,
-    /// Whether it has stopped before the last record.
+    /// Whether the listing stopped before the store's last record, so that some keys may be missing.
     pub has_unread_keys: bool,
     pub unreadable: Vec<StoreError>,
 }
 
-/// Keeps the first events of a listing, whose pages come in any order.
+/// Collects a listing's events from pages that arrive in any order, and keeps those that sort first, up to the limit.
 pub(super) struct Collector {
     query: Query,
     /// The events so far, and the keys that they cover, so that a scan doesn't list such a key a second time.
@@ -52,7 +52,7 @@ impl Collector {
         Self { query, state: Mutex::default(), running: Mutex::default() }
     }
 
-    /// Call it after all stored requests are added.
+    /// Adds the running keys that no listed event covers. Call this after all stored requests are added.
     pub(super) fn add_running_keys(&self) {
         let running = std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
         running.into_iter().for_each(|event| self.add_unlisted(event));
@@ -73,7 +73,7 @@ impl Collector {
         self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
     }
 
-    /// Adds an event, unless it is a bare key whose stored request is listed already.
+    /// Adds an event. A row without a request id is skipped if another row already covers its key.
     pub(super) fn add_unlisted(&self, event: Summary) {
         let is_listed = |key| self.state.lock().unwrap_or_else(PoisonError::into_inner).1.contains(key);
         if event.id.is_some() || !event.key.as_ref().is_some_and(is_listed) {
@@ -112,12 +112,12 @@ fn keep_first(found: &mut Vec<Summary>, limit: usize) {
     found.truncate(found.partition_point(|event| event.failure.is_some()).saturating_add(limit));
 }
 
-/// Where to look for the events of a key. Its record names neither those that have never claimed it, nor those of its
-/// earlier work.
+/// Where to look for a key's events. `Named` reads only the requests that the key's record names, and so misses events that
+/// never claimed the key or belong to its earlier work.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     Named,
-    /// Also in the first page of stored requests, and in all of them if the key is neither done nor names an open one.
+    /// Also searches the stored requests: only the first page if the key is done or names an open request, otherwise all.
     Search,
 }

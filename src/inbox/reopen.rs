@@ -1,4 +1,4 @@
-//! Frees the key of an event, so that it runs again and resumes after its steps. Replay and redrive both come here.
+//! Frees an event's key for a replay or a redrive, so that the next run resumes after the recorded steps.
 
 use super::state::{Rerun, rerun};
 use super::storage::request::StoredRequest;
@@ -8,10 +8,11 @@ use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
-/// A key's record names only its last 16 requests. With this limit, the rejected event's own request stays among them.
+/// Stop adding request ids to a rejected key at this count. A key keeps only its last 16, and must not lose the id of the
+/// rejected event itself.
 const MAX_NAMED_BEHIND: usize = 8;
 
-/// Frees the key if its record is still `seen`. Returns whether it has, and the record that the key has now.
+/// Frees the key for a replay. Returns false if its record is no longer `seen`, and in either case the latest record.
 pub(crate) async fn reopen_for_replay(
     key: &Entry,
     seen: Option<Stored>,
@@ -29,8 +30,8 @@ pub(crate) async fn reopen_for_replay(
     amended.await.map(|amended| (amended.value, amended.latest))
 }
 
-/// Frees the key for a redriven copy, if the event can resume there and `consents` accepts the record. Returns what a run
-/// of the event would find, and the record before the change.
+/// Frees the key for a redriven copy, if the event can resume under it and `consents` accepts the key's record. Returns what
+/// a run of the event would find, and the key's record before the change.
 pub(super) async fn reopen_for_redrive(
     key: &Entry,
     request: &StoredRequest,
@@ -67,7 +68,8 @@ pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Resul
     amended.await.map(drop)
 }
 
-/// Lets a redriven message resume the steps of a failed key whose TTL has passed, even if its dead letter named no key.
+/// Called when a redriven message arrives without its original key. Reopens the derived key if that has failed and is past
+/// its TTL, so that the run resumes after the recorded steps.
 pub(crate) async fn reopen_for_redriven(entry: &Entry) -> Result<(), StoreError> {
     let amended = entry.amend(First::Unread, |current, stamp| {
         let failed =
@@ -102,7 +104,7 @@ pub(super) async fn reset(
     Ok(reset)
 }
 
-/// After a reset has dropped the steps of waits, removes their signals and timeouts, so that those waits start afresh.
+/// If the reset succeeded, removes the signal and timeout of the wait `name`, or of all waits, so that they start afresh.
 pub(super) async fn forget_signals(
     store: &Store,
     key: &Key,

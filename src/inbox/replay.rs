@@ -26,7 +26,7 @@ use pushonce_core::key::Key;
 use pushonce_core::outcome::HEADER;
 use pushonce_core::store::{BoxError, Store, StoreError, Stored};
 
-/// A replay is retried, because a concurrent run may replace its grant, and the service may be busy.
+/// A replay is retried, because a concurrent run of the event may overwrite the grant, or the service may be busy.
 const MAX_TRIES: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(400);
 const MAX_REASON_BYTES: usize = 500;
@@ -43,7 +43,7 @@ pub(crate) const LOST: &str = "it is at-most-once, and its run has begun: use `p
 
 /// A prepared replay. [`send`](Self::send) runs it.
 ///
-/// It claims its key like any delivery, so it is safe to interrupt, to repeat, and to race with the sender's retry.
+/// A replay claims the key like any delivery, so it is safe to interrupt, to repeat, and to race with the sender's retry.
 #[derive(Clone)]
 #[must_use = "nothing happens before `send`"]
 pub struct Replay {
@@ -64,7 +64,7 @@ pub struct Replayed {
     pub detail: Option<String>,
     /// The event's key.
     pub key: Option<Key>,
-    /// What the request had when it arrived and lacks now: `header:NAME`, `query:NAME` or `path:NAME`.
+    /// The fields of the original request that were neither stored nor supplied: `header:NAME`, `query:NAME` or `path:NAME`.
     pub omitted: Vec<String>,
 }
 
@@ -76,13 +76,13 @@ pub enum ReplayOutcome {
     Succeeded,
     /// The work was done before, so the handler did not run.
     AlreadyDone,
-    /// The result of a dry run.
+    /// A dry run found nothing that would stop the replay.
     WouldReplay,
     /// The handler ran and failed. The request stays stored.
     Failed,
-    /// The handler did not run.
+    /// The replay was refused, so the handler did not run. `Replayed::detail` says why.
     Refused,
-    /// It is in a sleep or a wait, which only [`Replay::now`] ends.
+    /// The event is still sleeping or waiting for a signal. Use [`Replay::now`] to end the wait early.
     Waiting,
 }
 
@@ -100,7 +100,8 @@ impl ReplayOutcome {
     }
 }
 
-/// An error that the next replay would meet too.
+/// A failure of the store, the service or authentication, which would affect other events' replays too. One event's own
+/// failure is a [`Replayed`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplayError {
@@ -119,7 +120,7 @@ pub enum ReplayError {
          one of its callers. Or remove that layer from the route, and set PUSHONCE_PUSH_AUTH, which lets replays in"
     )]
     PushAuth,
-    /// The layer doesn't know the grant, usually because it has another store.
+    /// The route doesn't recognize the replay's grant, usually because the service uses a different store.
     #[error("the route rejects the replay: {0}")]
     Grant(String),
 }
@@ -135,25 +136,25 @@ impl Replay {
         Self { store, id, overrides: Overrides::default(), path: None, supplied: Supplied::default() }
     }
 
-    /// Also runs an event whose key's history is gone or belongs to other work, so that all of its steps run. Steps that
-    /// are still recorded are skipped in any case.
+    /// Allows the replay even if the key's history is gone or belongs to other work, in which case finished steps run again.
+    /// Steps that are still recorded for this event are always skipped.
     pub fn from_start(self) -> Self {
         Self { overrides: Overrides { from_start: true, ..self.overrides }, ..self }
     }
 
-    /// Also runs an event that is stale under [`newest`](crate::IdempotentLayer::newest), which can overwrite newer state.
-    /// Its entity keeps the newer version.
+    /// Allows the replay even if the event is stale under [`newest`](crate::IdempotentLayer::newest), which can overwrite
+    /// newer state. The version recorded for the entity stays the newer one.
     pub fn allow_stale(self) -> Self {
         Self { overrides: Overrides { allows_stale: true, ..self.overrides }, ..self }
     }
 
-    /// Also ends the [sleep](crate::Lease::sleep) that the event is in, or lets its wait for a signal time out.
-    /// Otherwise its handler runs, and sleeps on.
+    /// Ends the event's current [sleep](crate::Lease::sleep), or times out its wait for a signal. Without this option, the
+    /// replay runs the handler, which goes back to waiting.
     pub fn now(self) -> Self {
         Self { overrides: Overrides { skips_wait: true, ..self.overrides }, ..self }
     }
 
-    /// Sends it to this path instead of the stored one, for a route that has moved. A query in it is ignored.
+    /// Sends the replay to `path` instead of the stored path, for a route that has moved. A query in `path` is ignored.
     pub fn path(self, path: PathAndQuery) -> Self {
         Self { path: Some(path), overrides: Overrides { has_moved: true, ..self.overrides }, ..self }
     }
@@ -170,8 +171,7 @@ impl Replay {
         self
     }
 
-    /// Returns what would happen, as far as the store can tell: only the route knows today's key rule,
-    /// and whether its handler succeeds.
+    /// Predicts the result from the store alone, so it can't account for a changed key rule or a handler that fails.
     ///
     /// # Errors
     /// [`StoreError`]. Try again.
@@ -238,8 +238,7 @@ impl Replay {
                     first.get_or_insert(record);
                     conclusion
                 }
-                // The request was there at the first try and is gone now. Only a success deletes a request, so the event is
-                // done.
+                // The request has gone since the first try. Only a success deletes a request, so the event is done.
                 None if first.is_some() => Some((ReplayOutcome::AlreadyDone, None)),
                 None => Some(unknown()),
             };
@@ -276,7 +275,7 @@ impl Replay {
         }
     }
 
-    /// `None` asks for another try.
+    /// Sends the replay once. `None` means that the caller should try again.
     async fn try_once<S, R>(
         &self,
         service: &mut S,
@@ -322,7 +321,7 @@ impl Replay {
             },
             Some("stale") if self.read().await?.is_none_or(|(record, _)| !record.is_open()) => replaced(),
             Some("stale") => refused(STALE),
-            // A rejected key is reported as a duplicate too, so check whether a concurrent replay has just failed.
+            // We also get `duplicate` if a concurrent replay has just dead-lettered the event, so look for an error.
             Some("duplicate") => self
                 .last_error()
                 .await?
@@ -380,7 +379,7 @@ fn step_of(record: &RequestRecord) -> Option<&str> {
     record.meta.wait.as_ref()?.step.as_deref()
 }
 
-/// Whether the awaited signal has arrived. The event still waits if the signal's sender couldn't create a timer.
+/// Whether the awaited signal is stored. The event can still be waiting then, if `Inbox::signal` couldn't create a timer.
 async fn has_its_signal(record: &RequestRecord) -> Result<bool, StoreError> {
     let Some((awaited, key)) = record.awaited().zip(record.work_key()) else { return Ok(false) };
     Ok(Mailbox::of(&record.at.store, &key)?.list().await?.iter().any(|(name, _)| *name == awaited.name))
@@ -399,7 +398,6 @@ fn unknown() -> Conclusion {
     refused("there is no such dead letter or key; it is deleted once its key has succeeded")
 }
 
-/// The beginning of a response's body.
 async fn read_reason<R: http_body::Body>(body: R) -> String {
     let frame = std::pin::pin!(body).frame().await.and_then(|frame| frame.ok()?.into_data().ok());
     let start = frame.as_ref().map_or(&[][..], bytes::Buf::chunk);

@@ -12,14 +12,14 @@ use super::storage::records::{RequestRecord, Space};
 use pushonce_core::key::{Key, split};
 use pushonce_core::store::{Store, StoreError};
 
-/// What the stored requests and the markers say about an id.
+/// What a search for an event's id found among the stored requests and the markers.
 #[derive(Debug, Default)]
 pub struct Unfinished {
     /// The stored events with this id, without their data.
     pub events: Vec<(DeadLetterEntry, EventState)>,
-    /// The keys under which it has failed without a stored request.
+    /// The keys under which the event has failed without a stored request.
     pub failed_under: Vec<Key>,
-    /// The keys of all stored events and markers.
+    /// The keys of all stored events and markers that the search read, whether or not they match the id.
     pub all_keys: Vec<Key>,
 }
 
@@ -34,7 +34,7 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
         requests.extend(page.requests.into_iter().filter(|request| has_id(request, id)));
         markers.extend(page.markers);
     }
-    // Only a dead letter of a topic or of an older release has a marker without a key.
+    // A marker without a key points to a record in `Space::Letters`, which the pages of requests don't include.
     let ids = markers.iter().filter(|marker| marker.key().is_none()).map(|marker| marker.id.clone());
     let ids: std::collections::BTreeSet<_> = ids.chain([id.to_owned()]).collect();
     let read = |id: String| async move { Space::Letters.read(store, &id).await };
@@ -70,7 +70,7 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
     })
 }
 
-/// Some senders' ids are joined with their source, so a part of the id matches too.
+/// For some senders the stored id is the event's source joined with its id, so either part matches too.
 fn has_id(event: &DeadLetterEntry, id: &str) -> bool {
     let is_it = |own: &String| own == id || split(own).is_some_and(|parts| parts.contains(&id));
     event.id == id || event.source_message_id.iter().chain(&event.message_id).any(is_it)

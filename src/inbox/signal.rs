@@ -30,14 +30,14 @@ pub const DELAYED: &str = "its handler gets it only at its deadline, because thi
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Signalled {
-    /// It counts. A handler that waits for it runs now, and one that waits later finds it.
+    /// The signal is stored. A handler that is waiting for it runs now, and a later wait finds it.
     Sent,
-    /// An earlier signal with this name counts, such as the first try of this one.
+    /// A signal with this name is already stored, perhaps by an earlier try of this call. The first value is kept.
     AlreadySent,
     /// The wait has timed out, or the key is done, cancelled or replaced. No handler gets it.
     Late,
-    /// It or an earlier one counts, but this process can't reach the waiter's queue of Cloud Tasks. The handler gets it
-    /// at its deadline. This is logged with the remedy.
+    /// This signal or an earlier one of its name is stored, but this process can't reach the waiting handler's Cloud Tasks
+    /// queue. The handler gets the signal only at its deadline. A warning logs the remedy.
     Delayed,
 }
 
@@ -57,10 +57,10 @@ impl Signalled {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignalError {
-    /// The store has failed. The signal may count already, so send it again.
+    /// The store failed. The signal may or may not be stored, so send it again.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The signal counts, but no timer could be created. Send it again, or its handler gets it only at its deadline.
+    /// The signal is stored, but no timer could be created. Send it again, or the handler gets it only at its deadline.
     #[error(
         "the signal is stored, but its handler is not woken before its deadline unless you send it again"
     )]
@@ -73,10 +73,10 @@ pub enum SignalError {
         /// The names that the store knows.
         known: Vec<String>,
     },
-    /// Its name is empty, or its value is no JSON. Nothing was stored.
+    /// The signal's name is empty, or its value can't be serialized as JSON. Nothing was stored.
     #[error("{0}")]
     Invalid(&'static str),
-    /// It exceeds a limit. Nothing was stored.
+    /// The key would exceed its limit on the number or total size of signals. Nothing was stored.
     #[error(
         "a key is limited to {MAX_SIGNALS} signals with {SIGNALS_LIMIT} bytes of JSON together: send an id instead"
     )]
@@ -84,11 +84,11 @@ pub enum SignalError {
 }
 
 impl Inbox {
-    /// Sends a signal to the handler of this key, which gets `value` from [`Lease::wait_for`](crate::Lease::wait_for).
-    /// It may come before the wait, and up to the route's ttl before the event.
+    /// Sends a signal to the handler of this key, which gets `value` from [`Lease::wait_for`](crate::Lease::wait_for). The
+    /// signal may be sent before the handler waits, and even before the event arrives, by up to the route's TTL.
     ///
-    /// The first value of a name counts, so it is safe to repeat. A key is limited to 100 signals, with 32 KiB of JSON
-    /// together.
+    /// Only the first value sent under a name is kept, so a retry is safe. A key is limited to 100 signals, totalling 32 KiB
+    /// of JSON.
     ///
     /// ```
     /// use pushonce::{IntoKey, inbox::Inbox, signal::Signalled};
@@ -101,7 +101,7 @@ impl Inbox {
     /// ```
     ///
     /// # Errors
-    /// [`SignalError`]. Return it, so that your own sender retries.
+    /// [`SignalError`]. If you call this from a handler, return the error, so that the handler is retried.
     #[doc(alias("send_event", "notify", "resume"))]
     pub async fn signal<T: Serialize + ?Sized>(
         &self,
@@ -133,8 +133,8 @@ impl Inbox {
         Ok(signalled)
     }
 
-    /// The key that this spelling stands for. Before its event, that may be a plain or a joined one. It fails if the
-    /// store has neither its record nor its consumer.
+    /// The keys to signal: usually one, but two if the text could be a plain or a joined key and neither has a record yet.
+    /// Fails if the key has no record and the store is certain that its consumer doesn't exist.
     #[doc(hidden)]
     pub async fn find_addressees(&self, key: &Key) -> Result<Vec<Key>, SignalError> {
         let (store, mut keys) = (self.store(), resolve(self.store(), key).await?);
@@ -149,15 +149,15 @@ impl Inbox {
         }
     }
 
-    /// Returns false if a request waits for the signal, and its queue is out of reach.
+    /// Wakes the event that waits for this signal, if any. Returns false if this process can't reach that event's queue.
     ///
-    /// The sender writes the mailbox and then reads the request, and the waiter writes its request and then reads the
-    /// mailbox. So one of them sees the other.
+    /// `signal` writes the mailbox and then reads the stored request, while a handler that starts to wait writes its request
+    /// and then reads the mailbox. If they race, at least one sees the other's write.
     async fn wake(&self, key: &Key, name: &str, mailbox: &Mailbox) -> Result<bool, SignalError> {
         let store = self.store();
         let Some(stored) = read_key(store, key).await? else { return Ok(true) };
         if stored.has_succeeded() {
-            // The key may have finished while the value was being written, and then nobody else would remove that value.
+            // If the run succeeded and cleared the mailbox just before `signal` wrote to it, only we can remove the value.
             mailbox.sweep().await?;
             return Ok(true);
         }
@@ -176,7 +176,7 @@ impl Inbox {
                 tracing::warn!(event = "signal-delayed", %key, signal = name, "the signal counts, but {DELAYED}");
                 return Ok(false);
             };
-            // Prefer the key's timer id, because release 0.1.2 parks a key again without updating the id in the request.
+            // Prefer the key's timer id. The request's id is outdated if an instance of release 0.1.2 parked the key last.
             let timer = parked.as_ref().map_or(awaited.timer, |parked| parked.timer);
             let ends = |wait: &Wait| wait.step.as_deref() == Some(name);
             hasten(&request, timer, &*queue, ends, CREATE_TIMEOUT).await.map_err(SignalError::NotWoken)?;

@@ -1,4 +1,4 @@
-//! Reads what a listing begins with, a page at a time: the stored requests, and the markers of other failures.
+//! Reads the inputs of a listing, a page at a time: the stored requests, and the markers of failures that have none.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Filter, Found, Page, Store, StoreError};
 use pushonce_core::task;
 
-/// A page also ends at 4 MiB.
+/// The most records in a page. The store ends a page earlier if it reaches 4 MiB.
 const PAGE_SIZE: usize = 500;
 const CONCURRENT_PAGES: usize = 3;
 /// How many reads are in flight at once. That is enough for a store to batch them.
@@ -23,7 +23,7 @@ pub(super) const CONCURRENT_READS: usize = 64;
 const MAX_TRIES: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Where to look for failures.
+/// One page of a listing's inputs.
 #[derive(Default)]
 pub(super) struct Sources {
     /// The stored requests, without their payloads, which might not fit in memory.
@@ -32,7 +32,7 @@ pub(super) struct Sources {
     /// The keys in their first run, which only a scan finds.
     pub(super) running: Vec<Summary>,
     pub(super) unreadable: Vec<StoreError>,
-    /// Whether no page of its kind follows.
+    /// Whether this is the last page of its stream. Requests and markers are separate streams, except in a scan.
     pub(super) is_last: bool,
 }
 
@@ -113,7 +113,6 @@ where
     pages.map_ok(start).try_buffer_unordered(CONCURRENT_PAGES).boxed()
 }
 
-/// The stored requests for which `is_wanted` holds.
 pub(super) async fn find_requests(
     store: &Store,
     is_wanted: impl Fn(&RequestRecord) -> bool + Send + Sync,
@@ -125,7 +124,7 @@ pub(super) async fn find_requests(
     Ok(found)
 }
 
-/// Reads every record, and reports how many after each page. The markers come last, one for each id.
+/// Scans every record, and passes the running total to `on_page`. The last page has all the markers, deduplicated.
 pub(super) fn scanned(
     store: &Store,
     on_page: impl FnMut(u64) + Send,

@@ -1,4 +1,4 @@
-//! Finds the key that a program means by the text that the CLI prints, and tells whether its consumer exists.
+//! Resolves a key that is written as the CLI prints it, and checks whether its consumer exists.
 
 use crate::document::read_key;
 use pushonce_core::__private::{MAX_CONSUMERS, startup};
@@ -28,11 +28,11 @@ impl Consumers {
     }
 }
 
-/// A typed key can mean a plain or a joined key. Returns the one that has a record, or else all, with the literal one
-/// first. A key with only one meaning costs no store call.
+/// Text such as `acme | po-123` can mean a plain key, or a key joined from parts. Returns the reading that has a record, or
+/// else all readings, the literal one first. Unambiguous text needs no store call.
 pub(crate) async fn resolve(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
     let mut readings = vec![key.clone()];
-    // A string alone is a key of the consumer `default`.
+    // A bare string gets the consumer `default`, but in `orders:po-1` the caller may have meant the consumer `orders`.
     if let Some((consumer, text)) =
         key.text().split_once(':').filter(|_| *key.consumer() == Consumer::default())
         && let Ok(named) = Consumer::new(consumer).and_then(|consumer| Key::new(consumer, text))

@@ -11,24 +11,23 @@ use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Record, State, Verb};
 
-/// Where an event stands, as far as its next run is concerned. Prefer [`EventStatus`](super::EventStatus), which has the
-/// words of the CLI.
+/// The state that decides whether an event may run again. Prefer [`EventStatus`](super::EventStatus), which the CLI shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum EventState {
     /// Its first run has not ended.
     InProgress,
-    /// Its last run failed, or it was rejected before one. Its sender may retry.
+    /// Its last run failed, or its delivery was rejected before the handler ran. Its sender may retry.
     Failing,
-    /// Its last run never reported back, none began, or its timer is overdue.
+    /// The handler crashed, never started, or missed its scheduled time.
     Stuck,
     /// It is acked, and runs only after a replay or a redrive.
     DeadLettered,
-    /// An at-most-once run of its key has no success.
+    /// An at-most-once run of its key began, but recorded no success.
     Lost,
     /// Its key succeeded within the deduplication window in which it arrived.
     Done,
-    /// An operator has discarded or redriven it. Without a stored request, a reset or the end of the TTL closes it too.
+    /// An operator has discarded or redriven it. A failure without a stored request also closes on a reset or at its TTL.
     Closed,
     /// It was acked as a success, although one of its steps had failed or was dropped.
     Incomplete,
@@ -63,7 +62,7 @@ impl EventState {
 pub(crate) enum Rerun {
     /// The event has never run under this key.
     Fresh,
-    /// The key still has the event's earlier runs, and any steps.
+    /// The key still records the event's earlier runs and steps, so the next run resumes after them.
     Resume,
     Held {
         left: Duration,
@@ -88,7 +87,7 @@ pub(crate) fn assess(key: Option<&Stored>, request: Option<&RequestRecord>) -> A
     request.map_or_else(|| assess_key(key), |request| assess_event(key, request).0)
 }
 
-/// What the event waits for, unless it is running, overdue or no longer open.
+/// What the event is waiting for. `None` if it has no wait, or is running, overdue or closed.
 pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> Option<&'a Wait> {
     assess_event(key, request).1
 }
@@ -96,14 +95,14 @@ pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord)
 fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assessment, Option<&'a Wait>) {
     let rerun = rerun(key, request);
     let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
-    // Behind a backlog of wakes, a parked key's deadline can pass before its wake comes. The event still waits then.
+    // In a backlog of wakes, the event counts as waiting even after the deadline of its parked key has passed.
     let parked = own.and_then(|own| if request.is_in_backlog { own.record.parked() } else { own.parked() });
     let (is_parked, mut pending) = (parked.is_some(), None);
     let is_own_run = |own: &Stored| {
         own.record.state == State::Claimed
             && KeyHistory::of(&own.record).is_claimed_by(request.name().as_deref())
     };
-    // A sleep parks its key only after creating the timer. If the key isn't parked, the timer may be missing too.
+    // A sleep notes the wait, creates the timer, then parks the key. If the key isn't parked, the timer may not exist.
     let wait = request.meta.wait.as_deref().filter(|wait| {
         let is_unrun = !wait.reason.parks() && request.meta.error.is_none() && !own.is_some_and(is_own_run);
         (request.now_us() < wait.overdue_us || request.is_in_backlog)
@@ -141,9 +140,10 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assess
     (Assessment { state, rerun }, pending)
 }
 
-/// What another run of the event would find under this key, which may be that of a new rule.
+/// What another run of the event would find under `key`. After a new key rule, the event may never have used that key.
 pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
-    // An event that another path has skipped may have been a true duplicate, so only `--from-start` may run it.
+    // This event was skipped because a request to another path had used its key. It may be a true duplicate, so only
+    // `--from-start` may run it.
     if request.is_skipped && !request.has_run() && request.binding() != Binding::Restart {
         return match key {
             Some(key) if has_succeeded_itself(key, request) => Rerun::Done,
@@ -158,7 +158,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     let payloads = payload_digests(record, request);
     let subject = Subject {
         name: name.as_deref(),
-        // A redriven copy has its own request, so the key can't name this one.
+        // After a redrive, the key names the published copy's request instead of this one, so don't match by request id.
         id: request.redriven.is_none().then_some(&request.id),
         payloads: request.needs_own_payload().then_some(&payloads),
         canonical: request.by_value.as_ref().map(|value| value.digest.as_str()),
@@ -195,7 +195,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     }
 }
 
-/// Whether a copy of a skipped event has since succeeded on its own path, after the key's TTL or a reset.
+/// Whether a redelivery of a skipped event has since succeeded on the event's own path, after a reset or the key's TTL.
 fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
     key.has_succeeded()
         && key
@@ -207,18 +207,18 @@ fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
         && request.name().is_some_and(|name| KeyHistory::of(&key.record).has_run(&name))
 }
 
-/// The short digests under which the key may have recorded this payload: that of its bytes, and the key's own digest if the
-/// two payloads differ only in formatting.
+/// The short digests that count as this request's payload: the digest of its bytes, and the digest in the key's record if
+/// the two payloads differ only in formatting.
 fn payload_digests(key: &Record, request: &StoredRequest) -> Vec<String> {
     let is_equal = || request.by_value.as_ref().is_some_and(|value| has_payload_value(key, &value.digest));
     let equal = key.digest.as_ref().filter(|_| is_equal()).map(short_digest);
     request.meta.checked_digest.iter().cloned().chain(equal).collect()
 }
 
-/// Whether a sender's late copy must wait for an operator, because later work has replaced its steps or its run was lost.
+/// Whether only an operator may run a late copy: other work has replaced the event's steps, or its at-most-once run is lost.
 pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64) -> bool {
     let since = request.arrivals()[0];
-    // Another path has completed the key, which has dropped any steps that this event had finished.
+    // A request to another path has completed the key, and so dropped any steps that this event had finished.
     if request.is_pending()
         && request.has_run()
         && key.has_succeeded()

@@ -15,11 +15,11 @@ use pushonce_core::store::record::{Progress, Verb};
 pub enum EventStatus {
     /// It is acked, and runs only after a replay or a redrive.
     DeadLettered,
-    /// Its at-most-once run began, and has no success.
+    /// Its at-most-once run began, but recorded no success.
     Lost,
     /// It was acked as a success, although one of its steps had failed.
     Incomplete,
-    /// Its last run never reported back, none began, or its timer is overdue.
+    /// The handler crashed, never started, or missed its scheduled time.
     Stuck,
     /// Its last run failed. Its sender or its timer may retry it.
     Failing,
@@ -82,8 +82,8 @@ impl fmt::Display for EventStatus {
     }
 }
 
-/// The status of an event, or of the key's last run if there is no request. `None` if that run has neither failed nor
-/// finished, as between two slices, or if its failure has expired.
+/// The status of an event, or of the key's last run if there is no request. `None` if that run released the key without
+/// failing or finishing (its work continues in another message), or if its failure has expired.
 pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> Option<EventStatus> {
     let is_cancelled = key.is_some_and(|key| key.record.is_cancelled());
     if let Some(request) = request
@@ -116,7 +116,7 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
     })
 }
 
-/// Whether a copy has succeeded after the discard. A reset allows that, and the tombstone may stay.
+/// Whether a copy of a discarded event has succeeded since. A reset of the key lets it run, but may leave the tombstone.
 fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
     key.record.receipt.as_ref().is_some_and(|receipt| {
         receipt.progress == Progress::Finished
@@ -126,8 +126,8 @@ fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
     })
 }
 
-/// Whether the event counts as stale. Without `supersede`, a half-done event doesn't, because its next run makes it a dead
-/// letter.
+/// Whether a newer event has made this one stale. Without `supersede`, an event that has already finished a step doesn't
+/// count as stale, because its next run makes it a dead letter.
 fn is_replaced(key: Option<&Stored>, request: Option<&RequestRecord>) -> bool {
     let Some(request) = request else { return key.is_some_and(|key| key.record.is_stale()) };
     let supersedes = request.version.as_ref().is_some_and(|version| version.supersedes);

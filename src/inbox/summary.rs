@@ -15,7 +15,7 @@ use pushonce_core::key::Key;
 use pushonce_core::store::record::Verb;
 use pushonce_core::store::{StoreError, Stored};
 
-/// There may be very many, so only a failure keeps its request.
+/// One row of a listing. To save memory, only the row of a failure includes the stored request.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Summary {
@@ -32,7 +32,7 @@ pub struct Summary {
     pub step: Option<String>,
     pub since: Option<DateTime<Utc>>,
     pub last_at: Option<DateTime<Utc>>,
-    /// Why and until when it waits for a timer, which a failing event may do too.
+    /// The reason and the due time, if it waits for a timer. A failing event has them too if a timer will retry it.
     pub wait: Option<(WaitReason, DateTime<Utc>)>,
     /// Whether its request is stored with its data.
     pub is_open: bool,
@@ -40,12 +40,12 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// The summary of a key's last run, whatever its requests.
+    /// The summary of a key's last run, ignoring its stored requests.
     pub fn of_key(key: &Key, stored: &Stored) -> Option<Self> {
         Self::of(Some(key.clone()), Some(stored), None)
     }
 
-    /// An event that has completed the key, which may have begun other work since.
+    /// The summary of an event that completed `key` earlier. The key's record may describe later work by now.
     pub fn of_success(key: &Key, stored: &Stored, event_id: &str) -> Self {
         let is_it = |own: &Self| own.status >= EventStatus::Done || own.status == EventStatus::Incomplete;
         let own =
@@ -120,7 +120,7 @@ impl Summary {
     }
 }
 
-/// Only a failing event's status depends on its entity, so no other costs that read.
+/// Checks whether a failing event is stale under `newest`. No other status depends on that, so other events skip the read.
 pub(super) async fn check_if_failing(
     key: Option<&Stored>,
     request: &mut RequestRecord,
@@ -155,7 +155,7 @@ fn consumer_of(key: Option<&Key>, request: Option<&DeadLetterEntry>) -> Option<S
     key.map(|key| key.consumer().to_string()).or_else(|| request?.consumer.clone())
 }
 
-/// The one format of a time that people read.
+/// Formats a time for display to an operator.
 pub fn format_time(time: DateTime<Utc>) -> String {
     time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
 }

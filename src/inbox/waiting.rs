@@ -23,7 +23,7 @@ use crate::document::{read_key, time};
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Page, Store, StoreError};
 
-/// Up to this many events are found through their timers. A longer list reads every stored request.
+/// A listing of up to this many events is served from the timer records. A longer one reads every stored request.
 const MAX_BY_TIMERS: usize = 1000;
 const MAX_TIMER_PAGE_SIZE: usize = 4000;
 
@@ -33,7 +33,7 @@ const MAX_TIMER_PAGE_SIZE: usize = 4000;
 pub struct Waiting {
     /// Its key.
     pub key: Key,
-    /// When it runs. For a wait for a signal, that is its deadline.
+    /// When the event runs next. If it waits for a signal, this is the deadline of the wait.
     pub due_at: DateTime<Utc>,
     /// Why it waits.
     pub reason: WaitReason,
@@ -44,7 +44,7 @@ pub struct Waiting {
 }
 
 impl Summary {
-    /// It has no error, so it doesn't describe an event that waits after a failure.
+    /// The row of a waiting event. `Waiting` has no error text, so the row of an event that backs off lacks its error.
     pub fn of_waiting(Waiting { key, due_at, reason, step, request }: Waiting, now: DateTime<Utc>) -> Self {
         Self {
             status: if reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting },
@@ -76,7 +76,7 @@ impl Finder {
         Self { store: store.clone(), consumer: consumer.map(str::to_owned), backlogs: Arc::default() }
     }
 
-    /// The next `limit` events. `convert` can shrink each before the next is read.
+    /// The `limit` events that are due first. `convert` is applied page by page, so it can drop fields to save memory.
     pub(super) async fn next<T: Send>(
         &self,
         limit: usize,
@@ -101,8 +101,8 @@ impl Finder {
         Ok(found.into_iter().map(|(_, converted)| converted).collect())
     }
 
-    /// Finds the next events through the in-process timers, which are sorted by time. `None` if those can't fill the list,
-    /// or if the `sample` of requests shows that Cloud Tasks has some of the timers.
+    /// Finds the events that are due first through the in-process timers, which are sorted by time. `None` tells the caller
+    /// to read every request instead, as when there are too few timers or `sample` shows that Cloud Tasks has some.
     async fn next_by_timers(
         &self,
         sample: &Sources,
@@ -127,14 +127,14 @@ impl Finder {
         Ok((found.len() == limit).then_some(found))
     }
 
-    /// The next waiting events of one consumer. A timer can fire before its event is due, so this may read beyond `limit`
-    /// timers.
+    /// The `limit` events of one consumer that are due first. A long sleep's timer fires before its event is due, so this
+    /// may read more than `limit` timers.
     async fn next_of(&self, consumer: &Consumer, limit: usize) -> Result<Vec<Waiting>, StoreError> {
         let (filter, mut page) = (timer::filter(consumer), Page { after: None, limit: limit + 1 });
         let (mut unread, mut found) = (BinaryHeap::new(), Vec::<Waiting>::new());
         loop {
             let listing = retry(|| self.store.list(&filter, &page)).await?;
-            // A page may run past this consumer's timers, so its last record may be no timer.
+            // A page may run past this consumer's timers, so its last record may not be a timer.
             let last = listing.found.last().and_then(timer::named_time).filter(|_| listing.next.is_some());
             let horizon_us = last.unwrap_or(u64::MAX);
             for found in listing.found {
@@ -217,7 +217,7 @@ fn time_or_max(micros: u64) -> DateTime<Utc> {
     if micros == u64::MAX { DateTime::<Utc>::MAX_UTC } else { time(micros) }
 }
 
-/// Keeps the first `limit` events by due time, each once, because an event may have several timers.
+/// Keeps the `limit` events that are due first, and drops duplicates, because an event may have several timers.
 fn keep_next(found: &mut Vec<Waiting>, limit: usize) {
     found.sort_by(|one, other| (one.due_at, &one.request.id).cmp(&(other.due_at, &other.request.id)));
     found.dedup_by(|one, other| one.request.id == other.request.id);

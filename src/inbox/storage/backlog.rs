@@ -1,7 +1,7 @@
 //! How far the wakes of a consumer lag behind, so that an event that waits its turn isn't listed as stuck.
 //!
-//! Wakes run roughly in the order in which they are due. So while late ones run, the consumer's time is that of the
-//! oldest, and an event is overdue only once that has passed it. Wakes that are on time write nothing.
+//! Wakes run roughly in the order in which they are due, and late ones record the oldest due time among them. While that
+//! record exists, a listing judges whether an event is overdue by that time instead of the clock.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -20,8 +20,8 @@ use pushonce_core::time::{duration_micros, micros};
 /// A wake counts as late after this many leases. The backlog is also measured in windows of that length.
 const LATE_LEASES: u32 = 3;
 
-/// The due time of the oldest late wake, for the current and the previous window. One value would not do, because entities
-/// and instances lag by different times.
+/// The due time of the oldest late wake, in the current and in the previous window. Entities and instances lag by different
+/// amounts, so the most recent wake alone would understate the backlog.
 #[derive(Debug, Serialize, Deserialize)]
 struct Backlog {
     window_us: u64,
@@ -38,8 +38,7 @@ impl Document for Backlog {
 pub(crate) struct Reporter(Mutex<(u64, u64)>);
 
 impl Reporter {
-    /// Notes that a wake with this due time is being handled. If the write fails, a listing may show waiting events as
-    /// stuck.
+    /// Records the due time of a wake that is being handled, if it is late. If this fails, waiting events may show as stuck.
     pub(crate) async fn report(&self, store: &Store, consumer: &Consumer, lease: Duration, due_us: u64) {
         let (now, lease_us) = (micros(store.clock().wall()), duration_micros(lease));
         let window = lease_us.saturating_mul(LATE_LEASES.into());
@@ -76,7 +75,7 @@ impl Reporter {
 pub(crate) struct Backlogs(tokio::sync::Mutex<HashMap<String, Option<u64>>>);
 
 impl Backlogs {
-    /// Finds out whether a request whose wake is late waits in a backlog.
+    /// Sets `request.is_in_backlog` if the request's wake is overdue, but its consumer is still working on earlier wakes.
     pub(crate) async fn check(&self, request: &mut RequestRecord) -> Result<(), StoreError> {
         let overdue_us = request.meta.wait.as_ref().map(|wait| wait.overdue_us);
         let Some((overdue_us, consumer)) = overdue_us.zip(request.consumer.clone()) else { return Ok(()) };

@@ -39,10 +39,10 @@ const URL_HEADERS: [&str; 6] = [
     "x-rewrite-url",
 ];
 
-/// A route's exceptions to the rule for credentials.
+/// The fields that a route always stores or always omits, overriding `looks_like_credential`.
 #[derive(Debug, Default)]
 pub(crate) struct FieldPolicy {
-    /// The fields of `store_fields`, and those that key rules read, because keys are stored anyway.
+    /// The fields in `store_fields`, and those that the key rule reads, whose values are stored in the key anyway.
     stored: Vec<Field>,
     omitted: Vec<Field>,
 }
@@ -65,13 +65,12 @@ impl FieldPolicy {
         Ok(Self { stored, omitted })
     }
 
-    /// Whether a wake would lack this field although the route hasn't listed it in `omit_fields`. A part of the path always
-    /// counts, because the wake needs the path. A header never does, and only gets a warning.
+    /// Whether leaving out this field could break a wake unexpectedly. True for any path parameter, and for a query
+    /// parameter that isn't in `omit_fields`. False for a header, which only gets a warning.
     pub(crate) fn is_lost_silently(&self, omitted: &str) -> bool {
         omitted.starts_with("path:") || (omitted.starts_with("query:") && !self.is_omitted(omitted))
     }
 
-    /// Whether the route's `omit_fields` has this field.
     pub(crate) fn is_omitted(&self, field: &str) -> bool {
         self.omitted.iter().any(|own| own.to_string() == field)
     }
@@ -91,7 +90,8 @@ pub(super) fn looks_like_credential(field: &Field) -> bool {
     }
     let is_key =
         joined.strip_suffix("key").is_some_and(|rest| !HARMLESS_KEYS.iter().any(|kind| rest.ends_with(kind)));
-    // In a path, such names usually identify a resource. Azure Functions and OAuth put their secret in the query's `code`.
+    // Exempt path parameters, where a name like `key` or `session` usually identifies a resource. `code` is checked because
+    // Azure Functions and OAuth put a secret in that query parameter.
     !matches!(field, Field::Path(_))
         && (is_key
             || joined == "code"

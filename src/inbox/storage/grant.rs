@@ -1,4 +1,4 @@
-//! Grants: the single-use, short-lived permissions to replay an event. Only write access to the store makes one.
+//! Grants: single-use, short-lived permissions to replay an event. Creating one requires write access to the store.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
 use pushonce_core::store::{Store, StoreError};
 
-/// Comes before a request's id in the header. Release 0.1.1 rejects such a grant, instead of replaying it by its older
-/// rules.
+/// Marks a grant whose id is in `Space::Requests`. It also makes an instance that still runs release 0.1.1 reject the grant,
+/// instead of replaying the event by that release's rules.
 const REQUEST_PREFIX: &str = "inbox.";
 /// Long enough for a cold start.
 const GRANT_TTL: Duration = Duration::from_secs(5 * 60);
@@ -41,7 +41,7 @@ pub(crate) async fn issue(
     Ok(issued.await?.map(|_| format!("{prefix}{}.{secret}", record.id)))
 }
 
-/// Issues a grant for the event with this id.
+/// Issues a grant for the event with this id, and returns the header's value. `None` if the event is gone or closed.
 pub async fn issue_grant(store: &Store, id: &str, from_start: bool) -> Result<Option<String>, StoreError> {
     let Some(record) = records::find(store, id).await? else { return Ok(None) };
     issue(&record, Overrides { from_start, ..Overrides::default() }, None).await
@@ -62,7 +62,7 @@ impl Grant {
     }
 }
 
-/// The event that a header's value names, and the secret.
+/// Splits a grant header into the event's store entry and the secret. `None` if the header is malformed.
 pub(crate) fn parse<'a>(store: &Store, value: &'a str) -> Option<(Entry, &'a str)> {
     let (space, value) =
         value.strip_prefix(REQUEST_PREFIX).map_or((Space::Letters, value), |rest| (Space::Requests, rest));

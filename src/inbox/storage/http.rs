@@ -30,7 +30,7 @@ pub(crate) struct Supplied {
     pub(crate) query: Vec<(String, String)>,
 }
 
-/// The URI before `Router::nest` has cut it.
+/// The request's URI, including any prefix that `Router::nest` has stripped.
 pub(crate) fn full_uri(parts: &Parts) -> &Uri {
     parts.extensions.get::<OriginalUri>().map_or(&parts.uri, |original| &original.0)
 }
@@ -38,7 +38,7 @@ pub(crate) fn full_uri(parts: &Parts) -> &Uri {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Format {
-    /// The headers and the body have the whole message.
+    /// A push from Pub/Sub or Eventarc, whose headers and body contain the whole message.
     Push,
     Bare,
     Event,
@@ -61,21 +61,21 @@ pub(crate) struct HttpRequest {
     pub(super) body: Option<Bytes>,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
     pub(super) original_body: Option<Bytes>,
-    /// Where the body has the event's data in base64. Large data is stored only there, and not a second time.
+    /// The range of `body` that holds the event's data in base64. Set for large data, to avoid storing it twice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) data_at: Option<Range<usize>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     original_type: Option<String>,
-    /// What a replay lacks, such as `query:token`.
+    /// The fields that were not stored, such as `query:token`, and that a replay therefore lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted: Vec<String>,
-    /// The omitted headers that were attributes too.
+    /// The names of the omitted headers that were also attributes of the message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted_attributes: Vec<String>,
-    /// The index of the route's secret that has signed the request.
+    /// Which of the route's webhook secrets signed the request, as an index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secret: Option<u16>,
-    /// Whether a replay's signature fills in the omitted parameters of the path.
+    /// Whether signing a replay restores the omitted path parameters, as when the sender's secret is part of the URL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) signs_path: bool,
 }
@@ -157,7 +157,7 @@ impl HttpRequest {
         self.path.replace('{', "%7B").replace('}', "%7D")
     }
 
-    /// The body, given the event's data.
+    /// The request's body: the stored one, or `data` if the two were equal and only the data was stored.
     pub(crate) fn body(&self, data: Option<&Bytes>) -> Bytes {
         self.body.as_ref().or(data).cloned().unwrap_or_default()
     }
@@ -194,7 +194,7 @@ impl HttpRequest {
         }
     }
 
-    /// Signs the request again, because the handler may check the signature too. That needs a shared secret.
+    /// Signs the request again, because the handler may check the signature too. This works only with a shared secret.
     pub(crate) fn sign(
         &self,
         sender: &dyn Sender,
@@ -210,7 +210,7 @@ impl HttpRequest {
 
 fn is_credential(field: &Field, head: &Parts, delivery: &Delivery) -> bool {
     let Field::Header(name) = field else { return looks_like_credential(field) };
-    // Pub/Sub sends no custom headers, so these are the message's own attributes, unless a gateway has added them.
+    // In an unwrapped push, custom headers are the message's attributes, unless their prefix suggests a gateway added them.
     let is_attribute = delivery.shape() == Shape::Unwrapped
         && !unwrapped::is_transport(name)
         && !["x-", "cf-", "ocp-"].iter().any(|prefix| name.starts_with(prefix));
@@ -227,7 +227,7 @@ fn is_omitted(field: &Field, head: &Parts, delivery: &Delivery, policy: &FieldPo
         || policy.omits(field).unwrap_or_else(|| is_credential(field, head, delivery))
 }
 
-/// The path as a stored request has it.
+/// The path as it is stored, with `{name}` in place of each omitted parameter.
 pub(crate) fn path_without_credentials(head: &Parts, delivery: &Delivery, policy: &FieldPolicy) -> String {
     path_with(head, |field| !is_omitted(&field, head, delivery, policy))
 }

@@ -1,4 +1,4 @@
-//! Leads from a message that Pub/Sub has forwarded to a dead-letter topic, without its id, to its stored request.
+//! Finds the stored request of a message that Pub/Sub has forwarded to a dead-letter topic, which drops its original id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use pushonce_core::key::{Consumer, Key, hex};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 
-/// Pub/Sub forwards no message before this attempt.
+/// The lowest maximum of delivery attempts that Pub/Sub allows before it forwards a message to a dead-letter topic.
 const MIN_FORWARDED_ATTEMPT: u32 = 5;
 /// How long the receiver may take to get the forwarded message: the default retention of a subscription.
 const TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -37,7 +37,7 @@ impl LastAttempt {
         copy: &DeadLetterEntry,
         stored: &StoredRequest,
     ) -> Result<(), StoreError> {
-        // The emulator sends no delivery count, so the request's own count of arrivals stands in.
+        // The Pub/Sub emulator sends no delivery count, so fall back to the stored request's count of arrivals.
         let attempt = copy.attempts.unwrap_or(stored.meta.retries.saturating_add(1));
         let at = (attempt >= MIN_FORWARDED_ATTEMPT).then(|| entry(store, copy));
         let (Some(at), last) = (at.flatten(), Self { request: stored.id.clone(), attempt }) else {
@@ -49,8 +49,8 @@ impl LastAttempt {
         written.await.map(drop)
     }
 
-    /// The id of the request that a forwarded message belongs to. Only the last attempt counts, because another message may
-    /// have the same content and publish time.
+    /// The id of a forwarded message's stored request. `None` unless the recorded attempt has reached the message's delivery
+    /// count, because an earlier attempt may belong to another message with the same content and publish time.
     pub(crate) async fn find(
         store: &Store,
         forwarded: &DeadLetterEntry,

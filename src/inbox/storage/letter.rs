@@ -19,7 +19,7 @@ use pushonce_core::key::{Consumer, Key};
 pub struct DeadLetterEntry {
     /// The entry's id: `dl-` and 32 hex digits. Copies of the same dead letter have the same id.
     pub id: String,
-    /// What happened to it since.
+    /// What has happened to the entry since it was stored.
     pub state: DeadLetterState,
     /// Why it was stored.
     pub source: Source,
@@ -38,7 +38,7 @@ pub struct DeadLetterEntry {
     /// The message's id in the dead-letter topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_id: Option<String>,
-    /// The subscription that delivered the message before, by its full name if the project is known.
+    /// The subscription that originally delivered the message, by its full name if the project is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscription: Option<String>,
     /// How often Pub/Sub had delivered the message.
@@ -55,7 +55,7 @@ pub struct DeadLetterEntry {
     /// The message's ordering key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering_key: Option<String>,
-    /// The message's data. `None` if it was discarded, and in a list if it is larger than about 38 KiB.
+    /// The message's data. `None` after a discard. Listings also leave it out if it is larger than about 38 KiB.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
     pub data: Option<Bytes>,
     /// The length of the data in bytes, even if the data is not kept.
@@ -75,7 +75,7 @@ pub struct DeadLetterEntry {
     pub(crate) unknown: Map<String, Value>,
 }
 
-/// What can be in chunks, in the order in which they are read.
+/// The parts of an entry that can be moved to chunks, in the order in which they are read back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Part {
@@ -91,7 +91,7 @@ pub(crate) enum Part {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum DeadLetterState {
-    /// It waits for a decision.
+    /// It is stored, and has been neither redriven nor discarded.
     Kept,
     /// It was published again.
     Redriven,
@@ -99,25 +99,25 @@ pub enum DeadLetterState {
     Discarded,
 }
 
-/// Why a message became a dead letter.
+/// Why a message is stored: the reason that it became a dead letter, or `Unfinished` if it has not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Source {
-    /// Pub/Sub, after the subscription's maximum of delivery attempts.
+    /// Pub/Sub gave up after the subscription's maximum number of delivery attempts.
     Attempts,
-    /// A handler, with a [`DeadLetter`](crate::DeadLetter).
+    /// The handler returned a [`DeadLetter`](crate::DeadLetter).
     Handler,
-    /// The layer, after [`max_failures`](crate::IdempotentLayer::max_failures) failed runs.
+    /// The layer gave up after [`max_failures`](crate::IdempotentLayer::max_failures) failed runs.
     Failures,
-    /// Nobody has given up: the route [keeps each request](crate::IdempotentLayer::keep_requests) until it succeeds.
-    /// It may be running.
+    /// Not a dead letter: the route [keeps each request](crate::IdempotentLayer::keep_requests) until it succeeds. The event
+    /// may be running.
     Unfinished,
     /// It was acked without a run, because another event had been rejected under its key.
     Duplicate,
     /// It was acked as a success, although one of its steps had failed or was dropped.
     Incomplete,
-    /// Under [`newest`](crate::IdempotentLayer::newest), another event of its entity began before it had finished.
+    /// Under [`newest`](crate::IdempotentLayer::newest), another event of its entity began before this one had finished.
     Stale,
 }
 
@@ -166,8 +166,8 @@ impl DeadLetterEntry {
         self.http.as_ref().map(|request| (&*request.method, &*request.path))
     }
 
-    /// What its stored request lacks, and a replay too unless you supply it: `header:NAME`, `query:NAME` or
-    /// `path:NAME`. Release 0.1.1 stored no names.
+    /// The fields that were not stored, which a replay lacks unless you supply them: `header:NAME`, `query:NAME` or
+    /// `path:NAME`. Empty for a request that release 0.1.1 stored, because that release didn't record the names.
     pub fn omitted(&self) -> &[String] {
         self.http.as_ref().map_or(&[], |request| &request.omitted)
     }

@@ -22,9 +22,9 @@ pub enum LockError {
     Interrupted(BoxError),
 }
 
-/// Runs `work` while no other call works on the dead letter. It continues if the caller is gone.
+/// Runs `work` while no other call works on the dead letter. `work` continues even if the caller drops this future.
 ///
-/// This is a mutex and not a lock, so that the dead letter's entry is the only record of the result.
+/// This uses `mutex`, because `lock` would remember a success and skip later calls on the same dead letter.
 pub async fn with_lock<T: Send + 'static>(
     store: &Store,
     id: &str,

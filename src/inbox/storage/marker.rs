@@ -1,7 +1,7 @@
-//! The failure index: a marker for each failed key without a stored request, and each dead letter of a topic, which
-//! stores can list without the other keys.
+//! The failure index: one marker for each failed key without a stored request, and one for each dead letter of a topic. A
+//! store can list the markers without scanning its other records.
 //!
-//! A marker only points. Its key and its dead letter say whether the failure is still open, so a stale one does no harm.
+//! A marker is only a pointer. The key or dead letter says whether the failure is open, so an outdated marker is harmless.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ use pushonce_core::store::{Page, Store, StoreError, Stored, Version};
 
 /// Added to a marker's ttl, so that repeated failures extend it once a day at most.
 const EXTENSION: Duration = Duration::from_secs(24 * 60 * 60);
-/// A longer key may not fit a record as JSON. Its dead letter or a scan finds it.
+/// A longer key may not fit in a record, so the marker omits it. The failure is then found by its dead letter or a scan.
 const MAX_KEY_BYTES: usize = 8 * 1024;
 const MAX_EVENTS: usize = 16;
 
-/// Where to look for a failure.
+/// A pointer to a failed key, or to a dead letter of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
-    /// The id of the dead letter, which may not exist.
+    /// The marker's id. If the failure has a dead letter in `Space::Letters`, that has the same id.
     pub id: String,
     /// The key as `consumer:text`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -105,7 +105,7 @@ impl Marker {
         }
     }
 
-    /// Saves the read if the marker still has this version.
+    /// Like `delete`, but needs no read if the marker still has this version.
     pub(crate) async fn delete_version(&self, store: &Store, version: &Version) -> Result<(), StoreError> {
         let record =
             Record { state: State::Done, ..Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO) };
@@ -114,7 +114,7 @@ impl Marker {
         if at.delete(&seen).await? { Ok(()) } else { self.delete(store).await }
     }
 
-    /// Deletes a key's marker, unless release 0.1.1 has stored a dead letter under the same id.
+    /// Deletes a key's marker, unless a listing still needs it to find an open dead letter that release 0.1.1 stored.
     pub(crate) async fn delete_unless_kept(&self, store: &Store) -> Result<(), StoreError> {
         if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.is_open()) {
             self.delete(store).await

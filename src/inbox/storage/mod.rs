@@ -1,4 +1,4 @@
-//! How the inbox is stored: a stored request for each event, its chunks, its grants, and markers for failures without a request.
+//! The inbox's records: a stored request for each event, its chunks and grants, and markers for failures without a request.
 
 pub(crate) mod backlog;
 mod base64_bytes;

@@ -15,7 +15,7 @@ use pushonce_core::store::record::DATA_LIMIT;
 
 /// Leaves room for what is added later: an error, a reason, a key, grants and the result of a redrive.
 const MAX_INLINE_BYTES: usize = DATA_LIMIT - 12 * 1024;
-/// A longer field is removed from the record, and kept only in the chunk with the request's head.
+/// If a request's head is moved to a chunk, fields longer than this are removed from the record.
 pub(crate) const MAX_FIELD_BYTES: usize = 1024;
 
 impl Document for DeadLetterEntry {
@@ -77,7 +77,7 @@ impl DeadLetterEntry {
         Ok(())
     }
 
-    /// Removes what can make the head too large for a record.
+    /// Removes the fields that can be too large for a record: the HTTP request, the attributes and any long string.
     pub(super) fn strip_head(&mut self) {
         self.http = None;
         self.attributes.clear();
@@ -88,7 +88,7 @@ impl DeadLetterEntry {
         }
     }
 
-    /// Leaves only what identifies the event. The key comes from `whole`, because it may have been in a chunk.
+    /// Leaves only what identifies the event. `whole` is the entry with its head loaded, in case the key was in a chunk.
     pub(crate) fn erase_head(&mut self, whole: &Self) {
         self.key = self.key.take().or_else(|| whole.key.clone());
         (self.reason, self.ordering_key) = (None, None);
@@ -96,7 +96,7 @@ impl DeadLetterEntry {
         self.strip_head();
     }
 
-    /// Reads the head from its chunk, if it has one. The result is too large to be written back.
+    /// The entry with its `Part::Head` chunk loaded, or `None` if it has none. The result is too large to write back.
     pub(super) async fn read_head(&self, owner: &Entry) -> Result<Option<Self>, StoreError> {
         let Some(blob) = self.chunks.get(&Part::Head) else { return Ok(None) };
         let head: Self = serde_json::from_slice(&self.read_part(*blob, owner).await?)
@@ -156,7 +156,7 @@ impl DeadLetterEntry {
     }
 }
 
-/// Where an envelope has these data as a JSON string in standard base64.
+/// The byte range at which `body` contains `data` as a JSON string in standard base64, if it does.
 fn find_base64(body: &[u8], data: &[u8]) -> Option<Range<usize>> {
     let length = base64::encoded_len(data.len(), true)?;
     let mut start = 0;

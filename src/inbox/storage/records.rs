@@ -1,7 +1,7 @@
 //! Reads, changes and deletes the records of stored requests.
 //!
-//! The layer's requests are in a key space that stores list by range, so each is its own index entry. Dead letters of a
-//! topic or of an older release are in another, and have a marker.
+//! Requests that a route stores are in `Space::Requests`, which a store can list directly, so they need no marker. Dead
+//! letters from a topic or from release 0.1.1 are in `Space::Letters`, and a listing finds them through their markers.
 
 use std::time::Duration;
 
@@ -16,9 +16,7 @@ use pushonce_core::store::record::State;
 use pushonce_core::store::{Filter, Page, Store, StoreError, Stored};
 use pushonce_core::time::duration_micros;
 
-/// The start of every id.
 const ID_PREFIX: &str = "dl-";
-/// The number of hex digits in an id.
 const ID_DIGITS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +50,7 @@ impl Space {
         }
     }
 
-    /// One page of events, and where the next begins.
+    /// One page of events, and the cursor of the next page, which is `None` after the last.
     pub(crate) async fn list(
         self,
         store: &Store,
@@ -72,12 +70,11 @@ pub(crate) fn id_of(parts: &[String]) -> String {
     format!("{ID_PREFIX}{}", &hash(&join(parts))[..ID_DIGITS])
 }
 
-/// The id of a key's marker, and of the one request that release 0.1.1 stores for it.
+/// The id of a key's marker. Release 0.1.1 stored the key's dead letter under this id too, so lookups still try it.
 pub(crate) fn id_of_key(key: &Key) -> String {
     id_of(&["key".to_owned(), key.in_full()])
 }
 
-/// Looks for an id in both spaces.
 pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<RequestRecord>, StoreError> {
     match Space::Requests.read(store, id).await? {
         None => Space::Letters.read(store, id).await,
@@ -90,11 +87,11 @@ pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<RequestRecord
 pub(crate) struct RequestRecord {
     pub(crate) at: Entry,
     pub(crate) stored: Stored,
-    /// This may include the contents of its chunks, so it is never written back. An update reads the record again.
+    /// May include the contents of chunks, and so be too large to write back. An update reads the record again instead.
     pub(crate) request: StoredRequest,
     /// Whether the event's wake is late only because older wakes are still running. `Backlogs::check` sets this.
     pub(crate) is_in_backlog: bool,
-    /// Whether its entity has begun a newer version. [`check_version`](Self::check_version) sets this.
+    /// Whether a newer event of the same entity has begun. [`check_version`](Self::check_version) sets this.
     pub(crate) is_overtaken: bool,
 }
 
@@ -126,7 +123,7 @@ impl RequestRecord {
         }
     }
 
-    /// Adds the fields that are in a chunk because they are large. `None` if the event has been deleted meanwhile.
+    /// Loads the headers and other fields that were too large for the record. `None` if the event is deleted by now.
     pub(crate) async fn with_head(mut self) -> Result<Option<Self>, StoreError> {
         match self.request.read_head(&self.at).await {
             Ok(head) => self.request.letter = head.unwrap_or(self.request.letter),
@@ -181,13 +178,13 @@ impl RequestRecord {
         self.stored.record.written.saturating_add(duration_micros(self.stored.age))
     }
 
-    /// How much longer a delivery counts as handling the request. `None` if no delivery does, or if it has crashed.
+    /// How much longer a delivery counts as handling the request. `None` if none is handling it, or that time is over.
     pub(crate) fn busy_for(&self) -> Option<Duration> {
         let until = Duration::from_millis(self.request.meta.busy_until_age_ms?);
         until.checked_sub(self.stored.full_age())
     }
 
-    /// Changes the event while it is open. It still expires at the same time. `change` also gets the record's age.
+    /// Changes an open event without extending its retention. `change` also gets the record's age. `None` if closed or gone.
     pub(crate) async fn update(
         &self,
         change: impl Fn(&mut StoredRequest, Duration) + Send + Sync,
@@ -205,13 +202,13 @@ impl RequestRecord {
         Self::of(self.at.clone(), updated.latest.filter(|_| updated.value))
     }
 
-    /// Deletes the event with its chunks. Returns false if it has changed, as by another arrival.
+    /// Deletes the event with its chunks. Returns false if the record has changed since it was read, as when a copy arrives.
     pub(crate) async fn delete(&self) -> Result<bool, StoreError> {
         let mut tombstone = self.request.clone().close(Closure::Done);
         if tombstone.erasing.is_empty() && !tombstone.needs_redirect() {
             return self.at.delete(&self.stored).await;
         }
-        // Write a tombstone instead. It names the chunks in case their erasure is interrupted, and the key for a late copy.
+        // Write a tombstone instead, so that a listing can finish erasing the chunks, and a late copy can find the key.
         tombstone.strip_head();
         let written = self.at.amend(First::Is(self.stored.clone()), |current, stamp| {
             Ok(match current.filter(|current| current.version == self.stored.version) {

@@ -17,19 +17,19 @@ use pushonce_core::store::{Record, StoreError};
 pub(crate) struct StoredRequest {
     #[serde(flatten)]
     pub(crate) letter: DeadLetterEntry,
-    /// Empty in a dead letter of a topic or of release 0.1.1.
+    /// Empty in a dead letter that came from a topic, or that release 0.1.1 stored before this field existed.
     #[serde(default, rename = "progress", skip_serializing_if = "is_default")]
     pub(crate) meta: Metadata,
-    /// At the top level, because release 0.1.2 drops unknown members of `progress`.
+    /// Not in `meta`, because an instance of release 0.1.2 drops unknown fields of `meta` when it rewrites the record.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) by_value: Option<ByValue>,
-    /// A hash of its entity under `serialize`, if it has waited.
+    /// A hash of the event's entity, if the route uses `serialize` and the event has waited for a timer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) entity: Option<String>,
-    /// A hash of its path, unless its route shares keys on purpose.
+    /// A hash of the request's path. `None` if paths must not be compared, as with `shared_consumer`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) route: Option<u32>,
-    /// Whether it was acked because a request to another path had used its key.
+    /// Whether the event was acked without a run, because a request to another path had used its key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_skipped: bool,
     /// The last signal that it has waited for.
@@ -37,7 +37,7 @@ pub(crate) struct StoredRequest {
     pub(crate) signal: Option<Box<Awaited>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) version: Option<Box<StoredVersion>>,
-    /// Set in a tombstone that a cancel or a newer event has made, and not a discard.
+    /// In a tombstone, whether a cancel or a newer event closed the request. `None` after an ordinary discard.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) closed_as: Option<ClosedAs>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -54,7 +54,7 @@ pub(crate) enum RequestState {
     Pending,
     /// Its sender was acked or has stopped retrying, so only an operator runs it again.
     GivenUp,
-    /// A published copy does its work.
+    /// A redrive has published it again, and the new message runs in its place.
     Redriven,
     /// A tombstone, without the payload.
     Closed(Closure),
@@ -67,12 +67,12 @@ pub(crate) enum Closure {
     Withdrawn,
     /// It was discarded, cancelled or erased. A copy is acked without a run.
     Discarded,
-    /// The event has succeeded. The tombstone leads a late copy to an earlier rule's key, or names chunks that are yet to
-    /// be blanked.
+    /// The event has succeeded. The tombstone stays only to point a late copy to the key under which the event ran, or to
+    /// name chunks that are yet to be blanked.
     Done,
 }
 
-/// What an operator is told about a tombstone.
+/// Why a request was closed, if not by a discard. This decides the status that an operator sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClosedAs {
@@ -98,18 +98,18 @@ pub(crate) enum Binding {
     Named,
     /// The event was rejected before it had a key, so it must not run without one.
     Missing,
-    /// An earlier rule derived the key. Other work uses the current rule's key, so this event's success can't complete
-    /// that.
+    /// The event runs under a key from an earlier key rule. Other work is using the key that the current rule derives, so
+    /// this event's success must not complete that key too.
     Earlier,
     /// Later work has taken the key, so after `--from-start` the event runs under a separate key.
     Restart,
 }
 
-/// What identifies the event, and what its deliveries have left. Times are microseconds since the Unix epoch.
+/// The event's identity, and the progress of its deliveries. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Metadata {
-    /// The hash of the event's id, or else of its payload, by which its key's record identifies it.
+    /// The name by which the key's record refers to the event: a hash of the event's id, or of its payload if it has none.
     pub(crate) name: Option<String>,
     /// A hash of its path and the bytes of its payload.
     pub(crate) fingerprint: Option<String>,
@@ -118,23 +118,23 @@ pub(crate) struct Metadata {
     /// A hash of its key.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) key_tag: Option<String>,
-    /// A hash of the key rule at the time, unless that was a closure.
+    /// A hash of the key rule that derived the key. `None` if the rule was a closure.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) rule: Option<String>,
-    /// Hashes of the headers, attributes and query parameters that this rule has read, by name.
+    /// The name of each header, attribute and query parameter that the key rule read, with a hash of its value.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) key_inputs: Vec<(String, String)>,
-    /// The attributes that a redriven copy needs, so that the route's rules derive the same key, entity and version from
-    /// it.
+    /// Attributes to add to a redriven copy, so that the route derives the same key, entity and version from it.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) carried: Vec<(String, String)>,
     /// The digest of its payload's bytes, if the route compares payloads.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) checked_digest: Option<String>,
-    /// The arrival that began its last run, or else its first arrival. A success must cover both this and the last arrival.
+    /// When the delivery that began the last run arrived, or else the first delivery. The event is done only if the key's
+    /// successes cover both this time and `last_arrival_us`.
     pub(crate) since_us: Option<u64>,
     pub(crate) last_arrival_us: Option<u64>,
-    /// How often it has arrived again.
+    /// The number of deliveries after the first.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) retries: u32,
     /// A delivery is handling the request until its record reaches this age. After that, the event is stuck.
@@ -178,12 +178,12 @@ impl Flags {
     }
 }
 
-/// Identifies a payload in any formatting. A payload without a canonical form has none, and is compared bytewise.
+/// Identifies a payload regardless of formatting. A payload without a canonical form is compared bytewise instead.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ByValue {
-    /// Its [`canonical::digest`] in hex, which a key's record can be compared with.
+    /// The payload's [`canonical::digest`] in hex, for comparison with the digest in a key's record.
     pub(crate) digest: String,
-    /// A hash of its path and that digest.
+    /// A hash of the request's path and `digest`.
     pub(crate) fingerprint: String,
 }
 
@@ -192,11 +192,11 @@ pub(crate) struct ByValue {
 pub(crate) struct Grant {
     /// The SHA-256 of its secret, so that read access to the store is not enough to use it.
     pub(super) hash: String,
-    /// The record's age at which it expires, so that only the store's clock counts.
+    /// The grant expires when the request's record reaches this age, so that only the store's clock matters.
     pub(super) until_age_seconds: u64,
     #[serde(flatten)]
     pub(crate) overrides: Overrides,
-    /// A hash of the secret and the values that the operator supplies.
+    /// A hash of the secret and the headers and query parameters that the operator supplies. `None` if there are none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) supplied: Option<String>,
 }
@@ -205,12 +205,12 @@ pub(crate) struct Grant {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Overrides {
-    /// Run although its key's history is gone.
+    /// Run even if the key's history is gone or belongs to other work.
     pub(crate) from_start: bool,
     /// Run on another path.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) has_moved: bool,
-    /// Run although its entity has begun a newer version.
+    /// Run even if a newer event of the same entity has begun.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) allows_stale: bool,
     /// End the sleep that the event is in.
@@ -324,24 +324,24 @@ impl StoredRequest {
         }
     }
 
-    /// Sets the binding. Unless that is `Earlier`, the event moves to a key under which it has not run yet.
+    /// Sets the binding. Except for `Earlier`, this also resets `has_run`, because the event moves to a new key.
     pub(crate) fn bind(&mut self, binding: Binding) {
         let flags = &mut self.meta.flags;
         (flags.has_own_key, flags.lacks_alias) = (binding == Binding::Restart, binding == Binding::Earlier);
         flags.is_unrun |= binding != Binding::Earlier;
     }
 
-    /// Whether a late copy finds the event's success only through its tombstone.
+    /// Whether the event runs under a key that a late copy wouldn't derive, so that its success must leave a tombstone.
     pub(crate) fn needs_redirect(&self) -> bool {
         matches!(self.binding(), Binding::Earlier | Binding::Restart)
     }
 
-    /// Whether a run has ended and been noted. Until then, a key without a record can't have had any steps of this event.
+    /// Whether a run of this event has been recorded. If not, a missing key record doesn't mean that steps were lost.
     pub(crate) fn has_run(&self) -> bool {
         !self.meta.flags.is_unrun
     }
 
-    /// Notes a run. A sender's run has an `arrival`, and also settles the event's earlier arrivals.
+    /// Records a run. `arrival` is when the sender's delivery arrived, and replaces earlier arrivals. `None` leaves them.
     pub(crate) fn note_run(&mut self, arrival: Option<u64>) {
         self.meta.flags.is_unrun = false;
         if let Some(arrival) = arrival {
@@ -349,7 +349,7 @@ impl StoredRequest {
         }
     }
 
-    /// Whether an operator has let the event start over, so that its key no longer shows its earlier steps.
+    /// Whether `--from-start` has restarted the event, so that its key may lack steps that had already run.
     pub(crate) fn has_restarted(&self) -> bool {
         self.meta.flags.has_restarted
     }
@@ -363,7 +363,7 @@ impl StoredRequest {
         self.meta.flags.needs_own_payload
     }
 
-    /// Adds the digest of the payload's canonical form, which a request of release 0.1.2 lacks. It needs the payload.
+    /// Computes `by_value` if it is missing, as in a request that release 0.1.2 stored. Does nothing without the payload.
     pub(crate) fn with_value_digest(mut self) -> Self {
         if let (None, Some(http), Some(data)) = (&self.by_value, &self.http, &self.data) {
             // A Pub/Sub push has the content type of its envelope, which says nothing about the data inside.
@@ -376,8 +376,7 @@ impl StoredRequest {
         self
     }
 
-    /// Whether both have the same payload in canonical form. False for payloads without such a form, even if their bytes
-    /// are equal.
+    /// Whether both payloads have the same canonical form. False if either has none, even if their bytes are equal.
     pub(crate) fn has_same_value(&self, other: &Self) -> bool {
         self.by_value
             .as_ref()
@@ -391,7 +390,7 @@ impl StoredRequest {
             || (self.by_value.is_some() && self.by_value == other.by_value)
     }
 
-    /// Whether a later read of this id has found the same event. Once an event is deleted, another can take its id.
+    /// Whether `later`, read from the same id, is still this event. Once an event is deleted, another can take its id.
     pub(crate) fn is_still(&self, later: &Self) -> bool {
         self.received_at == later.received_at || self.meta.key_tag == later.meta.key_tag
     }
@@ -400,7 +399,7 @@ impl StoredRequest {
         self.meta.name.clone().or_else(|| self.source_message_id.as_deref().map(event_name))
     }
 
-    /// The signal that ends its current wait.
+    /// The signal that the event is waiting for. `None` if its current wait is not for a signal.
     pub(crate) fn awaited(&self) -> Option<&Awaited> {
         let wait = self.meta.wait.as_ref().filter(|wait| wait.reason == WaitReason::Sleep)?;
         self.signal.as_deref().filter(|signal| wait.step.as_ref() == Some(&signal.name))
@@ -416,13 +415,13 @@ impl StoredRequest {
         Waiter { request: self.id.clone(), received_us: self.received_at.timestamp_micros() }
     }
 
-    /// The arrivals that a success must cover, the earlier one first.
+    /// The two arrival times, earlier one first, that the key's successes must cover for this event to be done.
     pub(crate) fn arrivals(&self) -> [u64; 2] {
         let received = u64::try_from(self.received_at.timestamp_micros()).unwrap_or_default();
         [self.meta.since_us, self.meta.last_arrival_us].map(|arrival| arrival.unwrap_or(received))
     }
 
-    /// The key under which it runs.
+    /// The key under which the event runs: the named key, or a separate one for `Binding::Restart`. `None` if it has no key.
     pub(crate) fn work_key(&self) -> Option<Key> {
         let key = self.named_key()?;
         match self.binding() {
@@ -433,7 +432,7 @@ impl StoredRequest {
         }
     }
 
-    /// A request that replaces its own tombstone keeps the tombstone's key, because that key may have the event's steps.
+    /// Takes over the key of the event's own tombstone, which this request replaces, because that key may hold its steps.
     pub(crate) fn resuming(mut self, tombstone: &Self) -> Self {
         let (own, earlier) = (&mut self.meta, &tombstone.meta);
         if (earlier.key_tag != own.key_tag || tombstone.binding() == Binding::Restart)

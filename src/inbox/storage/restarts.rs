@@ -1,4 +1,4 @@
-//! Leads from a key to the events that `--from-start` runs beside its later work, each under a key of its own.
+//! For each key, lists the events that `--from-start` runs under separate keys because later work has taken the original.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 
-/// The ids fill about half of a record.
+/// This many ids fill about half of a record's size limit.
 const MAX_REQUESTS: usize = 800;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -23,8 +23,8 @@ impl Document for Restarts {
 }
 
 impl Restarts {
-    /// Lists the request as restarted. Call it before each claim of its separate key, so that the list outlives the
-    /// request.
+    /// Adds the request to its key's list. Call this before each claim of the separate key: that renews the list's TTL, so
+    /// the list outlives the request.
     pub(crate) async fn add(request: &RequestRecord) -> Result<(), StoreError> {
         let Some(at) = request.named_key().and_then(|key| entry(&request.at.store, &key)) else {
             return Ok(());

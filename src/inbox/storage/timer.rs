@@ -1,6 +1,6 @@
-//! The record of an in-process timer. Its name sorts by consumer and time, so the next ones are the first of a listing.
+//! The records of in-process timers. Their names sort by consumer and time, so a listing returns the earliest first.
 //!
-//! It is deleted only when its wake is acked.
+//! A timer's record stays until its wake is acked.
 
 use std::time::Duration;
 
@@ -27,18 +27,18 @@ struct StoredTimer {
     not_before_us: u64,
     #[serde(default)]
     nacks: u32,
-    /// Absent if release 0.1.2 has written the record last.
+    /// `None` if an instance of release 0.1.2 wrote the record last, because that release drops this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     place: Option<Place>,
 }
 
-/// Where a wake stands in the line for a slot. Times are microseconds since the Unix epoch.
+/// What orders a wake in the queue for a `concurrency` slot. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Place {
     /// When the event's wait ends. A long sleep takes several timers, so this can be later than the timer.
     pub(crate) due_us: u64,
     pub(crate) received_us: i64,
-    /// A hash of its entity under `serialize`.
+    /// A hash of the event's entity, if the route uses `serialize`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) entity: Option<String>,
 }
@@ -65,12 +65,11 @@ fn space() -> Consumer {
     Consumer::reserved("timers")
 }
 
-/// The timers of a consumer.
 pub(crate) fn filter(consumer: &Consumer) -> Filter {
     Filter { prefix: format!("{}:{consumer}:", space()), state: None }
 }
 
-/// Deletes the timers of these requests, because a timer stores the request's path.
+/// Deletes the timers of these requests for `erase`, because a timer stores the request's path, which may be personal data.
 pub(crate) async fn delete_for(
     store: &Store,
     consumer: &Consumer,
@@ -82,7 +81,7 @@ pub(crate) async fn delete_for(
         let listing = store.list(&filter, &page).await?;
         for timer in listing.found.into_iter().filter_map(|found| TimerRecord::listed(store, found)) {
             let Some(known) = requests.iter().find(|known| known.id == timer.request_id()) else { continue };
-            // Another tenant's event may have taken the id.
+            // Keep the timer if another tenant's event has taken the request's id since.
             if RequestRecord::read(known.at.clone()).await?.is_none_or(|found| known.is_still(&found)) {
                 timer.delete().await?;
             }
@@ -92,7 +91,7 @@ pub(crate) async fn delete_for(
     }
 }
 
-/// Whether another timer than this one has parked the event's key.
+/// Whether the event has since parked its key with a timer other than `timer`.
 pub(crate) async fn is_replaced(request: &RequestRecord, timer: Id) -> Result<bool, StoreError> {
     let Some(key) = request.work_key() else { return Ok(false) };
     let parked = read_key(&request.at.store, &key).await?.and_then(|key| key.record.parked());
@@ -118,7 +117,7 @@ impl TimerRecord {
             Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? };
         let document =
             StoredTimer { request, timer, method, path, not_before_us: at_us, nacks: 0, place: Some(place) };
-        // The timer gets the same TTL as its request, which was renewed just before.
+        // The caller has just renewed the request, so the same TTL makes the timer and the request expire together.
         let created = at.amend(First::Nothing, |current, stamp| match current {
             Some(_) => Ok(Amend::Leave(())),
             None => Ok(Amend::Write(
@@ -130,7 +129,7 @@ impl TimerRecord {
         Ok(stored.and_then(|stored| Self::of(at, stored)))
     }
 
-    /// `None` if it is blank or has expired.
+    /// The timer in a listed record. `None` if the record is blank, expired or unreadable.
     pub(crate) fn listed(store: &Store, found: Found) -> Option<Self> {
         let key = Key::new(space(), found.key.split_once(':')?.1).ok()?;
         Self::of(Entry { store: store.clone(), key }, found.stored.ok()?)
@@ -165,16 +164,16 @@ impl TimerRecord {
         Place { due_us: self.not_before_us(), ..self.document.place.clone().unwrap_or_default() }
     }
 
-    /// When its event's wait ends, if the record says so.
+    /// When the event's wait ends. `None` if the record has no `place`.
     pub(crate) fn due_us(&self) -> Option<u64> {
         self.document.place.as_ref().map(|place| place.due_us)
     }
 
-    /// Whether its event is closed, listed or has another timer.
+    /// Whether this timer is obsolete: its event is gone, closed or a dead letter, or now waits for another timer.
     pub(crate) async fn has_ended(&self) -> Result<bool, StoreError> {
         match Space::Requests.read(&self.at.store, self.request_id()).await? {
-            // After `replay --path`, a new timer has the same due time. While that timer's run holds the key, the key names
-            // no timer.
+            // `replay --path` has moved the event, and made a new timer with the same due time. Compare the paths, because
+            // `is_replaced` can't see the new timer while its run holds the key.
             Some(request)
                 if request.http.as_ref().is_some_and(|http| http.target_path() != self.document.path) =>
             {
@@ -185,7 +184,7 @@ impl TimerRecord {
         }
     }
 
-    /// Keeps other instances from sending this wake for a lease. `None` if another instance has claimed it, or it is gone.
+    /// Claims this wake for `lease`, so that no other instance sends it. `None` if it is already claimed, or gone.
     pub(crate) async fn claim(&self, lease: Duration) -> Result<Option<Self>, StoreError> {
         let seen = self.not_before_us();
         self.update(lease, |document| document.not_before_us == seen).await

@@ -17,7 +17,7 @@ pub(crate) enum Merge {
     Leave,
     /// Writes the arrived request in its place.
     Replace,
-    /// Writes this request. If it is open, its retention starts again.
+    /// Writes the given request. If that is open, its retention starts again.
     Update(StoredRequest),
 }
 
@@ -34,14 +34,14 @@ enum Step {
     MustExtend(StoredRequest),
 }
 
-/// Creates the event, in one round trip if it is new and small. If there is one, `merge` decides.
+/// Stores the request, in one round trip if it is new and small. If its id is taken, `merge` decides what to write.
 pub(crate) async fn upsert(
     at: Entry,
     mut arrived: StoredRequest,
     merge: impl Fn(StoredRequest) -> Merge + Send + Sync,
 ) -> Result<Upserted, StoreError> {
     let (mut is_ready, mut is_extended) = (arrived.fits()?, false);
-    // A large request is read first, so that a duplicate doesn't upload its chunks.
+    // For a large request, read the record before writing, so that a duplicate doesn't upload chunks in vain.
     let mut first = if is_ready { First::Nothing } else { First::Unread };
     loop {
         let amended = at.amend(first, |current, stamp| {
@@ -51,8 +51,8 @@ pub(crate) async fn upsert(
             };
             let found = StoredRequest::find(current)?;
             let decision = match &found {
-                // An earlier try of this write has landed. Replacing that record would erase the chunks that it shares with
-                // this try.
+                // An earlier try of this write succeeded, but its response was lost. Replacing that record would erase the
+                // chunks that both tries share.
                 Some((_, request)) if !arrived.chunks.is_empty() && request.chunks == arrived.chunks => {
                     Merge::Leave
                 }
@@ -94,7 +94,7 @@ pub(crate) async fn upsert(
             Step::MustExtend(request) => {
                 for blob in request.chunks.values() {
                     match blob.read(&at, DEAD_LETTER_TTL).await {
-                        // A missing chunk means that the request is being deleted, which the next turn of the loop finds.
+                        // A missing chunk means that another call is deleting the request. The next iteration sees that.
                         Ok(_) | Err(StoreError::Corrupt { .. }) => is_extended = true,
                         Err(error) => return Err(error),
                     }
@@ -142,7 +142,7 @@ pub(crate) async fn renew(
     }
 }
 
-/// A grant expires by the record's age. Renewing the record resets that age, so subtract it from each grant.
+/// A grant expires at a certain age of the record. A renewal resets the age, so subtract the old age from each grant.
 fn rebase_grants(request: &mut StoredRequest, stored: &Stored) {
     for grant in &mut request.grants {
         grant.until_age_seconds = grant.until_age_seconds.saturating_sub(stored.full_age().as_secs());

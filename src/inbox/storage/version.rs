@@ -1,4 +1,4 @@
-//! Under `newest`, tells an operator without a run that a stored request is stale.
+//! Checks whether a stored request is stale under `newest`, so that a listing or a dry run can say so without running it.
 
 use super::records::RequestRecord;
 use super::request::StoredVersion;
@@ -7,7 +7,7 @@ use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::StoreError;
 
 impl RequestRecord {
-    /// Finds out whether its entity has begun a newer version.
+    /// Sets `is_overtaken` if a newer event of the same entity has begun.
     pub(crate) async fn check_version(&mut self) -> Result<(), StoreError> {
         let Some(StoredVersion { entity, value, .. }) = self.version.as_deref() else { return Ok(()) };
         let Ok(key) = Key::new(Consumer::reserved("serialize"), entity) else { return Ok(()) };

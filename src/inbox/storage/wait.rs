@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use pushonce_core::key::spaces::hash;
 use pushonce_core::random::Id;
 
-/// How many secrets of timers a request keeps. Each sender's delivery that creates a timer adds one, and so does each
-/// signal.
+/// The most timer secrets that a request keeps. Each delivery or signal that creates a timer adds one.
 const MAX_SECRETS: usize = 16;
 /// A wake is overdue after this many leases.
 pub(crate) const OVERDUE_LEASES: u32 = 10;
@@ -16,19 +15,19 @@ pub(crate) const OVERDUE_LEASES: u32 = 10;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum WaitReason {
-    /// Its route is deferred, and its first run has not begun.
+    /// Its route acks first and runs the handler from a timer, and that first run has not begun.
     Deferred,
     /// Its handler sleeps.
     Sleep,
     /// Its handler has asked for a later retry.
     RetryAfter,
-    /// Its last run has failed after the ack. It is listed as a failure too.
+    /// Its last run failed after the sender was acked, so a timer retries it. It is also listed as a failure.
     Backoff,
-    /// Another event with its key waits.
+    /// It is queued behind another waiting event with the same key.
     Duplicate,
     /// Its handler waits for a signal.
     Signal,
-    /// A reason of a newer release.
+    /// A reason that a newer release has stored, and that this release doesn't know.
     #[serde(other)]
     Unknown,
 }
@@ -47,29 +46,30 @@ impl WaitReason {
         }
     }
 
-    /// Whether the event has run, and parks its key until it is due.
+    /// Whether a wait for this reason follows a run, and so keeps the key parked until the wait is due.
     pub(crate) fn parks(self) -> bool {
         !matches!(self, Self::Deferred | Self::Duplicate)
     }
 }
 
-/// What an event waits for. It stays after the wake, to show that timers and not the sender retry the event. Times are
-/// microseconds since the Unix epoch.
+/// What an event waits for. This stays in the request after the wake, to show that a timer, not the sender, retries the
+/// event. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) reason: WaitReason,
-    /// The name of the sleep.
+    /// The name of the sleep or of the awaited signal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) step: Option<String>,
     pub(crate) due_us: u64,
-    /// By then its next wake should have come.
+    /// The event counts as overdue if no wake has come by this time.
     pub(crate) overdue_us: u64,
-    /// The SHA-256 of each secret of its timers, so that read access to the store is not enough to wake it.
+    /// The SHA-256 of each timer's secret. Only hashes are stored, so that a reader of the store can't forge a wake.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) secrets: Vec<String>,
 }
 
-/// What a signal's sender needs to wake a request. The [`Wait`] itself is stored as a sleep, which release 0.1.2 can read.
+/// What `Inbox::signal` needs to wake a request. The [`Wait`] itself is stored as a sleep, so that instances that still run
+/// release 0.1.2 can read it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Awaited {
     pub(crate) name: String,
@@ -105,7 +105,7 @@ impl Wait {
         wait
     }
 
-    /// At the limit, the first secret is never evicted, because the key is parked with its timer.
+    /// At the limit, evicts the second secret. The first must stay, because it belongs to the timer that parked the key.
     pub(crate) fn add_secret(&mut self, hash: String) {
         if !self.secrets.contains(&hash) {
             self.secrets.push(hash);

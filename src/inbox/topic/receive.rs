@@ -18,7 +18,7 @@ use crate::pubsub::dead_letter::{
 use pushonce_core::__private::{DEAD_LETTER_TTL, KeyHistory};
 use pushonce_core::store::{Store, StoreError};
 
-/// The dead letter of a push.
+/// Builds the entry for a message that a dead-letter subscription has pushed.
 pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry, NotKept> {
     let text = |name| delivery.attribute(name).filter(|text| !text.trim().is_empty()).map(str::to_owned);
     let data = delivery.data().map_err(NotKept::Data)?;
@@ -39,9 +39,9 @@ pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry,
     })
 }
 
-/// Stores a dead letter, unless it has been received before or its route has stored its request. Returns the stored
-/// entry, and whether it is received for the first time. But if the message was redriven and then
-/// dead-lettered again (`published` is later), it replaces the old one.
+/// Stores a dead letter, unless it was received before or its route has already stored the request. Returns the stored
+/// entry, and whether this is its first receipt. A message that is dead-lettered again after a redrive (`published` is later
+/// than the redrive) replaces the old entry.
 pub async fn receive(
     store: &Store,
     letter: DeadLetterEntry,
@@ -51,8 +51,8 @@ pub async fn receive(
         let is_new = request.is_open() && request.message_id.is_none();
         let marked =
             request.update(|event, _| mark_received(event, &letter)).await?.unwrap_or(request).request.letter;
-        // Two different messages can have the same content. If another forwarded message has the request, this one is
-        // stored apart.
+        // A forwarded message is matched to a request by content, which two messages can share. If the request is already
+        // matched to another message, store this one separately.
         let is_another = letter.source == Source::Attempts
             && marked.message_id.is_some()
             && marked.message_id != letter.message_id;
@@ -64,7 +64,7 @@ pub async fn receive(
     let at = at.ok_or_else(|| StoreError::refused("the id of a dead letter is invalid"))?;
     let written = upsert(at, letter.clone().into(), |found| {
         let redriven = found.redriven.as_ref().map(|redriven| redriven.at);
-        // Release 0.1.0 lists a large message without its data.
+        // Release 0.1.0 stored large messages without their data, so replace such an entry with this complete one.
         let is_outdated = (found.is_open() && !found.has_data())
             || redriven.zip(published).is_some_and(|(redriven, published)| published > redriven);
         if is_outdated { Merge::Replace } else { Merge::Leave }
@@ -76,8 +76,7 @@ pub async fn receive(
     Ok((if is_new { letter } else { record.request.letter }, is_new))
 }
 
-/// The request that a route has stored for the same event. A second entry would escape an operator's decision about the
-/// first.
+/// The request that a route has stored for the same event, if any. Reusing it means that one discard or replay settles both.
 async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<RequestRecord>, StoreError> {
     if letter.source == Source::Attempts {
         let Some(id) = LastAttempt::find(store, letter).await? else { return Ok(None) };
@@ -96,7 +95,7 @@ async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<
     Ok(None)
 }
 
-/// Makes the request a dead letter, and notes the first message of the topic that it stands for.
+/// Makes the request a dead letter, and records the id of the topic's message. Later messages change nothing.
 fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
     if event.message_id.is_none() {
         event.message_id.clone_from(&letter.message_id);
@@ -107,10 +106,9 @@ fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
 
 /// Who gave up on the message, and the dead letter's id.
 ///
-/// The id is made from the original message, because a handler's dead letter may be published twice under two
-/// message ids. It includes the publish time, because a restarted Pub/Sub emulator repeats message ids.
-/// Pub/Sub doesn't report the original id of a message that it forwards, so each forwarded message is a dead
-/// letter of its own.
+/// The id is derived from the original message, because a handler's dead letter may be published twice under two message
+/// ids. It includes the publish time, because a restarted Pub/Sub emulator repeats message ids. Pub/Sub doesn't report the
+/// original id of a message that it forwards, so each forwarded message is a separate dead letter.
 fn identify(delivery: &Delivery) -> Option<(Source, String)> {
     let text = |name| delivery.attribute(name).unwrap_or_default().to_owned();
     let is_given = |name| !text(name).trim().is_empty();

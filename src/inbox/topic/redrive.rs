@@ -21,16 +21,14 @@ use pushonce_core::store::record::Progress;
 use pushonce_core::store::{Store, Stored};
 use pushonce_core::time::{micros, within};
 
-/// The time limit for publishing.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A prepared redrive. [`to`](Self::to) runs it.
 ///
-/// A redrive resets the rejected key (or the message would be skipped as a duplicate), sets the task to
-/// `processing`, publishes the message, and marks the dead letter as redriven. The message keeps its data,
-/// ordering key and attributes, and gets the attribute `pushonce-redriven-from`. Its run resumes after the
-/// finished steps. If a redrive fails or
-/// crashes, redrive again. Only one call at a time can work on a dead letter.
+/// A redrive resets the rejected key (or the message would be skipped as a duplicate), sets the task to `processing`,
+/// publishes the message, and marks the dead letter as redriven. The message keeps its data, ordering key and attributes,
+/// and gets the attribute `pushonce-redriven-from`. Its run resumes after the finished steps. If a redrive fails or crashes,
+/// redrive again. Only one call at a time can work on a dead letter.
 #[derive(Debug)]
 #[must_use = "nothing happens before `to`"]
 #[doc(alias = "replay")]
@@ -126,7 +124,7 @@ impl Redrive {
         self.mark_redriven(&record, message_id, topic).await
     }
 
-    /// The dead letter, unless it can't be redriven.
+    /// Reads the dead letter with its payload. Fails if it is missing, discarded or stored without data.
     async fn read(&self) -> Result<RequestRecord, RedriveError> {
         let id = self.id.clone();
         match records::find(&self.store, &id).await?.filter(|found| !found.is_done()) {
@@ -137,15 +135,16 @@ impl Redrive {
         }
     }
 
-    /// Resets the key if it is rejected, unless this is a dry run. Returns the key that is reset, and the key whose steps
-    /// the copy can resume.
+    /// Resets the key if it is rejected, except in a dry run. Returns the key twice: first if it is (or would be) reset, and
+    /// second if the published copy can resume its steps.
     async fn reopen_key(&self, record: &RequestRecord) -> Result<(Option<Key>, Option<Key>), RedriveError> {
         let (event, Some(key)) = (&record.request, record.named_key()) else { return Ok((None, None)) };
         let rejected =
             |stored: &Stored| stored.record.receipt.as_ref().and_then(|receipt| receipt.message.clone());
-        // Any publisher can set the attributes that name a key, so its record must confirm a dead letter of a topic.
+        // Any publisher can forge the attributes that name a key. So for a dead letter from a topic, check that the key's
+        // record names the same message as rejected.
         let is_confirmed = |stored: &Stored| match Status::of(stored) {
-            // The last holder may still record a rejection.
+            // The lease has expired, but its holder may still be running and record a rejection.
             Status::Lapsed => false,
             _ if record.is_in(Space::Requests) || !stored.record.is_rejected() => true,
             _ => rejected(stored).is_some_and(|id| Some(&*id) == event.source_message_id.as_deref()),
@@ -192,7 +191,6 @@ impl Redrive {
         Ok(is_known.then_some((follow, id)))
     }
 
-    /// Marks the dead letter as redriven.
     async fn mark_redriven(
         self,
         record: &RequestRecord,
@@ -235,7 +233,6 @@ async fn fail_task_again(task: Option<(&dyn Follow, &str)>, publish: PublishErro
     }
 }
 
-/// The message to publish.
 fn message(entry: &StoredRequest, resumed: Option<&Key>) -> Message {
     let mut attributes = entry.attributes.clone();
     attributes.extend(entry.meta.carried.iter().cloned());
@@ -244,7 +241,7 @@ fn message(entry: &StoredRequest, resumed: Option<&Key>) -> Message {
     if attributes.len() < MAX_ATTRIBUTES || attributes.contains_key(REDRIVEN_FROM) {
         attributes.insert(REDRIVEN_FROM.to_owned(), from.clone());
     }
-    // The copy gets another message id, and the key rule may have changed, so its key travels with it.
+    // Send the key along: the route might derive another one, from the copy's new message id or under a new key rule.
     if let Some(key) = resumed.map(Key::in_full).filter(|key| key.len() <= MAX_VALUE_BYTES)
         && attributes.len() < MAX_ATTRIBUTES
     {
