@@ -1,4 +1,4 @@
-//! Stops the work of a key for an operator.
+//! Cancels the remaining work of a key, at an operator's request.
 
 use super::close::{erase_event, read_work_key, sweep};
 use super::spelling::resolve;
@@ -10,7 +10,7 @@ use pushonce_core::key::Key;
 use pushonce_core::lease::{Entry, Status};
 use pushonce_core::store::{Store, StoreError};
 
-/// What [`Inbox::cancel`](super::Inbox::cancel) has found. The key is done in each case.
+/// The state in which [`Inbox::cancel`](super::Inbox::cancel) found the key. Afterwards, the key is always done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cancelled {
@@ -24,11 +24,13 @@ pub enum Cancelled {
     AlreadyDone,
 }
 
-/// If no event has used the key yet, its text may mean a plain key or a joined one, so both are cancelled.
+/// Cancels the key. Text such as `acme | po-123` can mean a plain key or one joined from parts. If neither has a record yet,
+/// both are cancelled.
 pub(super) async fn cancel(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     let mut found = Vec::new();
     for key in resolve(store, key).await? {
-        // Cancel the separate keys of `--from-start` runs first: cancelling `key` may close the requests that lead to them.
+        // `--from-start` may have moved events to separate keys, which can only be found through the events' open requests.
+        // Cancelling `key` may close those requests, so cancel the separate keys first.
         for key in Restarts::own_keys(store, &key).await?.into_iter().chain([key]) {
             found.push(cancel_one(store, &key).await?);
             Mailbox::of(store, &key)?.sweep().await?;
@@ -42,11 +44,11 @@ async fn cancel_one(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     let (found, is_replaced) = Entry { store: store.clone(), key: key.clone() }.cancel().await?;
     let Some(found) = found else { return Ok(Cancelled::NotBegun) };
     let parked = found.record.parked().map(|parked| parked.waiter.request);
-    // A request that the key doesn't name is deleted by its wake, or by a listing.
+    // This only finds requests that the key's record refers to. A later wake or listing deletes any others.
     for id in KeyHistory::of(&found.record).into_requests().into_iter().chain(parked) {
         let Some(request) = Space::Requests.read(store, &id).await? else { continue };
         let state = assess(read_work_key(&request).await?.as_ref(), Some(&request)).state;
-        // The cancel dropped the key's steps. Without a tombstone, a late copy under a new key rule would repeat them.
+        // The cancel dropped the key's steps. Leave a tombstone, or a late copy would repeat them if the key rule changed.
         if is_replaced && request.is_open() && state == EventState::Done {
             erase_event(&request).await?;
         } else {

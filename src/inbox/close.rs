@@ -1,4 +1,4 @@
-//! Removes the payload of an event: because it is done, or because an operator discards it.
+//! Removes an event's payload when the event is done or an operator discards it.
 
 use super::state::{EventState, assess, needs_operator};
 use super::storage::letter::{DeadLetterEntry, DeadLetterState};
@@ -14,9 +14,9 @@ use pushonce_core::store::{Store, StoreError, Stored, Version};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "a redriven dead letter is not discarded"]
 pub enum Discarded {
-    /// It is discarded, by this call or an earlier one. It can't be redriven any more.
+    /// The dead letter was discarded, by this call or an earlier one. It can't be redriven any more.
     Discarded(DeadLetterEntry),
-    /// It was redriven before. Nothing changed.
+    /// The dead letter had already been redriven. Nothing changed.
     Redriven(DeadLetterEntry),
     /// The store has no such dead letter.
     Unknown,
@@ -30,7 +30,7 @@ pub(crate) async fn read_work_key(record: &RequestRecord) -> Result<Option<Store
     }
 }
 
-/// Deletes the request if its event is done, and returns whether it is done. If a copy arrives meanwhile, the request stays.
+/// Returns whether the event is done, and if so deletes its request. The request stays if a copy arrives meanwhile.
 pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     if record.state == DeadLetterState::Discarded {
         return record.finish_erasing().await.map(|()| record.is_done());
@@ -43,7 +43,7 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     delete_leftover(record).await.map(|_| true)
 }
 
-/// Deletes a request whose key has succeeded. Clears the key's signals first: without the request, nothing would find them.
+/// Deletes a request whose key has succeeded. Clears the key's signals first, because cleanup finds them via the request.
 pub(crate) async fn delete_leftover(record: &RequestRecord) -> Result<bool, StoreError> {
     if let Some(key) = record.work_key() {
         Mailbox::of(&record.at.store, &key)?.sweep().await?;
@@ -66,7 +66,7 @@ pub(crate) async fn discard(store: Store, id: String) -> Result<Discarded, Store
     discard_as(&found, None, None).await
 }
 
-/// Like `discard`, but does nothing if the record has changed since `found` was read, as when another copy has run.
+/// Like `discard`, but does nothing if the record has changed since the caller read it as `found`.
 pub(crate) async fn discard_unchanged(found: &RequestRecord) -> Result<Discarded, StoreError> {
     discard_as(found, None, Some(&found.stored.version)).await
 }
@@ -127,8 +127,8 @@ async fn discard_as(
     Ok(Discarded::Discarded(record.request.letter))
 }
 
-/// Replaces the request with a tombstone, so that a late copy is acked without a run, even after a new key rule. Returns
-/// false, and leaves the record alone, if another event now has the request's id.
+/// Replaces the request with a tombstone, so that a late copy is acked without a run even if the key rule has changed.
+/// Returns false, and leaves the record alone, if another event now has the request's id.
 pub(super) async fn erase_event(found: &RequestRecord) -> Result<bool, StoreError> {
     let is_cancelled =
         found.is_open() && read_work_key(found).await?.is_none_or(|key| key.record.is_cancelled());

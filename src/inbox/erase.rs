@@ -1,7 +1,8 @@
-//! Erases all that is stored about keys.
+//! Erases the data that is stored for a set of keys.
 //!
-//! The scan for chunks comes first, so it finds orphaned chunks but not those of events that arrive later. Each key is then
-//! made done, which fences out its run, before its events are removed. An interrupted erase can simply be repeated.
+//! An erase first scans for chunks, so that it can't mistake the chunks of events that arrive later for orphans. It then
+//! marks each key as done, which stops a running handler from writing to it. Finally, it removes the key's events. An
+//! interrupted erase can simply be repeated.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use pushonce_core::store::{Filter, Found, Page, Store, StoreError, Stored};
 const PAGE_SIZE: usize = 1000;
 /// The pause before checking that a deleted record is gone, because Redis takes a millisecond to expire it.
 const EXPIRY_DELAY: Duration = Duration::from_millis(3);
-/// For this long, a chunk that no record names may belong to a request that is about to be stored.
+/// Chunks are written before their request's record, so a chunk younger than this may be part of an unfinished upload.
 const UPLOAD_MARGIN: Duration = Duration::from_secs(600);
 
 /// The result of [`Inbox::erase`](super::Inbox::erase) for one key.
@@ -34,16 +35,16 @@ const UPLOAD_MARGIN: Duration = Duration::from_secs(600);
 pub struct Erased {
     /// The key.
     pub key: Key,
-    /// [`Unfinished`](Cancelled::Unfinished) if this call cancelled the key, and [`NotBegun`](Cancelled::NotBegun) if
-    /// nothing was stored. [`Running`](Cancelled::Running) means that a run or the upload of a large request was in
-    /// progress: erase the key again once that has ended.
+    /// The state in which the key was found. It is [`Unfinished`](Cancelled::Unfinished) if this call cancelled the key, and
+    /// [`NotBegun`](Cancelled::NotBegun) if nothing was stored. [`Running`](Cancelled::Running) means that a handler was
+    /// running or a large request was being stored. In that case, erase the key again once that has finished.
     pub found: Cancelled,
-    /// How many stored requests and dead letters it had.
+    /// How many stored requests and dead letters the key had.
     pub requests: usize,
     /// Whether the store still has a record that contains the key's text.
     pub has_record: bool,
-    /// Keys from an earlier key rule under which an event of this key is still stored. Other work may share those keys, so
-    /// they are erased only if you pass them too.
+    /// Keys that an earlier key rule gave to this key's events, and under which those events are still stored. Unrelated
+    /// work may share those keys, so they are erased only if you pass them too.
     pub earlier_keys: Vec<Key>,
 }
 
@@ -57,10 +58,10 @@ struct Holdings {
     key: Key,
     events: Vec<RequestRecord>,
     chunks: Vec<Key>,
-    /// The chunks of requests that a crash has left without a record.
+    /// Chunks that no request refers to, for example because a delivery crashed before it wrote the request's record.
     orphans: Vec<Key>,
-    /// Whether an orphan is so recent that a delivery may still be uploading its request. If so, the key is cancelled, so
-    /// that the delivery doesn't run with erased chunks.
+    /// Whether an orphaned chunk is so recent that a delivery may still be storing its request. If so, the key is cancelled,
+    /// so that the delivery doesn't run with erased chunks.
     has_upload: bool,
 }
 
@@ -93,7 +94,7 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
         chunks.push(Chunk { is_recent: found.stored.as_ref().is_ok_and(is_recent), name: found.key });
     })
     .await?;
-    // Scan for the dead letters of topics, because a redriven or discarded one has no marker.
+    // Dead letters from topics are usually found by their markers. A redriven or discarded one has none, so scan instead.
     let prefix = format!("{}:", Space::Letters.consumer());
     scan(store, prefix.clone(), |found| letters.push(found.key[prefix.len()..].to_owned())).await?;
     let matters = |event: &RequestRecord| {
@@ -114,7 +115,7 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
         let (own, others): (Vec<_>, Vec<_>) =
             chunks.iter().partition(|chunk| prefixes.iter().any(|prefix| chunk.name.starts_with(prefix)));
         let infix = Blob::key_infix(&holdings.key);
-        // A chunk named after this key is no orphan if a request still uses it: that request may have moved to another key.
+        // A chunk's name may contain this key although its request has since moved to another key. Keep such a chunk.
         let is_named = |chunk: &str| {
             events.iter().flat_map(|found| found.chunks.values()).any(|blob| blob.has_chunk(chunk))
         };
@@ -156,7 +157,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
         }
         Mailbox::of(store, &at.key)?.erase().await?;
     }
-    // The key may name requests that the listing has missed, because they are newer or are stored under another key.
+    // The key's record may refer to requests that the listing missed: newer ones, or ones stored under another key.
     let mut earlier_keys = Vec::new();
     for id in
         records.iter().flat_map(|found| KeyHistory::of(&found.record).into_requests()).collect::<Vec<_>>()

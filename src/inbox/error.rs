@@ -1,4 +1,4 @@
-//! The errors of keeping, redriving and discarding a dead letter.
+//! The errors that can occur when a dead letter is stored, redriven or discarded.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use pushonce_core::store::{BoxError, StoreError};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RedriveError {
-    /// The store has no such dead letter, or its 30 days are over. Nothing was published.
+    /// The store has no such dead letter. It may have expired, which happens after 30 days. Nothing was published.
     #[error("there is no dead letter `{id}`")]
     Unknown {
         /// The id.
@@ -24,8 +24,9 @@ pub enum RedriveError {
         /// The id.
         id: String,
     },
-    /// The entry has no data to publish, because release 0.1.0 stored large messages without it. Pull the message from the
-    /// dead-letter subscription, publish it by hand, then discard the entry. The original's next delivery is then acked.
+    /// The entry has no data to publish, because release 0.1.0 didn't store the data of large messages. Pull the message
+    /// from the dead-letter subscription, publish it by hand, then discard the entry. After that, the next delivery of the
+    /// original dead letter is acked.
     #[error(
         "dead letter `{id}` has {bytes} bytes of data, too many to keep here: pull its message from the dead-letter subscription, publish it by hand, then discard this entry"
     )]
@@ -60,8 +61,8 @@ pub enum RedriveError {
         /// The key.
         key: Key,
     },
-    /// The key's record is gone or belongs to later work, so the run would repeat finished steps. Nothing was published. To
-    /// accept that, use [`from_start`](crate::dead_letter::Redrive::from_start).
+    /// The key's record is gone or has been reused by later work, so a redrive would repeat finished steps. Nothing was
+    /// published. To redrive anyway, use [`from_start`](crate::dead_letter::Redrive::from_start).
     #[error(
         "the history of `{key}` is gone, so its finished steps would run again: to accept that, use `--from-start`"
     )]
@@ -78,7 +79,8 @@ pub enum RedriveError {
         /// The message that did the work, if known.
         message: Option<String>,
     },
-    /// An at-most-once run of the key began and never succeeded, so the message would be skipped. Nothing was published.
+    /// An at-most-once run began under this key and never succeeded. It can't run twice, so a redriven message would be
+    /// skipped. Nothing was published.
     #[error(
         "`{key}` is at-most-once, and its run has no success: check downstream, then use `pushonce reset` first"
     )]
@@ -86,8 +88,8 @@ pub enum RedriveError {
         /// The key.
         key: Key,
     },
-    /// Other work has succeeded under the key, so the message would be skipped although its own work is not done.
-    /// Nothing was published. Replay it from the start, or redrive it when the key's TTL is over.
+    /// Later work has reused the key and succeeded, so this message would be skipped as a duplicate although it never
+    /// succeeded. Nothing was published. Replay it from the start, or redrive it after the key's TTL ends.
     #[error(
         "later work has succeeded under `{key}`, so a copy would be skipped: use `pushonce replay --from-start`, or redrive when the key's ttl is over"
     )]
@@ -95,15 +97,15 @@ pub enum RedriveError {
         /// The key.
         key: Key,
     },
-    /// The task's state could not be changed. Nothing was published. Redrive again.
+    /// The status of the message's `pushonce-submit` task could not be updated. Nothing was published. Redrive again.
     #[error("the task's state could not be changed: redrive again")]
     Follow(#[source] BoxError),
     /// The message was not published, and its task is still marked as failed. Fix the cause in the `PublishError`, or wait
     /// for it to pass, then redrive again.
     #[error("the message was not published: correct the cause or wait, then redrive again")]
     NotPublished(#[source] PublishError),
-    /// The message was not published, but its task says `processing`. Redrive again. Discarding the dead
-    /// letter doesn't correct the task.
+    /// The message was not published, but its task is still marked as `processing`. Redrive again. Discarding the dead
+    /// letter doesn't correct the task's status.
     #[error("the message was not published ({publish}), but its task says `processing`: redrive again")]
     NotSetBack {
         /// The publisher's error.
@@ -112,14 +114,15 @@ pub enum RedriveError {
         #[source]
         follow: BoxError,
     },
-    /// The message may or may not be published. Redrive again unless the work is done. That may publish a second copy, which
-    /// is deduplicated if the consumer's key is a task id or a business key, but runs again if it is the message id.
+    /// The message may or may not have been published. Unless the work is done, redrive again, which may publish a second
+    /// copy. If the consumer's key is a task id or a business key, that copy is deduplicated. If the key is the message id,
+    /// the handler runs again.
     #[error(
         "the message may or may not be published: redriving again may publish a second copy, which is harmless under a task id or a business key, but runs again under the message id"
     )]
     Unanswered(#[source] PublishError),
-    /// The message was published, but the entry doesn't say so. Redriving again publishes a second copy: see
-    /// [`Unanswered`](Self::Unanswered).
+    /// The message was published, but the dead letter could not be marked as redriven. Redriving again publishes a second
+    /// copy: see [`Unanswered`](Self::Unanswered).
     #[error(
         "published as message {message_id}, but the dead letter is not marked as redriven: redriving again may publish a second copy, which is harmless under a task id or a business key, but runs again under the message id"
     )]
@@ -147,7 +150,7 @@ fn discard_or_ack(id: Option<&str>) -> String {
     id.map_or_else(|| "ack it".to_owned(), |id| format!("discard {id}"))
 }
 
-/// Why a dead letter was not kept. Don't ack it, so that it is delivered again.
+/// Why a dead letter was not stored. Don't ack the message, so that Pub/Sub delivers it again.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[doc(alias = "ReceiveError")]
@@ -161,7 +164,7 @@ pub enum NotKept {
     /// Status 400. The data is unreadable.
     #[error(transparent)]
     Data(BadData),
-    /// Status 413. Never returned, because chunks hold a message of any size.
+    /// Status 413. This error is never returned, because a message of any size can be stored in chunks.
     #[error(
         "a dead letter with {bytes} bytes of data is too large to keep: pull its message from the dead-letter subscription, publish it by hand, then {}",
         discard_or_ack(.id.as_deref())
@@ -172,13 +175,13 @@ pub enum NotKept {
         /// The length of its data in bytes.
         bytes: u64,
     },
-    /// Status 503. Another call is redriving or discarding it.
+    /// Status 503. Another call is redriving or discarding the dead letter.
     #[error("another call is using this dead letter, for up to {left:?}")]
     InProgress {
         /// The time until the other call's lease ends.
         left: Duration,
     },
-    /// Status 503. The dead letter is kept, but its task could not be marked as failed.
+    /// Status 503. The dead letter was stored, but its `pushonce-submit` task could not be marked as failed.
     #[error("the dead letter is kept, but its task is not marked as failed")]
     Follow(#[source] BoxError),
     /// Status 503. The store failed, or the process is shutting down.
@@ -190,7 +193,7 @@ pub enum NotKept {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DiscardError {
-    /// Another call is receiving, redriving or discarding it. This call changed nothing.
+    /// Another call is receiving, redriving or discarding the dead letter. This call changed nothing.
     #[error("another call is using this dead letter: try again in {left:?}")]
     InProgress {
         /// The time until the other call's lease ends.
@@ -201,7 +204,7 @@ pub enum DiscardError {
     Store(#[from] StoreError),
 }
 
-/// For work that was interrupted and may have written something.
+/// Builds the error for an operation that was interrupted and may already have written to the store.
 fn interrupted(source: BoxError) -> StoreError {
     let what = "interrupted".to_owned();
     StoreError::Unavailable { what, may_have_written: true, source: Some(source) }

@@ -1,4 +1,4 @@
-//! Lists events of any status, and gathers those of one key.
+//! Lists events of any status, and looks up the events of a single key.
 
 use std::sync::Arc;
 
@@ -24,14 +24,15 @@ use pushonce_core::store::{Filter, Found, Page, StoreError, Stored};
 #[derive(Debug, Default)]
 pub struct KeyEvents {
     pub stored: Option<Stored>,
-    /// The key's last run, judged by the key's record without any stored request.
+    /// The key's last run, summarized from the key's record alone. Stored requests are ignored.
     pub own: Option<Summary>,
-    /// In the order of their arrival.
+    /// The key's stored events, in order of arrival.
     pub events: Vec<Summary>,
 }
 
 impl KeyEvents {
-    /// Whether the key's status probably depends on a stored request that its record doesn't name.
+    /// Whether more stored requests must be searched to determine the key's status. They needn't be if an open event has
+    /// been found, or if the key is done or cancelled and still within its TTL.
     fn is_undecided(&self) -> bool {
         let is_closed = self
             .own
@@ -41,7 +42,8 @@ impl KeyEvents {
         !(self.events.iter().any(|event| event.is_open) || (is_closed && is_remembered))
     }
 
-    /// The key's row: its most urgent open event, else the closed event that ended its failure, else its last run.
+    /// The summary to show for the key as a whole. This is its most urgent open event, if it has one. Otherwise it is the
+    /// closed event that resolved the key's failure, such as a discarded one. The fallback is the key's last run.
     pub fn summary(&self) -> Option<&Summary> {
         let open = self.events.iter().filter(|event| event.is_open && event.status <= EventStatus::Stale);
         let closed = self.events.iter().filter(|event| !event.is_open).max_by_key(|event| event.last_at);
@@ -81,7 +83,8 @@ impl Inbox {
         Ok(Events { has_unread_keys, unreadable: failures.unreadable, ..collector.take() })
     }
 
-    /// The row for a record that a listing of failures misses: a key that hasn't failed, or a topic's closed dead letter.
+    /// Summarizes a record that the listing of failures leaves out: either a key that hasn't failed, or a dead letter from a
+    /// topic that has been redriven or discarded. Returns `None` for other records.
     fn unlisted(&self, Found { key, stored, .. }: Found) -> Option<Summary> {
         let ((consumer, text), stored) = (key.split_once(':')?, stored.ok()?);
         if consumer == Space::Letters.consumer().as_str() {
@@ -101,7 +104,8 @@ impl Inbox {
         }
     }
 
-    /// Whether the key has a dead letter and a later event with different data. If either succeeds, the other is closed.
+    /// Whether the key has both a dead letter and a later event with different data, which may be a correction. Replaying
+    /// either one successfully closes the other, so the operator must choose between them.
     pub async fn has_correction(&self, key: &Key) -> Result<bool, StoreError> {
         let mut named = self.named_by(key, Vec::new()).await?;
         named.retain(|request| request.is_open());

@@ -19,34 +19,34 @@ const STALE: &str = "stale: a newer event of its entity has begun, so discard it
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct OpenFailure {
-    /// A status that [needs attention](EventStatus::needs_attention), or [`Stale`](EventStatus::Stale) if a newer event has
-    /// replaced this one since it failed.
+    /// The event's status. It is either one that [needs attention](EventStatus::needs_attention), or
+    /// [`Stale`](EventStatus::Stale) if the event failed and a newer event has since replaced it.
     pub status: EventStatus,
     /// Like [`status`](Self::status), but never `stale`. Prefer `status`.
     #[doc(hidden)]
     pub state: EventState,
-    /// Its key, if it has one.
+    /// The event's key, if it has one.
     pub key: Option<Key>,
     /// The step that failed.
     pub step: Option<String>,
-    /// The stored error, or else what is known about the failure.
+    /// The stored error message. If none was stored, this describes what is known about the failure.
     pub error: String,
-    /// How many runs of its key have begun.
+    /// How many runs have begun under the event's key.
     pub runs: u32,
-    /// When it arrived or first failed.
+    /// When the event arrived or first failed.
     pub since: Option<DateTime<Utc>>,
-    /// When it last ran.
+    /// When the event last ran.
     pub last_at: Option<DateTime<Utc>>,
-    /// When its timer retries it.
+    /// When a timer will retry the event.
     pub retry_at: Option<DateTime<Utc>>,
-    /// Whether a run has its key now.
+    /// Whether a running handler currently holds the event's key.
     pub is_running: bool,
     /// Whether a replay must start over, because the key's record has expired or other work has since used the key.
     pub needs_from_start: bool,
-    /// Whether a request to another path has used the key. If so, this event may be a true duplicate of that request.
+    /// Whether a request to a different URL path has used the same key. If so, this event may be its duplicate.
     #[doc(hidden)]
     pub is_of_other_route: bool,
-    /// Its stored request or dead letter, without the data.
+    /// The event's stored request or dead letter, without its payload.
     pub request: Option<DeadLetterEntry>,
 }
 
@@ -55,7 +55,7 @@ impl OpenFailure {
         self.request.as_ref().map(|request| &*request.id)
     }
 
-    /// `None` if nothing needs attention.
+    /// Describes the failure of an event or a key. Returns `None` if nothing needs attention.
     pub(super) fn of(
         key: Option<Key>,
         stored: Option<&Stored>,
@@ -75,12 +75,13 @@ impl OpenFailure {
         let stored = stored.filter(|_| !matches!(assessed.rerun, Rerun::Fresh | Rerun::Superseded));
         let (record, status) = (stored.map(|stored| &stored.record), stored.map(Status::of));
         let is_parked = record.is_some_and(|record| record.parked().is_some());
-        // A parked key looks claimed, but no run holds it.
+        // A key that waits for a timer is "parked". Its record looks claimed, but no run holds it.
         let status = status.map(|status| if is_parked { Status::Released } else { status });
         let is_open = matches!(status, Some(Status::Held { .. } | Status::Lapsed));
         let has_uncounted_run = is_open || matches!(state, EventState::Lost | EventState::Incomplete);
         let runs = record.map_or(0, |key| key.runs + u32::from(has_uncounted_run || key.is_rejected()));
-        // All events of a key share its list of attempts. If another event claimed the key last, show this request's error.
+        // All events of a key share one list of attempts. If another event claimed the key last, the last attempt belongs to
+        // that event, so show the error that is saved in this event's request instead.
         let own_error = event.and_then(|event| event.meta.error.clone());
         let claimed_by = record.and_then(|record| Some(KeyHistory::of(record).claimant()?.name.clone()));
         let is_of_another =

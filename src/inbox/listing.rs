@@ -1,4 +1,4 @@
-//! Finds the open failures: the stored requests, and the keys and dead letters that markers point to.
+//! Lists the open failures. It reads the stored requests, and follows markers to failed keys and dead letters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,22 +26,22 @@ use pushonce_core::store::{Store, StoreError, Stored};
 pub struct Failures {
     /// The open failures, newest first.
     pub found: Vec<OpenFailure>,
-    /// An error for each record that can't be read. The others are still listed.
+    /// An error for each record that can't be read. Such a record doesn't stop the rest from being listed.
     pub unreadable: Vec<StoreError>,
 }
 
-/// What one stored request or marker contributes to the listing of its key.
+/// The result of examining one stored request or marker. The cases of each key are then combined into its failures.
 struct Case {
     failure: Option<Box<OpenFailure>>,
     /// The key's record, if this case comes from a marker.
     marked: Option<Box<Stored>>,
     /// When an operator discarded or redrove the request. `None` if neither has happened.
     settled_at: Option<DateTime<Utc>>,
-    /// Whether the event's wake is late only because it is queued behind others. Its overdue key is then not a failure.
+    /// Whether the event's wake is late only because it is queued behind other wakes. Such a delay is not a failure.
     is_in_backlog: bool,
 }
 
-/// What the pages of a listing share.
+/// The options and state that are shared by all pages of one listing.
 #[derive(Default)]
 pub(super) struct Lister {
     /// Whether the listing also deletes the requests that are done. Errors of those deletions are ignored.
@@ -104,8 +104,8 @@ async fn read_page(
     Ok(cases)
 }
 
-/// Reads the request before its key. If a copy arrives between the two reads, it changes the request's version, so the
-/// deletion below can't remove a request that is in use again.
+/// Examines one stored request or marker. The request is always read before its key. A copy that arrives between the two
+/// reads changes the request's version, so the deletion below can't remove a request that is in use again.
 async fn read_case(
     store: &Store,
     source: Result<RequestRecord, Marker>,
@@ -158,10 +158,11 @@ async fn read_case(
     Ok((key, case))
 }
 
-/// Returns one failure for each failed event of the key, plus one for the key itself if no event explains its last run.
+/// Returns one failure for each failed event of the key. If the key's last run failed and belongs to none of those events,
+/// adds a failure for the key itself.
 fn failures_of_key(key: Key, mut cases: Vec<Case>) -> Vec<OpenFailure> {
     let mut failures: Vec<_> = cases.iter_mut().filter_map(|case| Some(*case.failure.take()?)).collect();
-    // If a route stored a dead letter and also published it, the topic's copy can be a second entry. List only the route's.
+    // A route may both store a dead letter and publish it to a topic, which can yield two entries. List only the route's.
     let message = |failure: &OpenFailure| failure.request.as_ref()?.source_message_id.clone();
     let has_route =
         |failure: &OpenFailure| failure.request.as_ref().is_some_and(|request| request.route().is_some());

@@ -7,13 +7,14 @@ use tokio::time::sleep;
 use pushonce_core::store::{Store, StoreError};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// As long as one SQLite statement waits for the database's write lock.
+/// Equals the time that a single SQLite statement waits for the database's write lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 
 const LOCKED: &str = "another connection has locked the SQLite file: commit your transaction first, or try again if it is \
     another process's";
 
-/// Fails early if SQLite's write lock stays taken. The caller's own transaction usually holds it, so retries can't help.
+/// Runs `operation`, but fails early if SQLite's write lock isn't released in time. The lock is usually held by the caller's
+/// own transaction, so retrying wouldn't help.
 pub(crate) async fn unless_locked<T, E: From<StoreError>>(
     store: &Store,
     operation: impl Future<Output = Result<T, E>>,

@@ -37,9 +37,9 @@ use pushonce_core::store::{Store, StoreError};
 
 const CONCURRENT_SWEEPS: usize = 32;
 
-/// The events of a store that are not done, with the operations of the CLI. See [the module](crate::inbox).
+/// Lists and manages a store's unfinished events, with the same operations as the CLI. See [the module](crate::inbox).
 ///
-/// Each method may fail with a [`StoreError`] after a few tries, and is safe to call again.
+/// If the store still fails after a few tries, a method returns a [`StoreError`]. Every method is safe to call again.
 ///
 /// ```
 /// use pushonce::{Store, inbox::Inbox};
@@ -64,7 +64,7 @@ impl Inbox {
         &self.store
     }
 
-    /// Makes listings leave done requests in the store, for a dry run.
+    /// Stops listings from deleting the stored requests of done events. Use it for a dry run.
     #[doc(hidden)]
     #[must_use]
     pub fn without_sweeping(self) -> Self {
@@ -83,7 +83,7 @@ impl Inbox {
         self.list(Some(on_page), None).await
     }
 
-    /// Lists the failures. With `on_page`, it scans every record instead of reading the index.
+    /// Lists the failures. If `on_page` is given, scans every record. Otherwise reads only stored requests and markers.
     pub(super) async fn list(
         &self,
         on_page: Option<impl FnMut(u64) + Send>,
@@ -98,7 +98,8 @@ impl Inbox {
         }
     }
 
-    /// The failures of one key, found through its record instead of a listing. May miss events that never claimed the key.
+    /// Returns the failures of one key. It finds the events through the key's record instead of listing the whole inbox, so
+    /// it may miss events that never claimed the key.
     #[doc(hidden)]
     pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
         let requests = self.named_by(key, Vec::new()).await?;
@@ -112,7 +113,7 @@ impl Inbox {
         Ok(found)
     }
 
-    /// Reads the requests in `ids` and those that the key's record names, and returns the ones that belong to `key`.
+    /// Reads the requests whose ids are in `ids` or in the key's record, and returns the ones that belong to `key`.
     pub(super) async fn named_by(
         &self,
         key: &Key,
@@ -126,14 +127,14 @@ impl Inbox {
         Ok(found.into_iter().flatten().filter(|found| found.named_key().as_ref() == Some(key)).collect())
     }
 
-    /// The open requests of these keys, in the order of arrival and without their data. It reads every stored request.
+    /// Returns the open requests of these keys in order of arrival, without their payloads. This reads every stored request.
     pub async fn requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
         let is_wanted = |request: &RequestRecord| request.named_key().is_some_and(|key| keys.contains(&key));
         self.with_letters(keys, sources::find_requests(&self.store, is_wanted).await?).await
     }
 
-    /// Like [`requests_of`](Self::requests_of), but skips the listing if every key's record names an open request or shows a
-    /// single success. In that case it may miss an event that never claimed its key.
+    /// Like [`requests_of`](Self::requests_of), but usually faster. It avoids reading every stored request if each key's
+    /// record either refers to an open request or shows a single success. It may then miss events that never claimed a key.
     #[doc(hidden)]
     pub async fn current_requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
         let mut found = Vec::new();
@@ -172,9 +173,11 @@ impl Inbox {
         Ok(self.event(id).await?.map(|event| event.status))
     }
 
-    /// The status of a key's most urgent stored event, or else of its last run. `None` if the store has neither. If the key
-    /// is done or its record names an open event, this reads only the first 500 stored requests, and may miss an event from
-    /// before the key was reused. Otherwise it reads every stored request.
+    /// The status of the key's most urgent stored event. If the key has no stored event, this is the status of its last run.
+    /// Returns `None` if the store has neither.
+    ///
+    /// In general, this reads every stored request. It stops after the first 500 if the key is done or its record refers to
+    /// an open event. It may then miss an event that arrived before the key was reused.
     pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
         Ok(self.events_of(key, Depth::Search).await?.summary().map(|event| event.status))
     }
@@ -195,7 +198,7 @@ impl Inbox {
         Ok(read_key(&self.store, key).await?.map(|stored| assess(Some(&stored), None).state))
     }
 
-    /// The stored event with this id, including its data. `None` if there is none, or if it was removed as done.
+    /// The stored event with this id, including its data. `None` if there is none, or if it was removed because it is done.
     pub async fn show(&self, id: &str) -> Result<Option<DeadLetterEntry>, StoreError> {
         let Some(found) = records::find(&self.store, id).await? else { return Ok(None) };
         let found = found.with_payload().await?.filter(|found| !found.is_done());
@@ -221,12 +224,13 @@ impl Inbox {
         Ok(with_lock(&self.store, id, close::discard(self.store.clone(), id.to_owned())).await??)
     }
 
-    /// Like [`Store::reset`], but also closes the key's failure if the key has no stored request. Steps and signals stay.
+    /// Frees the key like [`Store::reset`]. If the key has failed and has no stored request, this also removes it from the
+    /// list of failures. Recorded steps and signals are kept.
     pub async fn reset(&self, key: &Key, force: Force) -> Result<Reset, StoreError> {
         reopen::reset(&self.store, key, force, false).await
     }
 
-    /// Like [`reset`](Self::reset), but drops the recorded steps and the signals, so that the next run repeats them.
+    /// Like [`reset`](Self::reset), but drops the recorded steps and the signals, so that the next run starts over.
     #[doc(alias = "drop_steps")]
     pub async fn restart(&self, key: &Key, force: Force) -> Result<Reset, StoreError> {
         reopen::reset(&self.store, key, force, true).await
@@ -241,7 +245,8 @@ impl Inbox {
         reopen::forget_signals(&self.store, key, reset, Some(step)).await.map(|()| reset)
     }
 
-    /// Like [`reset`](Self::reset), but treats a step whose value couldn't be stored as done. Later runs get `null` for it.
+    /// Like [`reset`](Self::reset), but also marks `step` as done. Use it for a step whose value couldn't be stored. Later
+    /// runs get `null` as the step's value.
     ///
     /// # Errors
     /// [`StoreError::Refused`] if the key has no such step.
@@ -255,7 +260,7 @@ impl Inbox {
         self.next_waiting(None, usize::MAX, std::convert::identity).await
     }
 
-    /// The first `limit` events of [`waiting`](Self::waiting), each passed through `convert` to save memory.
+    /// The first `limit` events of [`waiting`](Self::waiting). `convert` can shrink each event to save memory.
     #[doc(hidden)]
     pub async fn next_waiting<T: Send>(
         &self,
@@ -275,8 +280,8 @@ impl Inbox {
     /// Makes a key done without running the rest of its work, and deletes its steps, signals and stored requests. It also
     /// stops any of the key's events that [`from_start`](Replay::from_start) has moved to a separate key.
     ///
-    /// If the key has no record yet, it is marked done for 7 days, so an event that arrives in that time is skipped **from
-    /// its first step**. To skip only a later step, such as a reminder, send a [`signal`](Self::signal) instead.
+    /// If the key has no record yet, it is marked done for 7 days. An event that arrives in that time runs **none of its
+    /// steps**. To skip only a later step, such as a reminder, send a [`signal`](Self::signal) instead.
     ///
     /// ```
     /// use pushonce::{IntoKey, inbox::Inbox};
@@ -292,7 +297,7 @@ impl Inbox {
 
     /// Removes the attempts, steps, signals, results, stored responses, stored requests and dead letters of these keys.
     ///
-    /// Each key and its event ids stay, so that a late copy is still a duplicate. An unfinished key is
+    /// The keys and their event ids are kept, so that a late copy is still skipped as a duplicate. An unfinished key is
     /// [cancelled](Self::cancel). This reads every record of the store, so pass all keys in one call.
     ///
     /// ```
@@ -308,19 +313,21 @@ impl Inbox {
         Box::pin(erase_all(&self.store, keys, false)).await
     }
 
-    /// Like [`erase`](Self::erase), but also deletes the keys, so that **a late copy runs again**. A key whose run is in
-    /// flight is erased but not deleted.
+    /// Like [`erase`](Self::erase), but also deletes the keys, so that **a late copy runs again**. If a handler is running
+    /// under a key, that key's data is erased but the key is not deleted.
     pub async fn forget(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
         Box::pin(erase_all(&self.store, keys, true)).await
     }
 
-    /// Searches by a sender's event id or a stored request's id. Reads at most `pages` pages each of requests and markers.
+    /// Finds unfinished work by the sender's event id, or by the id of a stored request. Reads at most `pages` pages of
+    /// stored requests, and as many pages of markers.
     #[doc(hidden)]
     pub async fn search(&self, id: &str, pages: usize) -> Result<Unfinished, StoreError> {
         search(&self.store, id, pages).await
     }
 
-    /// The entries of a page, without those that are done or wait for a timer.
+    /// Returns the page's entries, except those that are done or wait for a timer. Also deletes the stored requests of done
+    /// events.
     pub(crate) async fn sweep_page(
         &self,
         records: Vec<Result<RequestRecord, StoreError>>,
