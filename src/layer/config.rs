@@ -1,4 +1,4 @@
-//! Validates a layer's options into the configuration that its services share.
+//! Validates a layer's options, and turns them into the `Config` that the layer's services share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(super) struct Config {
     pub(super) auth: Option<PushAuth>,
     /// True if `PUSHONCE_DISABLED` has turned deduplication off.
     pub(super) is_disabled: bool,
-    /// The headers and the path, query or form parameters that the rules of `key`, `serialize` and `newest` read.
+    /// The request fields (headers and path, query or form parameters) that the `key`, `serialize` and `newest` rules read.
     pub(super) fields: Vec<Field>,
     pub(super) field_policy: FieldPolicy,
     pub(super) mode: Mode,
@@ -104,7 +104,7 @@ impl Config {
 
     /// Whether this method becomes part of the key, which is the case if `guard_methods` has added it.
     pub(super) fn adds_method(&self, method: &Method) -> bool {
-        // `IdempotencyKey` already puts its own methods into the key. Webhook senders accept any method, but don't do that.
+        // Don't add a method that `IdempotencyKey` already puts into the key. Webhook senders never put it there themselves.
         let is_own =
             || self.sender.as_ref().is_some_and(|sender| sender.wants_answers() && sender.sends(method));
         self.methods.contains(method) && *method != Method::POST && !is_own()
@@ -123,7 +123,7 @@ impl Config {
         self.check != PayloadCheck::Off || self.mode == Mode::Api
     }
 
-    /// Whether a rejected message goes into the store.
+    /// Whether a dead letter is saved in the store, rather than only published to a topic or not kept at all.
     pub(super) fn stores_dead_letters(&self) -> bool {
         (self.dead_letters.is_none() || self.allows_replay) && self.mode == Mode::Events && !self.is_disabled
     }
@@ -142,7 +142,7 @@ impl Config {
         self.timers.as_ref()?.as_deref().ok().filter(|_| !self.is_disabled)
     }
 
-    /// Records that the wake due at `due_us` is being handled, so that listings don't show the wakes behind it as stuck.
+    /// Records that the wake due at `due_us` is being handled, so that listings don't show later, queued wakes as stuck.
     pub(super) async fn report_backlog(&self, due_us: u64) {
         if let Some(timers) = self.route_timers() {
             timers.backlog.report(&self.store, &self.consumer, self.settings.lease, due_us).await;
@@ -171,7 +171,7 @@ impl Config {
         }
     }
 
-    /// Replaces the verdict's status with `duplicate_status` if that applies, or else with the one the sender expects.
+    /// Adapts the verdict's status to the sender. For an ack without a run, `duplicate_status` takes precedence.
     pub(super) fn for_sender(&self, verdict: Verdict) -> Verdict {
         if let Some(status) = self.duplicate_status
             && (verdict.status == StatusCode::NO_CONTENT || verdict.outcome == Outcome::Waiting)
@@ -184,8 +184,8 @@ impl Config {
         }
     }
 
-    /// Adapts the settings to the sender. Caps the wait at half its timeout, and the lease so that a retry can take over a
-    /// crashed run before the sender gives up. Raises the default TTL and body limit to cover its retries and requests.
+    /// Adapts the settings to the sender. The wait is capped at half of the sender's timeout. The lease is capped so that it
+    /// expires while the sender still retries. The default TTL and body limit are raised to what the sender needs.
     pub(super) fn fit_to_sender(&mut self) {
         let Some(sender) = &self.sender else { return };
         let (Patience { answer, retries }, window) = (sender.patience(), sender.resend_window());
@@ -214,7 +214,7 @@ impl Config {
                 self.settings.lease
             ));
         }
-        // Extend the TTL only for keys with the event's id. A business key may be meant to expire and run again.
+        // Extend the TTL only if the key includes the event's id. A business key may be meant to expire, so its work reruns.
         if !self.explicit.ttl && ttl >= DEFAULT_TTL && self.key.always_has_message_id() {
             self.options.settings.ttl = ttl.max(window);
         }
@@ -424,7 +424,7 @@ pub enum InvalidLayer {
     /// An option for dead letters, replays or stored fields is invalid, or conflicts with another option.
     #[error("{0}")]
     DeadLetters(&'static str),
-    /// `newest` or `supersede` lacks an option that it needs, or conflicts with one.
+    /// `newest` or `supersede` is missing an option that it requires, or conflicts with another option.
     #[error("`newest` can't work: {0}")]
     Newest(&'static str),
     /// `timers` or `deferred` can't be used with the other options, or in this environment.

@@ -29,31 +29,30 @@
 //!
 //! If the caller disconnects, the handler continues in another tokio task, and its result is recorded. So the handler can't
 //! use task-locals of a middleware around the layer. Work that the handler spawns and does not await is not guarded.
-//! A request that is not a POST goes to the handler unchanged, unless
-//! [`guard_methods`](IdempotentLayer::guard_methods) names it. With `PUSHONCE_PUSH_AUTH`, only a GET and its like do.
+//! A request that is not a POST goes to the handler unchanged, unless [`guard_methods`](IdempotentLayer::guard_methods)
+//! names its method. With `PUSHONCE_PUSH_AUTH` set, only safe methods such as GET bypass the layer.
 //!
 //! # Dead letters
 //!
-//! If a message can never succeed, the handler returns a
-//! [`DeadLetter`](crate::DeadLetter). The message is then stored as a
-//! [dead letter](crate::inbox), or published to the topic of [`dead_letters`](IdempotentLayer::dead_letters),
-//! recorded as rejected and acked. `docs/limits.md` says what happens if one of these steps fails.
+//! If a message can never succeed, the handler returns a [`DeadLetter`](crate::DeadLetter). The layer then stores the
+//! message as a [dead letter](crate::inbox), or publishes it to the [`dead_letters`](IdempotentLayer::dead_letters) topic.
+//! After that, it records the key as rejected and acks the message. `docs/limits.md` says what happens if one of these steps
+//! fails.
 //!
 //! # Messages that belong to a task
 //!
-//! With [`follow`](IdempotentLayer::follow) the layer keeps the record of each message's task up to date. See
-//! [`Follow`].
+//! With [`follow`](IdempotentLayer::follow), the layer keeps the status of each message's task up to date. See [`Follow`].
 //!
 //! # What is logged
 //!
-//! One line for each delivery, through [`tracing`]. A span `delivery` adds consumer, message id, key and trace to every
-//! line that is written meanwhile, even by the handler. `docs/telemetry.md` lists the fields.
-//! [`key_in_logs`](IdempotentLayer::key_in_logs) hashes the keys.
+//! The layer logs one line for each delivery, through [`tracing`]. A span named `delivery` adds the consumer, message id,
+//! key and trace to every line logged during the delivery, including the handler's. `docs/telemetry.md` lists the fields.
+//! [`key_in_logs`](IdempotentLayer::key_in_logs) can hash the keys.
 //!
 //! # Responses
 //!
 //! `docs/answers.md` has a table with the response for each [`Outcome`](crate::Outcome). The header `pushonce-outcome` names
-//! the outcome. If the handler returns any 2xx, the layer returns 200, because Pub/Sub acks only some of them.
+//! the outcome. The layer turns any 2xx from the handler into 200, because Pub/Sub doesn't treat every 2xx as an ack.
 
 mod admit;
 mod any_body;

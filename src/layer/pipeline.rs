@@ -45,7 +45,7 @@ const AXUM_LIMIT: usize = 2_000_000;
 #[derive(Clone)]
 pub(super) struct Pipeline {
     pub(super) config: Arc<Config>,
-    /// Whether the route's path has parameters. The router doesn't say, so the first request decides.
+    /// Whether the route's path has parameters. The router doesn't expose that, so it is read from the first request.
     pub(super) has_parameters: Arc<OnceLock<bool>>,
     pub(super) span: Span,
 }
@@ -53,7 +53,7 @@ pub(super) struct Pipeline {
 /// How an event has reached the pipeline.
 enum Via {
     Sender,
-    /// An event of a batch, for which the wrapped service's `poll_ready` has failed.
+    /// The event is part of a batch, and the wrapped service's `poll_ready` failed for it.
     Unready,
     /// A replay or a wake, rebuilt from the stored request.
     Store(Box<Restored>),
@@ -95,7 +95,7 @@ pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> 
         Ok(arrived) => arrived,
         Err(why) => return pipeline.reject(why),
     };
-    // This is `handle_event` inlined, to avoid `instrument`, which copies the large future, if the event needs no new span.
+    // Like `handle_event`, but calls `instrument` only if there is a new span, because that call copies the large future.
     let span = pipeline.switch_span(&arrived);
     if span.is_none() {
         return pipeline.run_stages(ready, arrived, Via::Sender, caller).await;
@@ -192,7 +192,7 @@ impl Pipeline {
         })
     }
 
-    /// If the event has a different trace than its request, switches to a new span and returns it. Otherwise `Span::none()`.
+    /// Switches to a new span if the event's trace differs from its request's. Returns that span, or else `Span::none()`.
     fn switch_span(&mut self, arrived: &Arrived) -> Span {
         let span = span::open_for_event(&self.config, &self.span, &arrived.head.headers, &arrived.delivery);
         if !span.is_none() {

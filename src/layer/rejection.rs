@@ -15,8 +15,8 @@ use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
 use pushonce_core::store::{BoxError, StoreError};
 
-/// An extension by which the proxy reports that its upstream service is down. It is on the request if the proxy knew that
-/// before the run, and on the response if connecting failed.
+/// An extension that the proxy inserts when its upstream service is down. The proxy puts it on the request if it knows that
+/// before the run, and on the response if it fails to connect.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceDown;
 
@@ -72,7 +72,8 @@ pub(super) enum Acked {
     /// The event's work is already done. `conflict` is true if it was done with a different payload.
     #[error("{}", if *conflict { "its key was done before, with another payload" } else { "the event was done before" })]
     Done { conflict: bool },
-    /// The event is done: its stored request was deleted, or it succeeded under the key that an earlier key rule gave it.
+    /// The event is done: either its stored request is already deleted, or it succeeded under a key from an earlier key
+    /// rule.
     #[error("the event was done before")]
     DoneElsewhere,
     #[error("an operator has discarded the event")]
@@ -105,7 +106,8 @@ impl Acked {
 pub(super) enum NotRun {
     Acked(Acked),
     Rejected(Rejection),
-    /// Another URL path has used the event's key, so the event is listed for operators. The inner reason sets the response.
+    /// The event was skipped because another URL path has used its key. It is listed for operators, and gets the response of
+    /// the wrapped `NotRun`.
     OtherPath(Box<NotRun>),
 }
 
@@ -182,7 +184,7 @@ impl Rejection {
     }
 }
 
-/// A rule found no key, entity or version (`what`) in the message. Nothing was claimed, and the response is 422.
+/// A rule found no key, entity or version in the message; `what` says which. Nothing was claimed, and the response is 422.
 #[derive(Debug, thiserror::Error)]
 #[error("the message has no {what}: {hint}")]
 pub(super) struct Unkeyed {
@@ -240,8 +242,8 @@ fn legacy_event_id(data: &[u8]) -> Option<&'static str> {
         .find(|id| has(id) && has(&id.replace("eventId", "eventType")))
 }
 
-/// The key's record names no caller or tenant, so it may be someone else's. This error is logged, but not sent to the
-/// caller.
+/// The key already has a record that names no caller or tenant, so the record may belong to someone else. This error is
+/// logged, but not sent to the caller.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the record of `{0}` names no caller or tenant, so it may be another's: look at it with `pushonce show`. \

@@ -23,8 +23,8 @@ pub struct Report<'a> {
     pub outcome: Outcome,
     /// The status that the layer returns.
     pub status: u16,
-    /// The status that the handler returned, if it ran or its response was stored. The layer returns 200 for each 2xx,
-    /// because Pub/Sub acks only some of them.
+    /// The status that the handler returned, in this run or in a stored response. It can differ from `status`: the layer
+    /// turns every 2xx into 200, because Pub/Sub doesn't treat every 2xx as an ack.
     pub handler_status: Option<u16>,
     /// The layer's consumer.
     pub consumer: &'a Consumer,
@@ -54,7 +54,7 @@ impl Report<'_> {
         receipt.as_ref()
     }
 
-    /// The key for the log. `Uncertain` shows it in full, because an operator needs it.
+    /// The key as the log shows it. For an `Uncertain` outcome it is never hashed, because an operator needs it.
     pub(super) fn key_shown(&self) -> Option<String> {
         self.key.map(|key| match self.outcome {
             Outcome::Uncertain => key.shown(),
@@ -71,7 +71,7 @@ impl Report<'_> {
         Some(self.hidden_in(&self.lease?.failed_step()?.name))
     }
 
-    /// A message id for the log. A webhook's id is the key by default, so it is hashed if keys are.
+    /// A message id as the log shows it. By default a webhook's id is also its key, so it is hashed whenever keys are.
     pub(super) fn id_shown<'b>(&self, id: &'b str) -> Cow<'b, str> {
         match self.delivery.map(Delivery::shape) {
             Some(Shape::Event) => self.hidden_in(id).into(),
@@ -79,12 +79,12 @@ impl Report<'_> {
         }
     }
 
-    /// Hides the keys in a string if the layer hashes them.
+    /// Replaces the key and the entity in `text` with their hashes, if the layer hashes keys in logs.
     pub(super) fn hidden_in(&self, text: &str) -> String {
         hidden(self.key.into_iter().chain(self.entity), text)
     }
 
-    /// How earlier runs of this key ended (`fresh` if there were none), and their number. `None` without a lease.
+    /// How earlier runs of this key ended (`fresh` if there were none), and how many there were. `None` without a lease.
     pub(super) fn history(&self) -> Option<(&'static str, u32)> {
         Some(match self.lease?.history() {
             History::Fresh => ("fresh", 0),

@@ -116,7 +116,7 @@ where
                 config, &mut ready, request,
             )));
         }
-        // When disabled, skip the pipeline, except for wakes and routes with a `sender`, which the pipeline authenticates.
+        // A disabled layer skips the pipeline. Wakes and routes with a `sender` still need it for authentication.
         if config.is_disabled && config.sender.is_none() && !is_wake(request.headers()) {
             return ResponseFuture(ResponseFutureKind::PassThrough(Box::pin(handle_disabled(
                 config, ready, request,
@@ -158,7 +158,7 @@ impl<R, E> fmt::Debug for ResponseFuture<R, E> {
     }
 }
 
-/// Calls the handler for a method that is not guarded. Warns if that may have had a side effect.
+/// Calls the handler for a method that is not guarded. Warns if the request may have had a side effect.
 fn pass_through<S, B, R>(
     config: Arc<Config>,
     ready: &mut S,

@@ -1,4 +1,4 @@
-//! The span of one delivery. Its fields are on every log line that is written meanwhile.
+//! The `tracing` span of one delivery. Its fields appear on every line that is logged during the delivery.
 
 use std::borrow::Cow;
 
@@ -64,14 +64,15 @@ fn create(config: &Config, headers: &HeaderMap) -> Span {
     )
 }
 
-/// Adds the message's id, its key and its publisher's trace. The span joins that trace if the request has none.
+/// Records the message id, key and publisher's trace on the span. If the request has no trace, the span uses the
+/// publisher's.
 pub(super) fn record_delivery(span: &Span, headers: &HeaderMap, delivery: &Delivery, key: Option<&Key>) {
     if span.is_disabled() {
         return;
     }
-    // Recorded as a string, because every log format escapes strings, and the id comes from the sender.
+    // The id is untrusted input, so record it as a string, which every log format escapes.
     let id = delivery.message_id().map(|id| match delivery.shape() {
-        // A webhook's id is the key by default, so it is hashed if keys are.
+        // By default, a webhook's id is also its key. If keys are hashed in logs, the id must be hashed too.
         Shape::Event => Cow::Owned(hidden(key, id)),
         _ => Cow::Borrowed(id),
     });

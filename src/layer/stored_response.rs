@@ -29,7 +29,7 @@ const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 const UNSTORED_HEADERS: [HeaderName; 5] = [CONNECTION, CONTENT_LENGTH, DATE, SET_COOKIE, TRANSFER_ENCODING];
 /// The header that tells a client that the stored response lacks its body.
 const BODY_OMITTED: HeaderName = HeaderName::from_static("pushonce-body-omitted");
-/// How long the completion of a key waits for the chunks of its response.
+/// How long writing a large response's chunks may delay the completion of its key.
 const CHUNKS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Marks a response as a temporary failure: the key is released, and a retry runs the handler again.
@@ -54,7 +54,8 @@ impl IntoResponseParts for Retryable {
     }
 }
 
-/// A response in the key's record. The body is in `text` (UTF-8), `base64` (binary) or `blob` (large), or else was omitted.
+/// A response in the key's record. Its body is in `text` (UTF-8), `base64` (binary) or `blob` (large). If all three are
+/// `None`, the body was not stored.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredResponse {
     status: u16,
@@ -67,7 +68,7 @@ struct StoredResponse {
     blob: Option<Blob>,
 }
 
-/// Whether a response is stored for duplicates. False if its status rejects the request or reports an outage.
+/// Whether a response with this status is stored for duplicates. Statuses that mean a rejected request or an outage are not.
 pub(super) fn is_final(status: StatusCode) -> bool {
     !matches!(status.as_u16(), 400 | 401 | 403 | 408 | 415 | 422 | 425 | 429 | 502..=504)
 }
@@ -105,8 +106,8 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     if fits && try_store(&stored) {
         return;
     }
-    // The body didn't fit, so store it in chunks. If the handler's own transaction has already completed the key, the record
-    // can't change, and the attempts below fail too.
+    // The body didn't fit in the record, so store it in chunks. This point is also reached if the handler's own transaction
+    // has already completed the key. The record can't change then, so the `try_store` calls below fail too.
     (stored.text, stored.base64) = (None, None);
     stored.blob = write_body(lease, response.body(), ttl).await;
     // An instance still on 0.1.0 can't read chunks, so it needs this header to tell clients that the body is missing.
@@ -137,7 +138,8 @@ async fn write_body(lease: &Lease, body: &Bytes, ttl: Duration) -> Option<Blob> 
     }
 }
 
-/// Loads the body of a response from [`to_response`], if it was stored in chunks. If they are gone, the body stays empty.
+/// Fills in the body of a response that [`to_response`] built, if the body was stored in chunks. If the chunks are gone, the
+/// body stays empty.
 pub(super) async fn load_body(entry: &Entry, response: &mut Response<Bytes>) -> Result<(), StoreError> {
     let Some(blob) = response.extensions_mut().remove::<Blob>() else { return Ok(()) };
     match blob.read(entry, Duration::ZERO).await {

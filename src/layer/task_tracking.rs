@@ -1,4 +1,4 @@
-//! Calls a layer's `Follow`, with a time limit, and turns a panic in it into an error.
+//! Keeps the status of a message's task up to date through the layer's `Follow`. Its panics and timeouts become errors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause between two retries of `Follow::ended`.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Rejects the event if its task was cancelled or has expired. But work that began before the expiry may finish, and a
-/// completed key passes as a duplicate, so that it updates the task in case the first run crashed before doing so.
+/// Rejects the event if its task was cancelled or has expired. Work that began before the expiry may still finish.
 pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), Rejection> {
     let (Some(follow), Some(id), Some(Job { entry, .. })) = (&config.follow, &event.task_id, &event.job)
     else {
@@ -35,6 +34,7 @@ pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), R
         };
     let inspected = with_timeout(|| Box::pin(async { Ok(entry.store.inspect(&entry.key).await?) })).await;
     match inspected.map_err(Rejection::TaskUnavailable)? {
+        // The key is already used. Let the duplicate update the task, in case the first run crashed before doing so.
         Some(Inspected { status: Status::Done { .. } | Status::Started { .. }, .. }) => return Ok(()),
         // The task has expired, but its work began in time and is only sleeping, so it may finish.
         Some(Inspected { record, .. }) if record.parked().is_some() && late => return Ok(()),
@@ -62,8 +62,9 @@ pub(super) async fn resume(follow: &(dyn Follow + 'static), delivery: &Delivery)
     with_timeout(|| Box::pin(resume)).await.map_err(Rejection::TaskUnavailable)
 }
 
-/// Tells the task how its work ended. If that fails and the key's record has the result (`is_recorded`), a redelivery will
-/// repeat the update. Without that record the delivery isn't nacked, so the update is retried in the background.
+/// Updates the task with the result of its work. `is_recorded` says whether the key's record has that result. If so, a
+/// failed update is retried by a redelivery. If not, a redelivery would repeat the work, so the update is retried in the
+/// background.
 pub(super) async fn record_end(
     follow: &Arc<dyn Follow>,
     id: &str,

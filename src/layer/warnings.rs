@@ -1,4 +1,4 @@
-//! Logs each warning about a layer's settings once, although axum may apply the layer again for each connection.
+//! Logs each warning about a layer's settings only once, even if axum applies the layer again for each connection.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,13 +7,13 @@ use tracing::subscriber::NoSubscriber;
 
 use pushonce_core::key::Consumer;
 
-/// Bounds memory use: one warning quotes the request's HTTP method, so clients could create any number of distinct ones.
+/// Bounds memory use. One warning quotes the request's HTTP method, so a client could cause endless distinct warnings.
 const MAX_WARNINGS: usize = 32;
 
 /// Warnings raised before a `tracing` subscriber was set. `serve` sets one after the router is built, and logs them then.
 pub(crate) static UNLOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// The warnings that a layer and its clones have logged, each with whether a `tracing` subscriber was set at the time.
+/// The warnings that a layer and its clones have logged. The `bool` is true if a `tracing` subscriber was set at the time.
 #[derive(Clone, Default)]
 pub(super) struct Warnings(Arc<Mutex<BTreeSet<(String, bool)>>>);
 

@@ -32,17 +32,17 @@ impl IdempotentLayer {
     /// Fails a run whose success is in doubt, so that its sender retries it. Use it for every new route.
     ///
     /// A success is in doubt if the handler used a step's name twice, or responded with a whole HTML page. It is also in
-    /// doubt if a step failed, was dropped or still runs, unless the handler called
-    /// [`accept_failure`](crate::Lease::accept_failure). By default such a run is acked and logged, and is listed as
-    /// incomplete if a step is unfinished.
+    /// doubt if a step failed, was dropped or is still running, unless the handler called
+    /// [`accept_failure`](crate::Lease::accept_failure). Without `strict`, such a run is acked and logged. If it left a step
+    /// unfinished, it is also listed as incomplete.
     pub fn strict(mut self) -> Self {
         self.options.is_strict = true;
         self
     }
 
-    /// Where the key is in a message. `"/order/id"` points into its JSON data, and [`attribute`](crate::attribute)
-    /// and others make a [`KeyRule`]. Default: [`message_id`](crate::message_id), which differs if a message is
-    /// published again.
+    /// Sets the rule that finds a message's key. Pass a pointer into the JSON data, such as `"/order/id"`, or a [`KeyRule`],
+    /// such as [`attribute`](crate::attribute). The default is [`message_id`](crate::message_id), so a message that is
+    /// published twice gets two keys.
     ///
     /// `["/shop", "/id"]` joins two values, and `path_param("tenant").and("/id")` keeps tenants apart: see
     /// [`key`](crate::key). A second call replaces the rule, and logs a warning.
@@ -54,7 +54,7 @@ impl IdempotentLayer {
         self
     }
 
-    /// Who sends the requests of this route, if not Pub/Sub or Eventarc: see [`sender`](crate::sender).
+    /// Sets who sends this route's requests. The default is Pub/Sub or Eventarc. See [`sender`](crate::sender).
     pub fn sender(mut self, sender: impl Sender) -> Self {
         self.options.sender = Some(Arc::new(sender));
         self

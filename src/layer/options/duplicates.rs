@@ -9,8 +9,8 @@ use pushonce_core::store::record::Verb;
 
 /// # Decide what counts as a duplicate
 impl IdempotentLayer {
-    /// How long a completed key is remembered, so that duplicates are skipped. Default 7 days, as long as Pub/Sub keeps a
-    /// message, and 30 days for Stripe's event ids. A TTL shorter than the sender's retry window logs a warning.
+    /// How long a completed key is remembered, so that duplicates are skipped. The default is 7 days, as long as Pub/Sub
+    /// keeps a message. For Stripe's event ids, it is 30 days. A TTL shorter than the sender's retry window logs a warning.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.settings.ttl = ttl;
         self.options.explicit.ttl = true;
@@ -30,7 +30,7 @@ impl IdempotentLayer {
     /// Declares that requests to several paths share this consumer's keys on purpose, so that an order runs once
     /// whichever route it reaches.
     ///
-    /// By default, an event that is skipped because another path has used its key is logged, and listed as a dead letter.
+    /// By default, if an event is skipped because another path has used its key, it is logged and listed as a dead letter.
     pub fn shared_consumer(mut self) -> Self {
         self.options.shares_consumer = true;
         self
@@ -45,9 +45,9 @@ impl IdempotentLayer {
         self
     }
 
-    /// Lets a message without a key run: on every delivery, and without a [`Lease`](crate::Lease). It still waits for other
-    /// messages of its [entity](Self::serialize). By default such a message gets 422, which is a nack, and the handler does
-    /// not run.
+    /// Runs the handler even for a message without a key. Such a message runs on every delivery and has no
+    /// [`Lease`](crate::Lease), but it still waits for other messages of its [entity](Self::serialize). By default it gets
+    /// 422, which is a nack, and the handler does not run.
     pub fn allow_unguarded(mut self) -> Self {
         self.options.allow_unguarded = true;
         self
@@ -59,8 +59,8 @@ impl IdempotentLayer {
         self
     }
 
-    /// The status for a duplicate, and for any other request that is acked without a run: 200, 201, 202 or 204. Default 204,
-    /// and 200 for a `SignedWebhook`. Startup fails with a sender that stores responses (`IdempotencyKey`).
+    /// The status for a duplicate, and for any other request that is acked without a run: 200, 201, 202 or 204. The default
+    /// is 204, or 200 for a `SignedWebhook`. Startup fails if the sender stores responses (`IdempotencyKey`).
     pub fn duplicate_status(mut self, status: StatusCode) -> Self {
         self.options.duplicate_status = Some(status);
         self

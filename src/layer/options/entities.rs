@@ -10,7 +10,7 @@ impl IdempotentLayer {
     /// Layers whose rules have the same [`scope`](KeyRule::scope) share their entities. Without a scope, the entities
     /// belong to this consumer alone.
     ///
-    /// Up to 16 messages of an entity wait in each instance, for at most five minutes. All others are nacked.
+    /// In each instance, up to 16 messages wait for an entity, for at most five minutes. Further messages are nacked.
     pub fn serialize(mut self, rule: impl Into<KeyRule>) -> Self {
         if self.options.serialize.replace(rule.into()).is_some() {
             self.options.explicit.repeated = Some("serialize");
@@ -22,10 +22,10 @@ impl IdempotentLayer {
     /// [`Stale`](crate::Outcome::Stale). Use it only if each event has the entity's whole state. It implies
     /// [`allow_replay`](Self::allow_replay).
     ///
-    /// `version` finds a number or an RFC 3339 time: `"/created"`, or a rule such as
-    /// [`event_time`](crate::event_time). An event without one, or with a time more than a day ahead, gets 422. Equal
-    /// versions run: see [`Lease::is_tie`](crate::Lease::is_tie). A stale event with finished steps becomes a dead letter,
-    /// unless the route has [`supersede`](Self::supersede).
+    /// `version` is a rule that finds a number or an RFC 3339 time, such as `"/created"` or
+    /// [`event_time`](crate::event_time). An event gets 422 if it has no version, or if its time is more than a day ahead.
+    /// Events with equal versions all run: see [`Lease::is_tie`](crate::Lease::is_tie). If a stale event has already
+    /// finished some steps, it becomes a dead letter, unless the route has [`supersede`](Self::supersede).
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};
@@ -34,7 +34,7 @@ impl IdempotentLayer {
     /// assert!(layer.check().is_ok());
     /// ```
     ///
-    /// Startup fails without `serialize`, with a joined `version`, or with a sender that stores responses
+    /// Startup fails if `serialize` is not set, if `version` joins several values, or if the sender stores responses
     /// (`IdempotencyKey`).
     #[doc(alias("out_of_order", "last_write_wins", "stale"))]
     pub fn newest(mut self, version: impl Into<KeyRule>) -> Self {
@@ -42,10 +42,10 @@ impl IdempotentLayer {
         self.allow_replay()
     }
 
-    /// Lets a newer event replace an unfinished older one, even if that has finished some steps. The older event is closed
-    /// as [`Stale`](crate::Outcome::Stale), without a dead letter: at once if it is stored, and otherwise at its next retry.
-    /// A dead letter that the handler itself returned stays listed. If two events have the same version, the one that began
-    /// to run last wins.
+    /// Lets a newer event replace an unfinished older one, even if the older one has finished some steps. The older event is
+    /// closed as [`Stale`](crate::Outcome::Stale) and doesn't become a dead letter. This happens at once if its request is
+    /// stored, and otherwise at its next retry. A dead letter that the handler itself returned stays listed. If two events
+    /// have the same version, the one that started later wins.
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};

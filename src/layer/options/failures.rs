@@ -10,22 +10,22 @@ impl IdempotentLayer {
     /// Stores each event before it runs, so that a webhook that is never retried survives a crash or a failure. The event is
     /// kept until it is done, at most 30 days after its last arrival. It implies [`allow_replay`](Self::allow_replay).
     ///
-    /// A successful request costs two more writes, but the latency of only one. Credentials are not stored. A request that
-    /// can't be stored gets 503 and doesn't run. Startup fails with a sender that stores responses (`IdempotencyKey`).
+    /// A successful request costs two more writes, which add the latency of one. Credentials are not stored. A request that
+    /// can't be stored gets 503 and doesn't run. Startup fails if the sender stores responses (`IdempotencyKey`).
     #[doc(alias("inbox"))]
     pub fn keep_requests(mut self) -> Self {
         self.options.keeps_requests = true;
         self.allow_replay()
     }
 
-    /// Gives up on a message after this many failed runs, and makes it a dead letter. Default: the sender decides, and
-    /// 20 after a [timer](Self::timers) has taken over. It implies [`allow_replay`](Self::allow_replay).
+    /// Makes a message a dead letter after this many failed runs. By default the sender decides when to give up. Once a
+    /// [timer](Self::timers) has taken over the retries, the default is 20. It implies [`allow_replay`](Self::allow_replay).
     ///
     /// Errors, panics, timeouts and crashes count. Waiting for a key, overload and shutdowns don't, and a sleep resets the
     /// count. If the last allowed run panics, times out or crashes, the message becomes a dead letter only when it is
     /// delivered again. Zero fails startup.
     ///
-    /// Failures are counted per key, so an event without a key is stored and listed at its first failure or 422 response.
+    /// An event without a key has no failure count. It is stored and listed as soon as it fails or gets 422.
     #[doc(alias("max_attempts", "poison"))]
     pub fn max_failures(mut self, runs: u32) -> Self {
         self.options.max_failures = Some(runs);
@@ -34,8 +34,8 @@ impl IdempotentLayer {
 
     /// Lets `pushonce replay` run this route's [dead letters](crate::inbox) again. By default a replay gets 403.
     ///
-    /// A replay is authorized by write access to the store, instead of the sender's signature or token. The handler can
-    /// tell by [`Delivery::is_replay`](crate::Delivery::is_replay).
+    /// A replay needs write access to the store, but no signature or token from the sender. The handler can detect a replay
+    /// with [`Delivery::is_replay`](crate::Delivery::is_replay).
     pub fn allow_replay(mut self) -> Self {
         self.options.allows_replay = true;
         self

@@ -8,7 +8,7 @@ use super::IdempotentLayer;
 impl IdempotentLayer {
     /// Cancels a handler after this time and returns 504. Default 15 minutes.
     ///
-    /// Something that the handler started may still be running, so the message runs again only when the lease is over.
+    /// The message runs again only after its lease has expired, because work that the handler started may still be running.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.options.settings.time_limit = limit;
         self
@@ -17,7 +17,7 @@ impl IdempotentLayer {
     /// How long a message stays locked after its instance has crashed. Default 30 seconds.
     ///
     /// The lease is renewed for as long as the handler runs, so it need not be as long as the handler.
-    /// It is capped, with a warning, at two thirds of the time in which the sender retries.
+    /// It is capped at two thirds of the sender's retry window, and a warning is logged if that shortens it.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.settings.lease = lease;
         self.options.explicit.lease = true;
@@ -25,8 +25,8 @@ impl IdempotentLayer {
     }
 
     /// How long a copy of a message waits while another copy runs, before it gets 503. Default 5 seconds. Usually the run
-    /// ends in time, so the waiting copy is acked as a duplicate instead of using up a delivery attempt. With zero no
-    /// message waits, not even for the entity of [`serialize`](Self::serialize).
+    /// ends in time, so the waiting copy is acked as a duplicate instead of using up a delivery attempt. Zero disables all
+    /// waiting, including the wait for an entity under [`serialize`](Self::serialize).
     ///
     /// It is capped, with a warning, at half of the sender's timeout.
     pub fn wait(mut self, most: Duration) -> Self {
@@ -35,7 +35,8 @@ impl IdempotentLayer {
         self
     }
 
-    /// The size limit of a body. Default 16 MiB, enough for a message of 10 MB, and 25 MiB for GitHub. A larger body gets 413.
+    /// The maximum size of a body; a larger one gets 413. The default is 16 MiB, which fits a 10 MB Pub/Sub message. For
+    /// GitHub webhooks, the default is 25 MiB.
     pub fn body_limit(mut self, bytes: usize) -> Self {
         (self.options.limits.body, self.options.explicit.body_limit) = (bytes, true);
         self

@@ -52,7 +52,7 @@ pub enum PayloadCheck {
     Refuse,
 }
 
-/// Which setters were called.
+/// Records which setters the user called, to tell an explicit value from a default.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Explicit {
     pub(in crate::layer) key: bool,
@@ -169,8 +169,8 @@ impl fmt::Debug for Options {
 ///
 /// # The environment
 ///
-/// The layer reads the environment variables that the Terraform module sets. They configure the lease, time limit and TTL,
-/// unless a setter overrides them, and the check of the push token
+/// The layer reads the environment variables that the Terraform module sets. They provide the lease, time limit and TTL,
+/// unless a setter overrides those. They also configure the push token check
 /// ([`PushAuthLayer::from_env`](crate::oidc::PushAuthLayer::from_env)). `docs/configuration.md` lists them all.
 /// [`without_env`](Self::without_env) reads none.
 ///

@@ -13,8 +13,8 @@ impl IdempotentLayer {
     /// Calls `hook` for each delivery that ends in `outcome`, after the key is recorded and before the response. If a
     /// hook fails or panics, a warning is logged and the response stays the same.
     ///
-    /// [`check`](Self::check) rejects a hook on [`Outcome::Unauthorized`] for Pub/Sub and the other senders with a Google
-    /// token, where it would never be called. For a webhook, that hook sees each invalid signature.
+    /// For a webhook, a hook on [`Outcome::Unauthorized`] sees each invalid signature. For Pub/Sub and the other senders
+    /// with a Google token, that hook would never be called, so [`check`](Self::check) rejects it.
     pub fn on<H>(mut self, outcome: Outcome, hook: H) -> Self
     where
         H: Fn(&Report<'_>) -> Result<(), BoxError> + Send + Sync + 'static,
@@ -30,7 +30,7 @@ impl IdempotentLayer {
     ///
     /// Two places still show the key:
     /// - the log line of [`Uncertain`](Outcome::Uncertain), because an operator needs the key to act on it;
-    /// - what the handler itself logs, or puts into an error as a part of the key.
+    /// - the handler's own log lines, and errors in which the handler quotes only a part of the key.
     pub fn key_in_logs(mut self, written: KeyInLogs) -> Self {
         self.options.key_in_logs = written;
         self
@@ -43,15 +43,16 @@ impl IdempotentLayer {
         self
     }
 
-    /// Leaves these fields out of a stored request, as credentials are. A replay reports the missing fields, and an operator
-    /// can supply them. Startup fails if the key rule reads one of them, or [`store_fields`](Self::store_fields) lists one.
+    /// Omits these fields from stored requests, in the same way as credentials. A replay reports the missing fields, and an
+    /// operator can supply them. Startup fails if the key rule reads one of them, or if [`store_fields`](Self::store_fields)
+    /// lists one.
     pub fn omit_fields(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options.omitted_fields.extend(fields.into_iter().map(Into::into));
         self
     }
 
-    /// Stores these fields of a request although their names look like credentials: `header:NAME`, `query:NAME` or
-    /// `path:NAME`. The sender's own secret is never stored. Any other form fails startup.
+    /// Stores these request fields even though their names look like credentials. Write each as `header:NAME`, `query:NAME`
+    /// or `path:NAME`; any other form fails startup. The sender's own secret is never stored.
     pub fn store_fields(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options.stored_fields.extend(fields.into_iter().map(Into::into));
         self

@@ -28,8 +28,8 @@ impl IdempotentLayer {
 
     /// Stores each event and returns 202 at once. A timer then runs it, with retries. It implies [`timers`](Self::timers).
     ///
-    /// An event is not deferred if it has no key, or if its sender needs the handler's response, as for a handshake. If
-    /// creating the timer fails, the event also runs before the response, subject to [`concurrency`](Self::concurrency).
+    /// An event is not deferred if it has no key, or if its sender needs the handler's response, as for a handshake. If the
+    /// timer can't be created, the event runs before the response, within the [`concurrency`](Self::concurrency) limit.
     #[doc(alias("background", "async"))]
     pub fn deferred(mut self) -> Self {
         self.options.is_deferred = true;
@@ -41,8 +41,8 @@ impl IdempotentLayer {
     ///
     /// Further wakes wait, oldest first. Waiting is not a failure, and doesn't count toward
     /// [`time_limit`](Self::time_limit). Replays and a sender's deliveries are not limited, so use
-    /// [`deferred`](Self::deferred) to make every run a wake. Layers with the same consumer name may share one limit, which
-    /// is then the smallest of theirs.
+    /// [`deferred`](Self::deferred) to make every run a wake. If layers with the same consumer name and store use the
+    /// in-process timer, they share one limit, which is the smallest of theirs.
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};
@@ -60,9 +60,9 @@ impl IdempotentLayer {
 
     /// Tracks the status of the task that each message was submitted for, for example with `pushonce_submit::Tasks`.
     ///
-    /// A message names its task in an [attribute](Follow::attribute), and has no task without it. The [`key`](Self::key)
-    /// rule still decides what runs once, but wherever that rule would use the message id, it uses the task id. If the rule
-    /// finds no key, the task id is the key.
+    /// A message names its task in an [attribute](Follow::attribute); without that attribute, it has no task. The
+    /// [`key`](Self::key) rule still decides which messages are duplicates, but it uses the task id in place of the message
+    /// id. If the rule finds no key, the task id is the key.
     pub fn follow(mut self, follow: impl Follow) -> Self {
         self.options.follow = Some(Arc::new(follow));
         self
@@ -86,7 +86,7 @@ impl IdempotentLayer {
         self
     }
 
-    /// Like [`timers`](Self::timers), in a queue that a test controls.
+    /// Like [`timers`](Self::timers), but creates the timers in a queue that a test controls.
     #[doc(hidden)]
     pub fn timers_in(mut self, queue: Arc<dyn Queue>) -> Self {
         let Options { timers, store, consumer_name, .. } = &mut self.options;

@@ -14,9 +14,10 @@ use pushonce_core::key::{Consumer, Key, join, split};
 use pushonce_core::lease::{Amend, Entry, First, Inspected, RunError, Skip, Status};
 use pushonce_core::store::record::{Record, State, Verb};
 
-/// The first part of a key that names its caller or tenant.
+/// The marker at the start of every key that is prefixed with a caller or tenant.
 const OWNED: &str = "owner";
-/// A tenant's reservation of a key is renewed at most this often. Stores keep it a day past its TTL, so that is safe.
+/// The minimum time between renewals of a tenant's reservation of a key. Stores keep a record for a day past its TTL, so
+/// skipping a renewal for this long is safe.
 const REFRESH_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// How far Pub/Sub's clock may be ahead of an instance's.
@@ -32,7 +33,8 @@ fn tenant(delivery: &Delivery) -> Option<String> {
     in_scope().or_else(|| delivery.attribute(TENANT).map(str::to_owned))
 }
 
-/// Returns the key to claim: `key`, made distinct if another caller, tenant or scheduled run could have the same one.
+/// Returns the key to claim. This is `key`, changed if it could collide with that of another caller, tenant or scheduled
+/// run.
 pub(super) async fn isolate(
     config: &Config,
     delivery: &Delivery,
@@ -46,7 +48,7 @@ pub(super) async fn isolate(
     match (delivery.origin(), tenant(delivery).as_deref()) {
         (Some(Origin::Client { caller, former_id }), _) => {
             // `former` is the key that earlier releases gave this request. If it has a record, running under the new key
-            // could repeat the work. Those releases had no `guard_methods`, so a key with an added method has no older form.
+            // could repeat the work. Those releases had no `guard_methods`, so skip keys that include an added method.
             let is_added = |parts: Vec<&str>| config.methods.iter().any(|method| method == parts[0]);
             let former_text = match former_id {
                 Some(id) if !split(key.text()).is_some_and(is_added) => {
@@ -59,8 +61,8 @@ pub(super) async fn isolate(
                 Some(caller) if !is_unique => with_prefix(config, caller, &key)?,
                 _ => key,
             };
-            // Earlier releases wrote no keys with the `OWNED` prefix. If `former` has it, the caller chose an id that
-            // imitates another caller's key, so don't reveal whether that key exists.
+            // Earlier releases never used the `OWNED` prefix. If `former` has it, the caller chose an id that imitates
+            // another caller's key. Skip the lookup then, so that the response doesn't reveal whether that key exists.
             let is_owned = split(former.text()).is_some_and(|parts| parts[0] == OWNED);
             if own != former
                 && !is_owned
@@ -76,7 +78,7 @@ pub(super) async fn isolate(
             with_text(config, CloudScheduler::forced_key(key.text().to_owned()))
         }
         (_, Some(tenant)) if ![TENANT, "task-id", "task-scope"].into_iter().any(uses) => {
-            // The first tenant keeps the plain key, which it shares with producers that publish without a tenant.
+            // The first tenant to use a key gets it without a prefix, and shares it with messages that have no tenant.
             let mut key = key;
             while !may_use(config, delivery, &key, tenant).await? {
                 key = with_prefix(config, tenant, &key)?;
@@ -105,8 +107,8 @@ async fn may_use(config: &Config, delivery: &Delivery, key: &Key, tenant: &str) 
     }
 }
 
-/// Decides whether a tenant's message may share a key that was used without a tenant. Normally it does, because that may
-/// have been this tenant's work, which a prefixed key would repeat. Fails if it would get another message's result or steps.
+/// Checks whether a tenant's message may use a key whose record names no tenant. Normally it may: the record could be this
+/// tenant's own work, which a new key would repeat. It may not if it would inherit another message's result or steps.
 fn check_unowned(delivery: &Delivery, key: &Key, found: &Inspected) -> Result<(), Rejection> {
     let Inspected { record, status, .. } = found;
     let is_foreign = match (status, &record.receipt) {
@@ -151,7 +153,8 @@ async fn reserve(
         if current.is_some_and(|stored| stored.age < REFRESH_AFTER && stored.record.ttl >= ttl) {
             return Ok(Amend::Leave(is_ours));
         }
-        // Other tenants renew it too. If it expired, one of them would move to the plain key and repeat its work.
+        // Any tenant renews the reservation. If it expired, another tenant could take the unprefixed key and repeat its
+        // work.
         let record =
             Record { state: State::Done, digest: owner, ..Record::blank(Verb::Lock, Duration::ZERO, ttl) };
         Ok(Amend::Write(Box::new(record.stamped(stamp)), is_ours))
@@ -163,7 +166,7 @@ fn fingerprint(tenant: &str) -> [u8; 32] {
     Sha256::digest(tenant).into()
 }
 
-/// The key's record, unless its ttl is over.
+/// The key's record, or `None` if its TTL has ended.
 async fn inspect(config: &Config, key: &Key) -> Result<Option<Inspected>, Rejection> {
     let found = config.store.inspect(key).await.map_err(RunError::Store)?;
     Ok(found.filter(|found| {

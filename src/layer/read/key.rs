@@ -30,7 +30,7 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) delivery: Delivery,
     /// The event's key, with the settings for claiming it. `None` for an event without a key.
     pub(in crate::layer) job: Option<Job>,
-    /// If a redriven message runs under its original's key: the job for the current rule's key, which is also claimed.
+    /// Set if a redriven message runs under the original message's key. This job also claims the key from the current rule.
     pub(in crate::layer) alias_job: Option<Box<Job>>,
     /// The job that locks the entity of `serialize`, for an event that has an entity but no key.
     pub(in crate::layer) keyless_job: Option<Box<Job>>,
@@ -39,12 +39,13 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) overrides: Overrides,
     /// The id of the message's task, if the layer has a [`Follow`](crate::layer::Follow).
     pub(in crate::layer) task_id: Option<String>,
-    /// Whether the store's load shedding has already let this event in, so that its claim needn't ask again.
+    /// True if the event has already passed the store's load shedding, so that its claim skips that check.
     pub(in crate::layer) is_admitted: bool,
     /// Whether the event has no key, and may run without one.
     pub(in crate::layer) is_unguarded: bool,
     pub(in crate::layer) is_undecoded: bool,
-    /// False if the event runs under an earlier rule's key, or under a new key after `--from-start`.
+    /// True if the event's key is the one that the current rule derives. An earlier rule or `--from-start` can give it
+    /// another.
     pub(in crate::layer) has_derived_key: bool,
 }
 
@@ -81,7 +82,7 @@ impl Event {
 
     /// Whether the key was used with another payload, and this event must not be acked as its duplicate.
     pub(in crate::layer) fn is_nacked_conflict(&self, config: &Config, skip: &Skip) -> bool {
-        // Nack if the first payload's run is unfinished (no receipt), under `Refuse`, or if two messages share an id.
+        // Nack if the earlier run is unfinished (no receipt), the check is `Refuse`, or two messages share an id.
         matches!(skip, Skip::Duplicate { conflict: true, receipt }
             if receipt.is_none() || config.check == PayloadCheck::Refuse || config.is_keyed_by_id(self.task_id.as_deref()))
     }
@@ -99,8 +100,8 @@ impl Event {
             .copied()
     }
 
-    /// Prepares a replay or a wake to run under its stored key. `underived` is the error, if any, from applying the current
-    /// key rules. Returns that error if the event can't run even with its stored key, and otherwise `None`.
+    /// Prepares a replay or a wake to run under its stored key. If the current rules failed on the event, `underived` is
+    /// their error. That error is returned only if the stored key isn't enough to run the event.
     pub(in crate::layer) fn fit_to_request(
         &mut self,
         config: &Config,
@@ -110,8 +111,8 @@ impl Event {
         let lacks_part = request.binding() == Binding::Missing
             || (config.newest.is_some() && self.version.is_none())
             || (request.key.is_none() && config.serialize.is_some() && self.entity().is_none());
-        // If the key rule is unchanged, drop a derived key that differs from the stored one. The stored key may have a
-        // caller's or a tenant's prefix, which a replay can't derive.
+        // The stored key may have a caller's or a tenant's prefix, which a replay can't derive. So if the key rule is
+        // unchanged but the derived key differs from the stored one, drop the derived key.
         let is_same_rule = match &request.meta.rule {
             Some(rule) => config.rule_tag().as_ref() == Some(rule),
             None => (request.key.as_deref().and_then(split).zip(self.key()))
@@ -196,8 +197,8 @@ pub(in crate::layer) fn task_id<'a>(follow: &dyn Follow, delivery: &'a Delivery)
     delivery.attribute(follow.attribute()).filter(|id| !id.trim().is_empty() && follow.is_id(id))
 }
 
-/// Returns the message's key, or `None` if it may run without one. Under `serialize`, a message must have an entity even
-/// then, or it could run at the same time as other messages of its entity.
+/// Returns the message's key, or `None` if it may run without one. Under `serialize`, even a message without a key needs an
+/// entity. Otherwise it could run concurrently with other messages of that entity.
 fn find_key(
     config: &Config,
     method: &Method,
@@ -264,8 +265,8 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
 }
 
-/// For a redriven message, returns the key that its original had on this route. `None` if it should run under `own`, the key
-/// that the current rule gives it.
+/// Returns the key under which this route handled the original of a redriven message. `None` if the redriven message should
+/// instead run under `own`, the key from the current rule.
 async fn find_original_key(
     config: &Config,
     delivery: &Delivery,
@@ -280,7 +281,7 @@ async fn find_original_key(
     if named.as_ref() == Some(own) {
         return Ok(None);
     }
-    // Any publisher could forge that attribute, so trust the named key only if its record is marked as redriven.
+    // Any publisher could forge `REDRIVEN_KEY`, so trust the named key only if its record is marked as redriven.
     let confirmed = match named {
         Some(key) if read(&key).await?.is_some_and(|found| found.record.is_redriven()) => Some(key),
         _ => None,
@@ -294,8 +295,8 @@ async fn find_original_key(
     if let Some(key) = confirmed.as_ref().filter(|key| *key.consumer() == config.consumer) {
         return Ok((!has_own_steps).then(|| key.clone()));
     }
-    // The dead letter may come from another subscription of the topic. This route then received the original too, so look
-    // for a record under the original's message id.
+    // The dead letter may come from another subscription of the same topic. In that case this route also received the
+    // original message, so look for a record under the original's message id.
     let ids = confirmed.as_ref().map(Key::text).into_iter().chain(delivery.attribute(REDRIVEN_FROM));
     for key in
         ids.filter(|_| config.key.is_message_id()).filter_map(|id| key_of(config.consumer.as_str(), id))
@@ -317,7 +318,7 @@ fn text_of<'a>(config: &Config, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(config.consumer.as_str())?.strip_prefix(':').filter(|text| !text.is_empty())
 }
 
-/// Under `slices`, the key that the previous delivery put in this message's attributes, so that the work resumes under it.
+/// Under `slices`, returns the key under which the work resumes. The previous slice put it in this message's attributes.
 fn continued_key<'a>(config: &Config, delivery: &'a Delivery) -> Option<&'a str> {
     config.next_slices.as_ref()?;
     text_of(config, delivery.attribute(CONTINUED_KEY)?)
@@ -329,7 +330,7 @@ fn new_job(config: &Config, key: Key, settings: Settings, digest: Option<[u8; 32
     Job { entry, settings, digest, note, entity: None }
 }
 
-/// The entity's key. Its consumer is reserved, so that it can't be equal to the key of a message.
+/// Builds the key that locks an entity. It uses a reserved consumer name, so it can't collide with a message's key.
 pub fn entity_key(scope: &str, text: &str) -> Result<Key, InvalidKey> {
     Key::new(Consumer::reserved("serialize"), join(&[scope.to_owned(), text.to_owned()]))
 }

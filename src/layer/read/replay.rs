@@ -92,7 +92,7 @@ async fn redeem(config: &Config, head: &Parts) -> Result<(Grant, RequestRecord, 
     Ok((grant, record, secret.to_owned()))
 }
 
-/// Reads the values that the operator supplied for omitted fields. They are in the replay's body, if the grant says so.
+/// Reads the values that the operator supplied for omitted fields. The grant says whether the replay's body has any.
 async fn read_supplied<B>(grant: &Grant, secret: &str, body: B) -> Result<Supplied, Rejection>
 where
     B: Body<Error: Into<BoxError>>,

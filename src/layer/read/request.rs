@@ -17,7 +17,8 @@ use pushonce_core::store::BoxError;
 pub(in crate::layer) struct Arrived {
     pub(in crate::layer) head: Parts,
     pub(in crate::layer) delivery: Delivery,
-    /// Set if decoding failed on a route that keeps requests. The event is still stored, with the whole body as its data.
+    /// The error, if the body couldn't be decoded on a route that keeps requests. The event is still stored, with its raw
+    /// body.
     pub(in crate::layer) undecoded: Option<Rejection>,
     /// Counts the body against the process's memory budget until the response is known.
     pub(in crate::layer) buffered: Buffered,
@@ -28,7 +29,8 @@ impl Arrived {
         Self { head, delivery, undecoded: None, buffered: Buffered::default() }
     }
 
-    /// If the event is only part of the body, as in a batch, this changes the content headers to describe that part.
+    /// Wraps an event that a `Sender` has parsed. If the event is only part of the body, as in a batch, the content headers
+    /// are changed to describe that part.
     pub(in crate::layer) fn of_sender(mut head: Parts, delivery: Delivery, body_length: usize) -> Self {
         if delivery.body().len() != body_length {
             head.headers.remove(CONTENT_LENGTH);

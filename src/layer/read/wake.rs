@@ -34,8 +34,8 @@ pub(in crate::layer) struct Woken {
     pub(in crate::layer) slot: Option<Arc<Slot>>,
 }
 
-/// `None` if the wake is to be acked without a run: its event is closed or listed, another instance is sending the wake, or
-/// the wake was postponed.
+/// Returns the event that a wake should run. `None` means to ack the wake without a run: the event is closed or a dead
+/// letter, another instance is handling the wake, or the wake was postponed.
 pub(in crate::layer) async fn read_wake(
     config: &Config,
     head: &mut Parts,
@@ -124,8 +124,8 @@ async fn authenticate(
         return Ok(None);
     };
     if !token.has_secret_of(&record) {
-        // A request keeps only a few secrets, and each signal adds one, so signals may have evicted this wake's. If a newer
-        // timer has replaced this one, ack the wake instead of rejecting it.
+        // A stored request keeps only a few timer secrets, and each signal adds one, so this wake's secret may have been
+        // evicted. If a newer timer has replaced this wake's timer, ack the wake instead of rejecting it.
         let has_ended = record.signal.is_some() && is_replaced(&record, token.timer).await?;
         return if has_ended { Ok(None) } else { Err(WakeRefusal::Unknown.into()) };
     }
@@ -133,8 +133,8 @@ async fn authenticate(
     Ok(Some(record))
 }
 
-/// Waits up to half a lease for a `concurrency` slot, and otherwise postpones the wake and returns `None`. That wait is
-/// safe, because Cloud Tasks allows a wake one lease more than the handler's time limit.
+/// Waits up to half a lease for a `concurrency` slot. If none becomes free, postpones the wake and returns `None`. The wait
+/// can't make Cloud Tasks time out, because a wake's deadline is the handler's time limit plus one lease.
 async fn wait_for_slot(
     config: &Config,
     timers: &RouteTimers,

@@ -93,8 +93,8 @@ impl Report<'_> {
         serde_json::to_vec(&Problem::new(status, code, title, reason.trim_end())).unwrap_or_default().into()
     }
 
-    /// The one-line explanation in an error response. Errors of a handler or a store may hold secrets, so they are only
-    /// logged.
+    /// The one-line explanation in an error response. It never quotes a handler's or a store's error, which may hold
+    /// secrets.
     fn reason(&self) -> String {
         use Outcome::{Conflict, InProgress, Refused, Unauthorized, Unavailable, Unkeyed};
         match (self.outcome, self.error) {

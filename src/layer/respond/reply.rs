@@ -1,4 +1,4 @@
-//! Maps the result of a run to the HTTP response. `docs/answers.md` has the same as a table.
+//! Maps the result of a run to the HTTP response. `docs/answers.md` shows the mapping as a table.
 
 use bytes::Bytes;
 use http::header::RETRY_AFTER;
@@ -29,7 +29,7 @@ pub(in crate::layer) struct Reply {
     pub(in crate::layer) response: Response<Bytes>,
     pub(in crate::layer) handler_status: Option<StatusCode>,
     pub(in crate::layer) error: Option<BoxError>,
-    /// The result to report to the message's task (see `follow`). `None` if there is nothing to report, as before a retry.
+    /// The result to report to the message's task (see `follow`). `None` if there is none yet, as before a retry.
     pub(in crate::layer) end: Option<End>,
     /// Whether the key's record has the result, so that a redelivery would not run the handler again.
     pub(in crate::layer) recorded: bool,
@@ -71,7 +71,8 @@ impl Reply {
                 };
                 Self { end, ..Self::new(why.verdict(), why) }
             }
-            // A stale event ends its task, except in a replay without `supersede`: `--allow-stale` may still run it.
+            // A stale event completes its task. A replay without `supersede` is the exception, because the operator may
+            // still run the event with `--allow-stale`.
             NotRun::Rejected(why @ Rejection::Stale { .. })
                 if why.verdict().outcome == Outcome::Stale
                     && (config.supersedes || !event.delivery.is_replay()) =>
@@ -170,7 +171,7 @@ impl Reply {
             }
             Some(RunEnd::GivenUp | RunEnd::Stale) => match doubt {
                 None => listed(Outcome::DeadLettered, error),
-                // The dead letter exists, but the key's record doesn't say so yet. Ack, or a retry would create it again.
+                // The dead letter exists, but the key's record doesn't say so yet. Ack anyway: a retry would duplicate it.
                 Some(Uncertain::Unrecorded) => {
                     Self { recorded: false, ..listed(Outcome::DeadLettered, sent("not recorded yet")) }
                 }
@@ -192,7 +193,7 @@ impl Reply {
             }
             Some(RunEnd::Failed { verdict, response }) => Self { response, ..Self::new(verdict, error) },
             _ => match outcome_of(&*error) {
-                // A panic or the time limit.
+                // The handler panicked or reached its time limit.
                 found @ Verdict { outcome: Outcome::Failed, .. } => Self::new(found, error),
                 found => Self::new(inner_verdict(found, FAILED.status), error),
             },
@@ -266,8 +267,9 @@ impl Reply {
         }
     }
 
-    /// Handles a failure to update the message's task. If the key's record has the result, nacks, so that the redelivery
-    /// retries the update. Otherwise a redelivery would repeat the work, so this keeps the response and only adds the error.
+    /// Adjusts the reply after the message's task could not be updated. If the key's record has the result, the reply
+    /// becomes a nack, so that the redelivery retries the update. Otherwise a redelivery would repeat the work, so the
+    /// response stays the same and the error is only logged.
     pub(in crate::layer) fn note_task_not_updated(&mut self, error: BoxError) {
         if self.recorded {
             let verdict = Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE);
