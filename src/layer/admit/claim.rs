@@ -72,7 +72,7 @@ pub(super) fn options(
     }
 }
 
-/// Warns of a cancelled key or a different payload. A claim does that too, but `decide` can find a duplicate without one.
+/// Warns if the key was cancelled or completed with a different payload. It is for duplicates found without a claim.
 pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
     event.key().inspect(|key| done.warn_if_cancelled(key));
     if let Some((hint, job)) = payload_hint(config, event).zip(event.job.as_ref()) {
@@ -92,8 +92,8 @@ fn payload_hint(config: &Config, event: &Event) -> Option<PayloadHint> {
     Some(PayloadHint { payload, retries_differ, warned_at: config.payload_warned_at.clone() })
 }
 
-/// Whether the event's id looks like an effect id, which a publishing step uses. If the publisher's key runs again, that id
-/// repeats, perhaps with another payload.
+/// Whether the event's id looks like an effect id, which means that a step has published the event. If that step runs again,
+/// it reuses the id, possibly with a different payload.
 fn is_published_by_step(event: &Event) -> bool {
     event
         .delivery
@@ -115,7 +115,7 @@ pub(super) async fn claim(
     }
 }
 
-/// Tells `writer` which marker and requests the claimed key names, and warns if the run inherits another event's steps.
+/// Passes the marker and request ids in the key's record to `writer`. Warns if the run inherits another event's steps.
 pub(super) fn inspect(acquired: &Acquired, writer: &mut RequestWriter, event: &Event) {
     if acquired.record().unknown.is_empty() {
         return;

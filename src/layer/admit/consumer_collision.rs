@@ -19,8 +19,8 @@ fn is_new(pair: [&str; 2]) -> bool {
     logged.len() < MAX_PAIRS && logged.insert(pair.map(str::to_owned))
 }
 
-/// Logs that an event is a duplicate of one from another source, once for each pair of sources. This can be intended, so
-/// that an order that arrives on two topics runs once.
+/// Logs that an event was skipped as a duplicate of an event from another source, once for each pair of sources. A route
+/// that does this on purpose sets `shared_consumer`, which turns the log off.
 pub(super) fn log_other_source(config: &Config, receipt: &Receipt, event: &Event) {
     let (consumer, delivery) = (&config.consumer, &event.delivery);
     if config.shares_consumer {
@@ -39,7 +39,7 @@ pub(super) fn log_other_source(config: &Config, receipt: &Receipt, event: &Event
              `shared_consumer`"
         );
     }
-    // For `Shape::Event`, the message id is a joined key, whose second-to-last part names the queue or job.
+    // For `Shape::Event`, the message id consists of several parts. The second-to-last part names the queue or job.
     let source = |id| split(id)?.into_iter().nth_back(1);
     let id = delivery.message_id().filter(|_| delivery.shape() == Shape::Event);
     let sources = id.and_then(source).zip(receipt.message.as_deref().and_then(source));

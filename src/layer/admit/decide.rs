@@ -42,7 +42,7 @@ pub(super) struct Arrival {
     pub(super) tag: EventTag,
     /// The digests of the payload's bytes and of its canonical form, if the route compares payloads.
     pub(super) digests: [Option<[u8; 32]>; 2],
-    /// Whether the route nacks the event if its key is done with another payload.
+    /// Whether the route nacks this event if its key has already succeeded with a different payload.
     pub(super) needs_own_payload: bool,
     /// Whether the route is deferred, so that the event is acked first and a timer runs it.
     pub(super) is_deferred: bool,
@@ -55,7 +55,7 @@ pub(super) struct Arrival {
 pub(super) struct Snapshot {
     pub(super) request: Request,
     pub(super) keys: Keys,
-    /// Whether the key's dead letter has the same payload as this event, ignoring formatting.
+    /// Whether the event that was rejected under this key has the same payload as this event, ignoring formatting.
     pub(super) has_rejected_value: bool,
     /// Whether another run has changed the key since this delivery first tried to claim it.
     pub(super) is_contended: bool,
@@ -67,7 +67,7 @@ pub(super) enum Request {
     /// The route doesn't keep requests, and the event is not a stored dead letter.
     None,
     Open(Box<StoredRequest>),
-    /// The event has no key, and another delivery is running it. The duration is how long that run still counts as active.
+    /// The event has no key, and another delivery is running it. That run counts as active for this much longer.
     Busy(Duration),
     Discarded,
     Done,
@@ -78,8 +78,8 @@ pub(super) enum Keys {
     None,
     /// The event's key is chosen. Contains the key's record, or `None` if there is none or it hasn't been read.
     Bound(Option<Stored>),
-    /// The key is not chosen yet. `stored` is the key that the stored request names, if any. `current` is the key that the
-    /// current key rule derives, or `None` if that rule derives the same key or none.
+    /// The event's key is not chosen yet. `stored` is the key that is saved in the stored request. `current` is the key that
+    /// the current key rule derives. It is `None` if it would equal `stored`, or if the rule derives no key.
     Unbound {
         stored: Option<Candidate>,
         current: Option<Candidate>,
@@ -121,7 +121,8 @@ pub(super) enum Decision {
     Duplicate(Skip),
     /// The key is rejected, and this is a copy of the rejected event, so it needs no stored request of its own.
     CopyOfDeadLetter(Skip),
-    /// Store and list the event, because its key has another event's dead letter. `Some` is for a sender, `None` for a wake.
+    /// Another event was rejected under this key, so list this event for an operator instead of running it. The `Skip` is
+    /// the response to a sender, and is `None` for a wake.
     ListBehind(Option<Skip>),
     Ack(Acked),
     Refuse(Rejection),
@@ -131,21 +132,21 @@ pub(super) enum Decision {
 pub(super) enum Target {
     Stored,
     Current,
-    /// A new key for this event alone, because later work now uses the usual key, with that key's steps and effect ids.
+    /// A new key for this event alone. Later work has taken its usual key, and they must not share steps or effect ids.
     Restart,
 }
 
-/// After a change of the key rule: what happens to the new rule's key while the event runs under its old key.
+/// What to do with the current rule's key while the event runs under the key of an earlier rule.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum CurrentRuleKey {
     Untouched,
     /// Hold the current key too, and complete it after a success, so that a late copy is a duplicate.
     Alias,
-    /// Other work uses the current key, so leave it alone. The request's tombstone will tell late copies of the success.
+    /// Other work uses the current key, so leave it alone. A tombstone will tell late copies that this event has succeeded.
     Taken,
 }
 
-/// How the event's URL path compares with the paths in its records. With `shared_consumer`, no path is recorded.
+/// Compares the event's URL path with the paths saved in its key and stored request. `shared_consumer` saves no paths.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Paths {
     /// Whether a request to another path has completed the event's key.
@@ -153,7 +154,7 @@ pub(super) struct Paths {
     pub(super) request: RequestPath,
 }
 
-/// The path of the request that is stored under the event's id.
+/// Whether the request that is stored under the event's id was sent to this event's URL path or to another.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum RequestPath {
     /// There is no such request, or it has no path.
@@ -164,17 +165,17 @@ pub(super) enum RequestPath {
     Other,
 }
 
-/// Whether an event that doesn't run must be listed for an operator, in addition to what the [`Decision`] has stored.
+/// Whether an event that doesn't run must still be stored and listed for an operator.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Listing {
     Nothing,
     /// The event is acked only because a request to another path has used its key or id. Unless listed, it would be lost.
     SkippedForOtherPath,
-    /// A wake could not run the event, and neither could a later wake, so the event becomes a dead letter.
+    /// A wake could not run the event, and a later wake would fail too, so the event becomes a dead letter.
     DeadLetter,
 }
 
-/// `rejection` is set if reading the event has already shown that it can't run, such as for a missing key.
+/// Decides what to do with the event. `rejection` is set if it is already known that the event can't run.
 pub(super) fn decide(
     route: &Policy,
     arrival: &Arrival,
@@ -192,7 +193,7 @@ pub(super) fn decide(
     if let Some(why) = rejection {
         return Decision::Refuse(why);
     }
-    // A copy of a dead letter isn't deferred, because its key's record must first say whether it may run again.
+    // Only a pending request is deferred. For a copy of a dead letter, the key's record decides whether it may run again.
     if arrival.is_deferred && request.is_some_and(StoredRequest::is_pending) {
         return Decision::Defer;
     }
@@ -209,7 +210,7 @@ pub(super) fn decide(
     }
 }
 
-/// Decides whether to list an event that doesn't run. `is_nacked` is true if it gets an error status for a payload conflict.
+/// Decides whether to list an event that doesn't run. `is_nacked` is true if it is nacked for a payload conflict.
 pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, paths: Paths) -> Listing {
     use Outcome::{Conflict, Misuse, Refused, Unkeyed};
     let is_skipped = match (trigger, why) {
@@ -232,7 +233,7 @@ pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, pa
     if is_skipped { Listing::SkippedForOtherPath } else { Listing::Nothing }
 }
 
-/// Decides about a sender's delivery. Within its TTL, a key deduplicates every event, whichever one has used it first.
+/// Decides about a sender's delivery. Until its TTL ends, a done key makes every event with that key a duplicate.
 fn admit_sent(
     route: &Policy,
     arrival: &Arrival,
@@ -260,7 +261,7 @@ fn admit_sent(
     }
 }
 
-/// A replay or a wake resumes the event's own earlier runs, even if the key's TTL has passed since.
+/// Decides about a replay or a wake. Both resume after the event's recorded steps, even if the key's TTL has ended.
 fn admit_restored(
     route: &Policy,
     arrival: &Arrival,
@@ -292,8 +293,8 @@ fn claim_free(arrival: &Arrival, request: Option<&StoredRequest>, key: &Stored) 
     if conflict && !key.record.data.is_empty() && !key.is_past_ttl() {
         return refuse(Skip::Duplicate { receipt: None, conflict });
     }
-    // Past the key's TTL, resume after the recorded steps only if the event has a sender's id and first arrived within the
-    // TTL. Any other event may be new work.
+    // After the key's TTL, an event may be new work that must not skip the recorded steps. So it resumes only if its sender
+    // gave it an id and it first arrived before the TTL ended.
     let resumes = request.is_some_and(|request| {
         request.source_message_id.is_some()
             && request.arrivals()[0] < key.record.window_end()
@@ -302,7 +303,7 @@ fn claim_free(arrival: &Arrival, request: Option<&StoredRequest>, key: &Stored) 
     Decision::Claim(Terms { resumes: resumes && !conflict, unparks: false })
 }
 
-/// Stops a sender's late copy if later work has replaced its steps, or its at-most-once run was lost. `None` lets it run.
+/// Stops a late copy that only an operator may run, such as when its recorded steps are gone. `None` lets the copy run.
 fn leave_to_operator(arrival: &Arrival, request: &StoredRequest, key: &Stored) -> Option<Decision> {
     needs_operator(key, request, arrival.at_us).then(|| {
         match request.is_given_up() || rerun(Some(key), request) == Rerun::Lost {
@@ -312,7 +313,8 @@ fn leave_to_operator(arrival: &Arrival, request: &StoredRequest, key: &Stored) -
     })
 }
 
-/// Decides about a key that is parked for a timer. An ack is safe only if the event is closed, is listed, or has a timer.
+/// Decides about an event whose key is parked until a timer fires. To avoid losing the event, it is acked only if it is
+/// already closed, is listed for an operator, or has a timer.
 fn wait_for(arrival: &Arrival, request: Option<&StoredRequest>, parked: Parked) -> Decision {
     let Some(request) = request else { return Decision::Ack(Acked::Discarded) };
     let takes = Decision::Claim(Terms { resumes: false, unparks: true });
@@ -349,8 +351,8 @@ fn choose_key(
         Decision::Bind { to, current, restarts }
     };
     let from_start = arrival.trigger == Trigger::Replay { from_start: true };
-    // Without `keep_requests`, a sender's retry may have succeeded under the current key, whose record has since expired. A
-    // replay would then repeat the work.
+    // Without `keep_requests`, a sender's retry may have succeeded under the current key and left this request behind. Once
+    // that key's record has expired, nothing shows the success, and a replay would repeat the work.
     let may_be_forgotten = !route.keeps_requests
         && request.is_pending()
         && (time(arrival.at_us) - request.received_at).to_std().is_ok_and(|age| age >= route.ttl)
@@ -392,8 +394,7 @@ fn choose_key(
     }
 }
 
-/// The event must resume under its stored key, but the current rule's key is parked. The event waits for that key, even if
-/// the event parked it itself.
+/// Makes an event wait while the current rule's key is parked, although the event will resume under its stored key.
 fn wait_behind_current(arrival: &Arrival, request: &StoredRequest, parked: Parked) -> Decision {
     match request.waiter() == parked.waiter {
         true => Decision::Ack(Acked::Waiting(parked.due_us)),
@@ -425,7 +426,8 @@ impl Arrival {
     /// Whether the arriving event is the one that was rejected under the key, either redelivered or published again.
     pub(super) fn repeats_rejected(&self, key: &Record, has_same_value: bool) -> bool {
         let (history, own) = (KeyHistory::of(key), &self.tag);
-        // A different URL may mean another tenant, and different attributes a correction. Neither counts as a copy.
+        // The event is no copy if its URL differs (it may be another tenant's) or its attributes do (it may be a
+        // correction).
         if self.message.is_some()
             && key.receipt.as_ref().is_some_and(|receipt| receipt.message == self.message)
         {
@@ -457,7 +459,7 @@ impl Candidate {
         })
     }
 
-    /// Whether this key can be completed too when the event succeeds under its stored key, without ending other work.
+    /// Whether this key can be marked as done along with the event's stored key. False if that would affect other work.
     fn can_be_alias(&self, request: &StoredRequest) -> bool {
         if request.binding() == Binding::Restart && request.named_key().as_ref() == Some(&self.key) {
             return false;
@@ -466,8 +468,8 @@ impl Candidate {
         match self.rerun_of(request) {
             // Completing an expired key would drop its steps, which the replay of another event may still need.
             Rerun::Fresh => !(self.has_steps_of_another(request) && record.may_have_requests()),
-            // The record may not be other work. A retry of this event claims the current key before it finds its stored
-            // request, and leaves a record when it releases that claim.
+            // This event may have created the record itself. Its retry claims the current key, then finds the stored request
+            // with the old key, and releases the claim. That leaves a record behind.
             Rerun::Resume => {
                 KeyHistory::of(record).is_claimed_by(request.name().as_deref())
                     || (record.runs == 0 && !record.is_rejected() && !self.has_steps())

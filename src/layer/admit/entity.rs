@@ -1,4 +1,5 @@
-//! The last part of admission under `serialize`: checks the event's version, and claims its entity if it has no key.
+//! The last part of admission under `serialize`. It checks the event's version. For an event without a key, it also claims
+//! the entity.
 
 use http::request::Parts;
 
@@ -11,12 +12,13 @@ use pushonce_core::lease::{AttemptOutcome, RunError};
 use pushonce_core::store::Record;
 use pushonce_core::task::Caller;
 
-/// A request extension that the proxy sets: the handler runs in another process, and may continue after the proxy stops.
+/// A request extension that the proxy sets. It says that the handler runs in another process, and so may keep running
+/// after the proxy stops.
 #[derive(Debug, Clone, Copy)]
 pub struct RemoteHandler;
 
-/// Checks the event's version. A stale event that must not be dropped silently is still admitted, so that the run can list
-/// it. The handler isn't called for it.
+/// Checks the event's version, and rejects a stale event. If an operator needs to see the stale event, it is admitted
+/// instead, and `run` makes it a dead letter without calling the handler.
 pub(super) async fn admit(
     event: &Event,
     head: &Parts,
@@ -69,7 +71,7 @@ async fn dismiss_replaced(acquired: Acquired, head: &Parts, event: &Event) {
     acquired.dismiss().await;
 }
 
-/// Whether new work has begun under the key since this event first arrived, which would have dropped this event's steps.
+/// Whether the event's recorded steps may be gone, because it was restarted or new work has begun under its key.
 fn may_have_lost_its_steps(writer: &RequestWriter, key: &Record) -> bool {
     // A stale replay needs no such check, because it is refused and its event stays listed.
     writer.open_record().is_some_and(|own| match writer.is_restored() {
@@ -78,7 +80,7 @@ fn may_have_lost_its_steps(writer: &RequestWriter, key: &Record) -> bool {
     })
 }
 
-/// Whether the handler of an earlier run may have continued unnoticed after its lease, while a newer event ran.
+/// Whether an earlier run's handler may have kept running after its lease ended, and so overlapped with a newer event.
 fn may_have_outlived_its_lease(head: &Parts, key: &Record) -> bool {
     let is_remote = head.extensions.get::<RemoteHandler>().is_some();
     let outcomes = key.attempts().into_iter().rev().map(|attempt| attempt.outcome);

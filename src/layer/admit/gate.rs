@@ -28,7 +28,7 @@ use pushonce_core::store::record::{Progress, Verb};
 use pushonce_core::store::{StoreError, Stored};
 use pushonce_core::task::Caller;
 
-/// Bounds the loop of decisions. Each further decision follows a write by this delivery or by a competing run.
+/// Limits how often `apply` calls `decide`. It decides again whenever this delivery or another run has changed a record.
 const MAX_DECISIONS: usize = 8;
 
 const COPY_OF_DEAD_LETTER: &str =
@@ -46,7 +46,7 @@ pub(in crate::layer) struct Gate<'a> {
     is_done_by_other_path: bool,
 }
 
-/// `Ok` admits the event, with its claims or with `None` if it has nothing to claim. `Err` says why it doesn't run.
+/// `Ok` means that the event may run, and holds its claims, if it needs any. `Err` says why the event doesn't run.
 pub(super) type Admitted = Result<Option<Acquired>, NotRun>;
 
 impl<'a> Gate<'a> {
@@ -72,7 +72,7 @@ impl<'a> Gate<'a> {
             }
             (_, Some(why)) => return Err(why.into()),
             (None, _) => None,
-            // The fast path: a key without a history needs no decision.
+            // The fast path: if the key has never been used, the claim succeeds and `decide` isn't needed.
             (Some(job), _) => match acquire(job, self.caller, &self.options()).await {
                 Ok(acquired) => {
                     claim::inspect(&acquired, self.writer, self.event);
@@ -88,7 +88,7 @@ impl<'a> Gate<'a> {
         Box::pin(self.admit_to_entity(acquired)).await
     }
 
-    /// Admits a replay or a wake. `underived` is the error, if any, from deriving its key, entity and version again.
+    /// Admits a replay or a wake. `underived` is set if its key, entity or version could not be derived from the request.
     pub(in crate::layer) async fn admit_restored(
         &mut self,
         restored: Restored,
@@ -108,7 +108,7 @@ impl<'a> Gate<'a> {
         Box::pin(self.admit_to_entity(acquired)).await
     }
 
-    /// Lists an event that was not admitted, if it would otherwise be lost. Returns `why`, updated by that listing.
+    /// Lists an event that was not admitted, if it would otherwise be lost. Returns the final reason why it didn't run.
     pub(in crate::layer) async fn turn_away(&mut self, why: NotRun) -> NotRun {
         let mut is_nacked = false;
         if let NotRun::Rejected(Rejection::Run(RunError::Skipped(skip))) = &why {
@@ -152,7 +152,7 @@ impl<'a> Gate<'a> {
         }
     }
 
-    /// Stores the request and claims the key concurrently. If the key had no record, the event runs without a decision.
+    /// Stores the request and claims the key, concurrently where that is safe. A key that was never used skips `decide`.
     async fn store_and_claim(&mut self, rejection: Option<Rejection>) -> Admitted {
         let permit = if self.event.is_admitted { None } else { Some(self.config.store.admit().await?) };
         self.event.is_admitted = true;
@@ -161,8 +161,8 @@ impl<'a> Gate<'a> {
             rejection => rejection.map_or(Ok(None), Err),
         };
         let error = deferral.as_ref().err().map(|why| self.config.error_to_store(why));
-        // Store the request before the claim if the claim is at-most-once, which is irreversible, or if the request needs
-        // chunks, whose upload could outlast the lease. The `match` below does the same if the claim may wait for an entity.
+        // The request must be stored before the claim in three cases. An at-most-once claim is irreversible. Uploading a
+        // large request could outlast the lease. And a claim may have to wait for an entity, which the `match` checks.
         let is_concurrent = matches!(deferral, Ok(None))
             && self.config.settings.verb != Verb::AtMostOnce
             && self.writer.arrived(self.event).fits()?;
@@ -195,7 +195,7 @@ impl<'a> Gate<'a> {
         Box::pin(self.apply(found, rejection, deferral)).await
     }
 
-    /// Decides about the event after its first attempt to claim has found an existing record, `key`.
+    /// Decides about the event after its first claim has stopped at `key`, a record that an earlier run has left.
     async fn decide_about(&mut self, key: Stored) -> Admitted {
         let mut found = Snapshot::of(self.writer, self.event);
         self.observe(&mut found, key).await?;
@@ -239,8 +239,8 @@ impl<'a> Gate<'a> {
                 }
                 Decision::Done { by, current } => {
                     self.set_aside(current).await?;
-                    // No claim follows that would compare the payloads, so do it here. A replay needs no comparison, because
-                    // its response tells the operator who did the work.
+                    // A claim normally compares the payloads, but none is made here, so compare them now. A replay skips
+                    // this, because its response tells the operator which delivery did the work.
                     let by = by.filter(|key| !self.event.delivery.is_replay() && key.has_succeeded());
                     by.iter().for_each(|key| claim::warn_of_duplicate(self.config, self.event, &key.record));
                     let conflict = by.is_some_and(|key| arrival.conflicts_with(&key.record));
@@ -301,8 +301,8 @@ impl<'a> Gate<'a> {
                 None
             }
         });
-        // The decision for a sender's delivery is incomplete until it has seen the key's record and searched for an earlier
-        // request. So approve no record before that, and let the claim return any that it finds.
+        // Before a sender's delivery may claim an existing record, `observe` must search for an earlier request. Until then,
+        // pass no approval, so that the claim stops at any existing record and returns it.
         let is_loaded = seen.is_some() || self.writer.is_restored();
         let approval =
             is_loaded.then(|| Arc::new(Approval { seen: seen.clone().map(|key| (key, terms)), decide }));
@@ -318,8 +318,8 @@ impl<'a> Gate<'a> {
             claim::inspect(&acquired, self.writer, self.event);
             return Ok(Some(acquired));
         };
-        // Between this delivery's write of its request and its claim, a concurrent listing may have deleted the request,
-        // because the key still showed its previous success. So store the request again.
+        // A listing may have run after this delivery stored its request, but before it claimed the key. The key then still
+        // showed its previous success, so the listing deleted the request as done. Store the request again.
         let has_succeeded =
             previous.record.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Finished);
         if has_succeeded && self.config.stores_requests() && !self.writer.is_restored() {
@@ -414,8 +414,8 @@ impl<'a> Gate<'a> {
         is_down.then_some(Rejection::ServiceDown)
     }
 
-    /// Checks that the event's `follow` task still wants the work. If the event is a redriven message that runs under an
-    /// earlier rule's key, also claims the current rule's key.
+    /// Checks that the event's `follow` task still wants the work. A redriven message may run under the key of an earlier
+    /// rule. In that case, this also claims the current rule's key.
     async fn check_task_and_alias(&mut self) -> Result<(), Rejection> {
         task_tracking::check_wanted(self.config, self.event).await?;
         if let Some(job) = self.event.alias_job.take() {
@@ -424,7 +424,7 @@ impl<'a> Gate<'a> {
         Ok(())
     }
 
-    /// Reopens the `follow` task of a replayed event, unless a run with an unfinished step has already completed the task.
+    /// Reopens the `follow` task of a replayed event. If the event is listed as incomplete, its task stays completed.
     async fn resume_task(&mut self) -> Result<(), NotRun> {
         let is_incomplete = self.writer.open_record().is_some_and(|own| own.source == Source::Incomplete);
         if let Some(follow) =

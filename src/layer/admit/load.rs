@@ -45,7 +45,7 @@ pub(super) async fn sent(
     let mut found = Snapshot::of(writer, event);
     match writer.open_record() {
         Some(own) if is_rejected || (is_deferred && own.is_pending()) => {
-            // A deferred event skips this read if its id is unique, because a discard can't be under another id.
+            // Check whether the event was discarded under its second id. A deferred event with a unique id never has one.
             let may_collide = is_rejected || identity::may_share_id(writer.config(), event);
             if may_collide && writer.delete_if_discarded_copy(event).await? {
                 found.request = Request::Discarded;
@@ -98,7 +98,8 @@ async fn both_keys(
     Ok(Keys::Unbound { stored, current })
 }
 
-/// Adds to `found` what earlier deliveries have stored, after a sender's delivery has found that its key has a record.
+/// Searches for what earlier deliveries have stored, and adds it to `found`. `key` is the existing record of the event's
+/// key.
 pub(super) async fn history(
     writer: &mut RequestWriter,
     event: &Event,
@@ -111,8 +112,8 @@ pub(super) async fn history(
         Status::Done { .. } if key.record.is_rejected() && !arrival.is_nacked_by(&key.record) => {
             found.has_rejected_value = !arrival.repeats_rejected(&key.record, false)
                 && has_rejected_value(writer, event, key).await?;
-            // If two copies of a dead letter arrive at once, copy A creates a request and copy B may update it before A
-            // deletes it. A's deletion then fails, so B must search for the dead letter and delete the request itself.
+            // Two copies of a dead letter can arrive at once. Copy A creates a request, and copy B updates it. That update
+            // makes A's deletion of the request fail, so B must find the dead letter and delete the request itself.
             (is_stored && !writer.is_new())
                 || !arrival.repeats_rejected(&key.record, found.has_rejected_value)
         }

@@ -39,7 +39,7 @@ pub(in crate::layer) struct Ended {
     pub(in crate::layer) event: Arc<Event>,
     /// The delivery's error, in the form that may be stored. `None` if there is no error to show to an operator.
     pub(in crate::layer) error: Option<String>,
-    /// The final result for the event's `follow` task, if any. The flag is true if the key has recorded that result.
+    /// The final result for the event's `follow` task, if any, and whether the key's record already reflects that result.
     pub(in crate::layer) task_end: Option<(End, bool)>,
 }
 
@@ -60,12 +60,12 @@ pub(in crate::layer) async fn apply(
     };
     let (first, last) =
         if plan.updates_task_first { (update_task().await, None) } else { (Ok(()), Some(update_task)) };
-    // If a wake could not update its task although the key has recorded the result, the wake is nacked. Skip the inbox
-    // writes then, because the timer's retry needs the stored request.
+    // If the key has recorded the result but the task's update has failed, the wake is nacked and the timer retries it. That
+    // retry needs the stored request, so skip the inbox writes.
     if plan.inbox.is_empty() || (first.is_err() && is_recorded) {
         drop(ended);
     } else {
-        // No sender waits for a replay or a wake, and the operator's next command depends on these writes.
+        // A replay or a wake waits longer, because it keeps no sender waiting and an operator expects to see the result.
         let limit = if ended.writer.is_restored() { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
         let executor = Executor {
             ended,
@@ -88,7 +88,7 @@ pub(in crate::layer) async fn apply(
 
 struct Executor {
     ended: Ended,
-    /// The key's record as this run's completion wrote it. `None` if there was no completion, or the record is unknown.
+    /// The record that this run wrote to complete the key. `None` if the run didn't complete it, or the record is unknown.
     completed: Option<Box<Stored>>,
     /// The stored request, read again after a concurrent change has made its deletion fail.
     latest: Option<RequestRecord>,
@@ -110,7 +110,7 @@ impl Executor {
                 Ok(Next::Continue) => {}
                 Ok(Next::Stop) => return,
                 Ok(Next::PlanAgain(request)) => {
-                    // Every plan writes the alias and the signals first, so the new plan must not repeat those writes.
+                    // The first plan has already completed the alias and removed the signals, so don't repeat those writes.
                     let found =
                         Snapshot { request, has_alias: false, has_signals: false, ..self.ended.found };
                     writes = plan(self.ended.ending, &found).inbox.into();
@@ -166,7 +166,7 @@ impl Executor {
                 }
             }
             (Write::FindAndDeleteMarker, Some(key), _) => {
-                // Release 0.1.1 stored dead letters under the marker's id. If one is left, `sweep` deletes both.
+                // Release 0.1.1 stored dead letters under the marker's id. `sweep` deletes such a letter and the marker.
                 let marker = Marker::of_key(key);
                 match Space::Letters.read(store, &marker.id).await? {
                     Some(older) if older.state != DeadLetterState::Discarded => drop(sweep(&older).await?),
@@ -218,14 +218,14 @@ async fn delete_siblings(
     Ok(())
 }
 
-/// Warns if this event's success has deleted `closed`, an event with a different payload that may never be sent again.
+/// Warns if the deleted event `closed` had a different payload from this one, because that payload may now be lost.
 fn compare_payloads(writer: &RequestWriter, event: &Event, closed: &StoredRequest) {
     let (Some(key), own) = (event.key(), writer.arrived(event)) else { return };
     let is_other =
         closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own);
     let is_silenced = writer.config().explicit.check && !writer.config().compares_payloads();
-    // `Source::Duplicate` is an event listed behind a dead letter. Deleting the dead letter itself needs no warning, because
-    // the event that has succeeded is often its correction.
+    // `Source::Duplicate` means that `closed` never ran, because its key had another event's dead letter. That dead letter
+    // itself is deleted without a warning, because the event that has succeeded is often its correction.
     if is_other && closed.is_open() && closed.source == Source::Duplicate {
         let (id, closed_message_id) =
             (closed.id.as_str(), closed.source_message_id.as_deref().map(|id| hidden([key], id)));

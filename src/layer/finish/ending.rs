@@ -21,11 +21,11 @@ pub(in crate::layer) enum Ending {
     DeadLettered,
     /// The run has stopped between two steps, and has published a message that continues the work (the next slice).
     Continued,
-    /// Nothing is left to write, because admission or the run has already done it, such as by creating a timer.
+    /// Nothing is left to write, because admission or the run has already made all writes, such as for a timer.
     Settled,
     /// No run, because the key has succeeded before.
     Duplicate,
-    /// No run, because one of the stored request's keys has succeeded for this event.
+    /// No run, because this event has already succeeded, under its stored key or under the current rule's key.
     AlreadyDone,
     /// No run, because a newer version of the event's entity has already begun to run.
     Stale,
@@ -38,7 +38,7 @@ pub(in crate::layer) enum Ending {
 }
 
 impl Ending {
-    /// `end` is how the handler's run has ended. If `ran` shows that the key could not be settled, that takes precedence.
+    /// Derives the ending from `end`, the handler's result. An error of the lease itself, in `ran`, always gives `Failed`.
     pub(in crate::layer) fn of_run(event: &Event, ran: &Ran<()>, end: Option<&RunEnd>) -> Self {
         let error = match &ran.result {
             Ok(()) => None,

@@ -1,4 +1,4 @@
-//! Ends a delivery, once its key is settled or admission has turned it away.
+//! Ends a delivery, after its key is completed, released or rejected, or after admission has turned it away.
 //!
 //! `ending.rs` says how the delivery has ended, `plan.rs` turns that into ordered writes without any I/O, and `apply.rs`
 //! makes those writes. `endings.md` shows the plans as tables.

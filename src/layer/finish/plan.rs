@@ -11,7 +11,7 @@ pub(in crate::layer) struct Plan {
     /// A wake updates its `follow` task before the inbox. If the update fails, the stored request must stay, or the timer's
     /// retry would find nothing to do and never update the task.
     pub(super) updates_task_first: bool,
-    /// If one of these writes fails, the rest are skipped, except as described at `MarkIncomplete`.
+    /// The writes to the inbox. If one fails, the remaining ones are skipped, except for `MarkIncomplete`.
     pub(super) inbox: Vec<Write>,
     /// Closes or wakes the older event that this one has replaced under `supersede`.
     pub(super) ends_replaced: bool,
@@ -20,11 +20,11 @@ pub(in crate::layer) struct Plan {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Write {
-    /// Completes the current rule's key. It precedes the request's deletion, so that a late copy always finds the success.
+    /// Completes the current rule's key. This comes before the request is deleted, so that a late copy finds the success.
     CompleteAlias,
     /// Removes the values of the key's signals. If this fails, the request stays, so that a listing can remove them later.
     SweepSignals,
-    /// Like `SweepSignals`, for the key that the stored request names, after an earlier delivery has succeeded.
+    /// Removes the signal values that an earlier, successful delivery has left. It takes the key from the stored request.
     SweepLeftoverSignals,
     /// Removes the values of the key's signals, and makes any further signal count as `late`.
     CloseSignals,
@@ -34,7 +34,7 @@ pub(super) enum Write {
     DeleteRequest,
     /// Deletes the stored request. If the request has changed meanwhile, leaves it to the next delivery or listing.
     TryDeleteRequest,
-    /// Reads the key, and deletes the request only if the key's success makes the request's latest arrival a duplicate.
+    /// Reads the key's record, and deletes the request only if that record shows that the event is done.
     DeleteRequestIfDone,
     /// Replaces a dead letter with a tombstone that acks its late copies.
     DiscardRequest,
@@ -48,12 +48,11 @@ pub(super) enum Write {
     NoteSlice,
     /// Deletes the stored requests of other events with the same key, if this success makes them done.
     DeleteSiblings,
-    /// Deletes the marker without reading it first, because the key's record has the marker's version.
+    /// Deletes the marker without a read, using the version that an earlier run has saved in the key's record.
     DeleteKnownMarker,
     FindAndDeleteMarker,
     WriteMarker,
-    /// Writes the marker, which alone lists the unfinished step. Of the earlier writes, only a failed `SweepSignals` or a
-    /// `Next::Stop` prevents it.
+    /// Writes the marker, without which no listing would show the unfinished step. It does so even if a deletion has failed.
     MarkIncomplete,
 }
 
@@ -78,7 +77,7 @@ pub(in crate::layer) fn plan(ending: Ending, found: &Snapshot) -> Plan {
     }
 }
 
-/// False where the inbox can't need a write, so that a first success or a duplicate costs no extra round trip.
+/// Whether the inbox may need a write. A plain first success or duplicate needs none, which saves a round trip.
 fn needs_inbox(ending: Ending, found: &Snapshot) -> bool {
     let has_lease = matches!(found.key, KeyState::FirstRun | KeyState::Retried);
     let may_be_listed = found.key == KeyState::None && found.has_max_failures;
@@ -107,7 +106,7 @@ fn plan_inbox(ending: Ending, found: &Snapshot) -> Vec<Write> {
             vec![Write::WriteMarker]
         }
         Ending::StaleReplay if can_note => vec![Write::NoteFailure { has_run: false }],
-        // A replay or a wake that could not run says nothing about the event, and must not hide its last error.
+        // Only a sender's delivery notes why it could not run. A replay or a wake would overwrite the last run's error.
         Ending::Blocked | Ending::Rejected if can_note && found.trigger == Trigger::Sender => {
             vec![Write::NoteFailure { has_run: false }]
         }
@@ -122,7 +121,7 @@ fn plan_success(ending: Ending, found: &Snapshot) -> Vec<Write> {
     writes.extend(match found.request {
         Request::NotStored if !has_key => return [writes, vec![Write::FindRequest]].concat(),
         Request::Open { .. } => Some(Write::DeleteRequest),
-        // The request doesn't name the key that has succeeded, so no listing could tell later that it is done.
+        // The request doesn't name the key that has succeeded, so a listing would never see that it is done. Delete it now.
         Request::Changed { is_open: true, names_key: false, .. } => Some(Write::TryDeleteRequest),
         // A copy may have arrived after an operator reset the key. Its request must stay, so check the key first.
         Request::Changed { .. } => Some(Write::DeleteRequestIfDone),
@@ -146,7 +145,7 @@ fn plan_stale(found: &Snapshot) -> Vec<Write> {
         Request::NotStored => vec![Write::FindRequest],
         Request::Open { is_dead_letter, has_awaited_signal, .. } => {
             let signals = (has_awaited_signal && found.key != KeyState::None).then_some(Write::CloseSignals);
-            // A stale dead letter stays for an operator. It is discarded only under `supersede`, and not by a sender's copy.
+            // A stale dead letter normally stays for an operator. Under `supersede`, a replay or a wake discards it.
             let discard =
                 (found.supersedes && found.trigger != Trigger::Sender).then_some(Write::DiscardRequest);
             signals
@@ -166,7 +165,7 @@ fn plan_duplicate(ending: Ending, found: &Snapshot) -> Vec<Write> {
         Request::Open { is_new: true, .. } => &[Write::TryDeleteRequest],
         // The run that has succeeded may have crashed before it removed its signals.
         Request::Open { .. } if is_done => &[Write::SweepLeftoverSignals, Write::TryDeleteRequest],
-        // The request may have arrived more than a TTL before the key's success, and then doesn't count as done.
+        // Check the key first, because a success doesn't cover a request that arrived more than a TTL before it.
         Request::Open { .. } => &[Write::DeleteRequestIfDone, Write::NoteIdle],
         _ => &[],
     });

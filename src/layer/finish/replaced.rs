@@ -21,7 +21,8 @@ const TARGET: &str = "pushonce::layer::admit::entity";
 /// Wakes or discards the stored event `id`. If that fails, the event's timer, retry or replay closes it later.
 pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_tie: bool) {
     let end = async {
-        // `id` may belong to another consumer that shares the entity's scope, or another entity's event may have reused it.
+        // Check that the request at `id` has this consumer and this entity. Several consumers can share an entity through a
+        // scope, and an event of another entity may have reused the id.
         let is_own = |found: &RequestRecord| {
             found.consumer.as_deref() == Some(config.consumer.as_str())
                 && found
@@ -43,7 +44,8 @@ pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_ti
             EventState::Failing => key.is_some_and(|key| key.may_run_for().is_none()),
             state => state == EventState::DeadLettered && request.source == Source::Failures,
         };
-        // After a tie, the failed event may be the newer one. And with `follow`, only a run can complete the event's task.
+        // Don't discard after a tie, because the failed event may be the newer one. Don't discard with `follow` either,
+        // because only a run can complete the event's task.
         if has_failed && !is_tie && config.follow.is_none() {
             let _ = discard_stale(&request).await?;
             tracing::info!(target: TARGET,

@@ -15,13 +15,13 @@ pub(in crate::layer) struct Snapshot {
     pub(super) has_alias: bool,
     /// Whether the key's mailbox may still have the value of a signal.
     pub(super) has_signals: bool,
-    /// Whether the key names stored requests, which may belong to other events.
+    /// Whether the key's record lists any stored requests. They may belong to other events with the same key.
     pub(super) has_siblings: bool,
     /// Whether the event belongs to a task of `follow`.
     pub(super) has_task: bool,
     pub(super) replaces: Replaces,
     pub(super) supersedes: bool,
-    /// Whether the route sets `max_failures`, which also makes it list the failures of events without a key.
+    /// Whether the route sets `max_failures`. Such a route also lists the failures of events that have no key.
     pub(super) has_max_failures: bool,
     /// Whether `PUSHONCE_DISABLED` has turned the layer off.
     pub(super) is_disabled: bool,
@@ -56,7 +56,7 @@ pub(super) enum Request {
     Closed,
     /// The request is pending or a dead letter. `is_new` is true if this delivery has created it.
     Open { is_dead_letter: bool, is_new: bool, has_awaited_signal: bool },
-    /// The request as read again after its deletion failed, because another delivery or an operator had changed it.
+    /// Deleting the request has failed, because another delivery or an operator had changed it. This is its new state.
     Changed { is_open: bool, is_dead_letter: bool, names_key: bool },
 }
 
@@ -64,7 +64,7 @@ pub(super) enum Request {
 pub(super) enum MarkerState {
     Unknown,
     None,
-    /// The key's record has the marker's version.
+    /// An earlier run wrote a marker and saved its version in the key's record, so the marker can be deleted without a read.
     Versioned,
     /// This delivery has written the marker, before it released the key.
     Written,

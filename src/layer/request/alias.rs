@@ -20,7 +20,7 @@ pub(super) struct Alias {
 impl Alias {
     /// Claims the key, so that no other event runs under it meanwhile. `None` if the key is done or rejected already.
     pub(super) async fn hold(current: &Job, options: ClaimOptions) -> Result<Option<Self>, RunError> {
-        // The claim must outlast both the event's wait for its stored key and its run.
+        // This claim is held while the event waits for its stored key and while it runs, so it needs a longer time limit.
         let time_limit = current.settings.time_limit.saturating_mul(3);
         let settings = Settings { wait: Duration::ZERO, verb: Verb::Lock, time_limit, ..current.settings };
         let job = Job {

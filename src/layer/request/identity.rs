@@ -1,8 +1,8 @@
 //! Builds the stored request of an event, and decides what counts as the same event.
 //!
 //! An event's id doesn't depend on the key rule, so that a retry still finds its request after the rule has changed. If two
-//! different events have the same id, such as those of two tenants, the later one takes a second id. Where an id includes
-//! the payload, it ignores formatting only if the sender gives the event an id or the route checks payloads.
+//! different events have the same id, such as those of two tenants, the later one takes a second id. Some ids include a hash
+//! of the payload. That hash ignores formatting if the sender gives the event an id or the route checks payloads.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -112,7 +112,7 @@ pub(in crate::layer) fn may_share_id(config: &Config, event: &Event) -> bool {
     !config.is_keyed_by_id(event.task_id.as_deref()) || config.check != PayloadCheck::Off
 }
 
-/// Builds the event's stored request, with the id that it tries first.
+/// Builds the event's stored request, with the first of its two possible ids.
 pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -> StoredRequest {
     let (delivery, parts) = (&event.delivery, head.parts());
     let mut request = HttpRequest::capture(&parts, delivery, &config.field_policy, config.sender.as_deref());
@@ -174,7 +174,7 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
     request
 }
 
-/// The payload's digest that ignores formatting. `None` if the event's ids hash the payload's exact bytes instead.
+/// The digest of the payload with its formatting ignored. `None` if this event's ids hash the exact bytes instead.
 fn id_value(request: &StoredRequest) -> Option<&ByValue> {
     request
         .by_value
@@ -210,7 +210,7 @@ pub(super) fn ids(request: &StoredRequest) -> [String; 2] {
     [request.id.clone(), second_id(&request.id, request, fingerprint)]
 }
 
-/// The ids under which release 0.1.2, which hashed the payload's bytes, may have left this event's request in the store.
+/// The ids that release 0.1.2 would have given this event's request. That release always hashed the payload's exact bytes.
 pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredRequest) -> Vec<String> {
     if id_value(arrived).is_none() {
         return Vec::new();
@@ -221,7 +221,7 @@ pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredReq
     first.into_iter().chain([second]).collect()
 }
 
-/// Whether a request that release 0.1.2 has left for this event would have an id other than `own_id`.
+/// Whether release 0.1.2 may have stored this event's request under an id other than `own_id`.
 pub(in crate::layer) fn may_have_bytewise_id(arrived: &StoredRequest, own_id: &str) -> bool {
     id_value(arrived).is_some() && (arrived.source_message_id.is_none() || own_id != arrived.id)
 }
@@ -257,8 +257,8 @@ fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     Some(event_name(value.unwrap_or_default()))
 }
 
-/// Whether `found`, which is stored under one of the ids of `arrived`, is the same event. A retry may have a different
-/// payload, but after the TTL a different payload means that the sender has reused the id.
+/// Whether the stored request `found` belongs to the same event as `arrived`. Within the TTL, a different payload can still
+/// be a retry. After the TTL, it means that the sender has reused the id.
 pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Duration) -> bool {
     let (theirs, own) = (&found.meta, &arrived.meta);
     if theirs.fingerprint.is_none() {
@@ -279,7 +279,7 @@ pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Durat
     if theirs.key_tag.is_some() && theirs.key_tag == own.key_tag {
         return has_same_content || (!is_refused && !is_late);
     }
-    // The keys differ. The requests are one event only if they agree on every field that either one's key rule has read.
+    // The keys differ. This can still be one event if the requests agree on every field that their key rules have read.
     let agrees = |one: &StoredRequest, other: &StoredRequest| {
         one.meta.key_inputs.iter().all(|(name, value)| {
             // The sender may have added a field for the new rule, so ignore one that the other request lacks.
@@ -289,7 +289,7 @@ pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Durat
             })
         })
     };
-    // A redriven message may have run under the original's key, so its copies can differ in key even under the same rule.
+    // Two copies of a redriven message can have different keys under one rule, as one may use the original message's key.
     let original = arrived.attributes.get(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
     let has_original_key = original.is_some_and(|(_, text)| found.key.as_deref() == Some(text));
     let may_have_moved =
@@ -308,7 +308,7 @@ pub(super) fn discard_stands(
     key: Option<&Stored>,
     ttl: Duration,
 ) -> bool {
-    // The same sender's id and payload prove a copy. Without that proof, the event counts as new work after the TTL.
+    // With the same message id and payload, the event is certainly a copy. Otherwise it counts as new work after the TTL.
     let is_certain = tombstone.source_message_id.is_some()
         && (tombstone.meta.fingerprint.is_none() || tombstone.has_same_content(arrived));
     let age = (arrived.received_at - tombstone.received_at).to_std().unwrap_or_default();

@@ -23,20 +23,20 @@ pub(in crate::layer) enum Earlier {
 }
 
 impl RequestWriter {
-    /// Searches for a request that an earlier delivery has stored. If there is one, the writer switches to it and deletes
-    /// its own. `key` is the record of the event's key, if that was read.
+    /// Searches for a request that an earlier delivery has stored under another id. If there is one, the writer switches to
+    /// it and deletes the request that this delivery has stored. `key` is the key's record, if that was read.
     pub(in crate::layer) async fn find_earlier(
         &mut self,
         event: &Event,
         key: Option<&Stored>,
     ) -> Result<Earlier, StoreError> {
-        // The delivery that created the request has made this search before its run. So skip it once the event has run, and
-        // for a replay or a wake.
+        // Skip the search for a replay, a wake, or an event that has run before. The delivery that created the request has
+        // already searched.
         if self.record().is_some_and(|own| !self.is_new && (own.has_run() || self.is_restored)) {
             return Ok(Earlier::Current);
         }
         let (arrived, named) = (self.arrived(event), key.and_then(named_requests));
-        // Older releases used other ids. If the key's record lists its requests, save reads by skipping unlisted old ids.
+        // Older releases used other ids. To save reads, skip those that are missing from the key's list of request ids.
         let is_named = |id: &String| named.as_ref().is_none_or(|named| named.contains(id));
         let may_be_bytewise = identity::may_have_bytewise_id(arrived, &self.id(event));
         let older = self.bytewise_ids(event).into_iter().filter(|id| may_be_bytewise || is_named(id));
@@ -46,7 +46,7 @@ impl RequestWriter {
 
         let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
             Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),
-            // Look for the tombstone of a success only if this delivery stored nothing. A write would have found it.
+            // Look for an earlier success only if this delivery has stored no request. Storing one already checks for that.
             _ if self.record.is_none()
                 && key.is_some_and(|key| Status::of(key).is_free())
                 && is_done_elsewhere(&others).await? =>

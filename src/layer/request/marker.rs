@@ -1,4 +1,4 @@
-//! The marker that lists a failed key which has no stored request.
+//! Writes the marker, which makes a failed key appear in listings even though it has no stored request.
 
 use std::pin::pin;
 use std::time::Duration;

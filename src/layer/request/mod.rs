@@ -31,11 +31,11 @@ use pushonce_core::store::{Record, StoreError, Version};
 use pushonce_core::time::micros;
 use pushonce_core::verbs::Job;
 
-/// What a delivery knows about its key's marker, which lists a failed key that has no stored request.
+/// What a delivery knows about its key's marker. If a failed key has no stored request, listings find it by its marker.
 #[derive(Debug, PartialEq)]
 pub(super) enum KnownMarker {
     Unknown,
-    /// The key has no marker, because stored requests list its failures.
+    /// The key has no marker, because its failures are listed through its stored requests.
     None,
     /// An earlier run has left the marker with this version.
     At(Box<Version>),
@@ -47,8 +47,8 @@ pub(super) enum KnownMarker {
 pub(super) struct RequestWriter {
     config: Arc<Config>,
     head: Head,
-    /// When the delivery arrived, in microseconds since the Unix epoch. Zero on a route without replays, where `arrival()`
-    /// reads the clock on demand.
+    /// When the delivery arrived, in microseconds since the Unix epoch. On a route that doesn't allow replays, this is zero,
+    /// and `arrival()` reads the clock instead.
     arrival: u64,
     arrived: OnceLock<Box<StoredRequest>>,
     /// The event's stored request or tombstone, once this delivery has found or written it.
@@ -58,7 +58,7 @@ pub(super) struct RequestWriter {
     /// Whether a replay or a timer has started this delivery, and not the event's sender.
     is_restored: bool,
     wake: Option<Box<Token>>,
-    /// Counts toward the route's `concurrency` while a deferred event that got no timer runs before its response.
+    /// The `concurrency` slot of a deferred event that could not get a timer, and therefore runs before its response.
     slot: Option<Box<Slot>>,
     /// The route's new path after `replay --path`. Later timers of the event must call that path.
     moved_to: Option<Box<str>>,
@@ -95,13 +95,13 @@ impl RequestWriter {
         let Restored { record, overrides, wake } = restored;
         self.wake = wake.map(Box::new);
         if overrides.has_moved {
-            // Clear the path's hash, so that this success also counts for the key's other events, which used the old path.
+            // The key's other events used the old path. Clear the path's hash, so that a success counts for them too.
             (self.moved_to, self.route) = (Some(full_uri(head).path().into()), None);
         }
         if self.is_wake() && !overrides.skips_wait {
             timer::wait_out_skew(self, &record).await;
         }
-        // Replays of an event without a key take turns under a lock. Read again, in case the previous one has finished it.
+        // Replays of an event without a key run one at a time. An earlier one may have finished the event, so read it again.
         let record = match record.key.is_none() && !self.is_wake() {
             true => RequestRecord::read(record.at).await?,
             false => Some(record),
@@ -110,7 +110,7 @@ impl RequestWriter {
         Ok(())
     }
 
-    /// Notes the marker and the stored requests that a claimed key names, so that a success can delete them.
+    /// Remembers the marker's version and the request ids in the key's record, so that a success can delete those records.
     pub(super) fn note_claim(&mut self, key: &Record) {
         if let Some(version) = key.marker() {
             self.marker = KnownMarker::At(Box::new(version));
@@ -196,12 +196,12 @@ impl RequestWriter {
         })
     }
 
-    /// The id of the event's stored request. Before that is stored, it is the id that the request will try first.
+    /// The id of the event's stored request. If none is stored yet, this is the first of the event's two possible ids.
     pub(super) fn id(&self, event: &Event) -> String {
         self.record().map_or_else(|| self.arrived(event).id.clone(), |record| record.id.clone())
     }
 
-    /// How a key's record identifies the event. A replay has the tag of its stored request, whichever URL it is sent to.
+    /// The tag that identifies this event in its key's record. A replay uses the URL of its stored request, not its own.
     pub(super) fn tag(&self, event: &Event) -> EventTag {
         let url = match self.record().filter(|_| self.is_restored) {
             Some(record) => record.meta.url.clone(),

@@ -1,6 +1,6 @@
 //! Lists an event that is skipped because a request to another path has used its key.
 //!
-//! To detect this, a key's record and a stored request each have a hash of their URL path, except with `shared_consumer`.
+//! To detect this, keys and stored requests record a hash of the URL path. With `shared_consumer`, they don't.
 
 use super::RequestWriter;
 use crate::inbox::storage::letter::Source;
@@ -15,8 +15,8 @@ const SKIPPED: &str = "acked without a run, because a request to another path ha
     share their keys on purpose, set `shared_consumer` (`shared-consumer` in the proxy). Then discard it";
 
 impl RequestWriter {
-    /// Lists a skipped event that its sender has delivered. If the path has no parameters, the usual id doesn't include the
-    /// path and may belong to the other path's event, so the skipped event gets a separate id.
+    /// Lists a skipped event that came from its sender. An event's id includes the path only if the path has parameters.
+    /// Without parameters, the other path's event may have the same id, so the skipped event gets a separate one.
     pub(in crate::layer) async fn list_skipped(&mut self, event: &Event) -> Result<(), StoreError> {
         let id = self.skipped_id(event);
         let Some(at) =

@@ -18,8 +18,8 @@ use pushonce_core::random::{self, Id};
 use pushonce_core::store::StoreError;
 use pushonce_core::time::duration_micros;
 
-/// A longer wait takes several timers, because Cloud Tasks keeps a task for at most 31 days, and because the stored request
-/// and its chunks would expire unless a wake renews them.
+/// The longest delay of one timer; a longer wait uses several. Cloud Tasks keeps a task for at most 31 days, and the stored
+/// request would expire unless a wake renews it.
 const MAX_TIMER: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// The queue's clock may be ahead of ours. A wake that is early by less than this sleeps instead of setting a new timer.
 const MAX_SKEW: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ impl NextWake {
     }
 }
 
-/// A timer that isn't created yet, and the `wait` that the stored request needs to accept that timer's wake.
+/// A timer that isn't created yet. `wait` must first be saved in the stored request, or the timer's wake isn't accepted.
 pub(in crate::layer) struct PreparedTimer {
     pub(in crate::layer) wait: Wait,
     at_us: u64,
@@ -69,7 +69,7 @@ pub(in crate::layer) fn check_can_wait(writer: &RequestWriter, event: &Event) ->
     }
 }
 
-/// Warns of each header that the handler gets now but would lack in a wake, unless the route expects that.
+/// Warns of each header that isn't stored, and so will be missing in a wake. Headers omitted on purpose get no warning.
 pub(super) fn warn_of_omitted_headers(writer: &RequestWriter, event: &Event) {
     let config = &writer.config;
     let has_token = config.sender.as_ref().is_none_or(|sender| sender.has_google_token());
@@ -86,7 +86,7 @@ pub(super) fn warn_of_omitted_headers(writer: &RequestWriter, event: &Event) {
     }
 }
 
-/// Sets a timer for an event whose key another event has parked. It fires soon after the other event's timer.
+/// Sets a timer for an event whose key is parked by another event. It fires soon after that other event's timer.
 pub(in crate::layer) async fn wait_behind(
     writer: &mut RequestWriter,
     event: &Event,
@@ -138,8 +138,8 @@ pub(in crate::layer) async fn schedule(
         }
     };
     writer.write_after_run(event, &change).await?;
-    // A signal may have arrived after the handler looked for it, but before the wait was written above. It then found
-    // nothing to wake, so check again.
+    // A signal may have arrived after the handler checked for it, but before the wait was written above. The signal's sender
+    // then found no wait to wake, so check for the signal again.
     if let Some((awaited, lease)) = awaited.zip(lease)
         && lease.is_signalled(&awaited.name).await?
     {
@@ -161,7 +161,7 @@ pub(super) fn prepare(writer: &RequestWriter, NextWake { reason, step, due_us }:
     let margin = duration_micros(writer.config.settings.lease.saturating_mul(OVERDUE_LEASES));
     let secret = match &writer.wake {
         _ if writer.config.queue().is_none_or(|queue| !queue.needs_secret()) => String::new(),
-        // A request keeps only a few secrets. Reuse this wake's secret, because a new one could evict that of a live timer.
+        // Reuse this wake's secret. A request keeps only a few, so a new one could evict one that a timer still needs.
         Some(token) if !token.secret.is_empty() => token.secret.clone(),
         _ => random::id().to_string(),
     };

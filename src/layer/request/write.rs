@@ -22,12 +22,12 @@ const BY_RESET: &str = "reset the key, then send it again or redrive it";
 
 type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);
 
-/// How long a request counts as in progress while it waits for its next slice. This is Pub/Sub's longest backoff.
+/// How long a request counts as in progress while Pub/Sub delivers the rest of its work. This is Pub/Sub's longest backoff.
 const NEXT_SLICE_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl RequestWriter {
-    /// Stores the request before its run. `error` says why the event can't run, and `deferral` is its wait if it is
-    /// deferred. Returns false if an operator has discarded the event.
+    /// Stores the request before its run. Returns false if an operator has discarded the event. `error` is set if the event
+    /// can't run, and `deferral` is set if a timer will run it.
     pub(in crate::layer) async fn store_arrival(
         &mut self,
         event: &Event,
@@ -50,7 +50,7 @@ impl RequestWriter {
         self.write(event, &arrive, |found| if found.is_discarded() { Merge::Leave } else { Merge::Replace })
             .await?;
         match &self.record {
-            // Link the request to a dead letter that Pub/Sub may forward. An error only gets the message listed twice.
+            // Pub/Sub may dead-letter this message, so link it to this request. If that fails, it is merely listed twice.
             Some(own) if own.is_open() => {
                 drop(LastAttempt::write(&self.config.store, self.arrived(event), own).await);
             }
@@ -61,7 +61,7 @@ impl RequestWriter {
         Ok(true)
     }
 
-    /// Whether a discard still applies to this copy. If it seems to, reads the key to check for a reset, which lifts it.
+    /// Whether an operator's discard still applies to this copy. This may read the key, because a reset lifts the discard.
     pub(super) async fn discard_stands(
         &self,
         tombstone: &StoredRequest,
@@ -102,7 +102,7 @@ impl RequestWriter {
         own.update(|stored, _| stored.meta.busy_until_age_ms = None).await.map(drop)
     }
 
-    /// Notes that a slice has succeeded, so that the request isn't listed while the next slice is on its way.
+    /// Notes that the run has published the rest of its work, so that the request isn't listed as stuck until that arrives.
     pub(in crate::layer) async fn note_slice(&self) -> Result<(), StoreError> {
         let Some(own) = self.open_record() else { return Ok(()) };
         let noted = own.update(|stored, age| {
@@ -163,8 +163,8 @@ impl RequestWriter {
     pub(in crate::layer) async fn drop_new_request(&mut self, event: &Event) -> Result<(), StoreError> {
         match self.record.take().filter(|_| self.is_new) {
             Some(own) if own.work_key() == self.arrived(event).work_key() => own.delete().await.map(drop),
-            // The new request has replaced a tombstone that named an earlier rule's key. Write a tombstone again, so that
-            // the next copy finds that key.
+            // The new request has overwritten a tombstone, which pointed to the key of an earlier rule. Restore the
+            // tombstone, so that the next copy finds that key.
             Some(own) => discard_unchanged(&own).await.map(drop),
             None => Ok(()),
         }
@@ -179,7 +179,7 @@ impl RequestWriter {
         if self.is_restored {
             let Some(record) = &self.record else { return Ok(()) };
             if self.config.queue().is_some() {
-                // An event with timers can outlive a request's retention, so each write restarts the retention.
+                // With timers, an event can wait for longer than its request is kept, so each write restarts the retention.
                 self.record = renew(record, change).await?.map(Box::new);
                 return Ok(());
             }
@@ -209,7 +209,8 @@ impl RequestWriter {
         .await
     }
 
-    /// Applies `change` to the request, creating it if needed. If it finds a tombstone, `closed` decides what to write.
+    /// Applies `change` to the request, and creates it if needed. If a tombstone is in its place, `closed` decides the
+    /// write.
     pub(super) async fn write(
         &mut self,
         event: &Event,
@@ -262,7 +263,8 @@ impl RequestWriter {
             stored.bind(binding);
         })
         .await?;
-        // Don't run unless the request names the key, or the run's steps could not be found after the next key rule change.
+        // The event may run only if its request names the key. Otherwise a change of the key rule would lose the run's
+        // steps.
         let is_bound = self.open_record().is_some_and(|own| {
             own.binding() == binding
                 && (key.text().len() > MAX_FIELD_BYTES || own.key.as_deref() == Some(key.text()))
@@ -283,7 +285,7 @@ impl RequestWriter {
         Ok(())
     }
 
-    /// Keeps renewing the request, so that it isn't listed as stuck while no lease shows that it is in progress.
+    /// Keeps marking the request as in progress, so that an event which holds no lease isn't listed as stuck.
     pub(in crate::layer) fn heartbeat(
         &self,
     ) -> impl Future<Output = std::convert::Infallible> + Send + use<> {

@@ -14,7 +14,7 @@ use pushonce_core::outcome::{Outcome, outcome_of};
 /// How much of a failed response's body is stored if the handler gave no error.
 const MAX_EXCERPT_BYTES: usize = 200;
 
-/// The proxy's placeholder error for a 5xx response. A diagnosis prefers the failed step's error or the response's body.
+/// The error that the proxy reports for a 5xx response. `diagnose` prefers the failed step's error or the response's body.
 #[derive(Debug, thiserror::Error)]
 #[error("the service failed, and its own log says why")]
 pub struct ServiceFailed;

@@ -30,16 +30,16 @@ pub(in crate::layer) enum RunEnd {
     NotGivenUp,
     /// The event must wait. The verdict is a success if its timer was created, and an error if that has failed.
     Parked(Verdict, BoxError),
-    /// The rest of the work is published as the next slice.
+    /// The run has stopped between two steps, and has published a message that continues the work.
     Continued,
 }
 
-/// Details of a run that the response needs. The run can't return them, because its lease accepts only `Ok(())` or an error.
+/// Details of a run that are needed for the response. They are kept here, as the run can only return `Ok(())` or an error.
 #[derive(Default)]
 pub(in crate::layer) struct RunNotes {
-    /// `None` after a panic, a timeout or an error of the service itself.
+    /// `None` after a panic or a timeout, or if the wrapped service has returned an error instead of a response.
     pub(in crate::layer) end: Option<RunEnd>,
-    /// The status of a handler that has failed.
+    /// The HTTP status that the handler has returned, if it has failed.
     pub(in crate::layer) handler_status: Option<StatusCode>,
     /// The run's error, worded for an operator.
     pub(in crate::layer) diagnosis: Option<String>,

@@ -11,7 +11,7 @@ use pushonce_core::__private::UnfinishedStep;
 use pushonce_core::lease::{History, Lease};
 use pushonce_core::store::BoxError;
 
-/// A compressed body can't be searched for tags. Up to this size, it is assumed to be a word such as `OK`, not an HTML page.
+/// A compressed body can't be searched for HTML tags. Up to this size, it is assumed to be a short reply such as `OK`.
 const MAX_COMPRESSED_WORD_BYTES: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub(super) async fn check_success(
     Ok(unfinished)
 }
 
-/// The content type alone is not enough, because Flask sends even a plain `OK` as `text/html`.
+/// Whether the response is a whole HTML page. The content type isn't enough, as Flask sends even `OK` as `text/html`.
 fn is_html_page(response: &Response<Bytes>, is_truncated: bool) -> bool {
     let media = response.headers().get(CONTENT_TYPE).and_then(|media| media.to_str().ok());
     if media.is_none_or(|media| media_type(media) != "text/html") {
@@ -79,7 +79,7 @@ fn is_html_page(response: &Response<Bytes>, is_truncated: bool) -> bool {
 pub(super) struct Routing {
     /// Whether no route has matched. The layer still sees the request, because `Router::layer` also wraps the fallback.
     is_fallback: bool,
-    /// The request's URI. `Some` only on a route that stores its responses, which must not store a router's redirect.
+    /// The request's URI, used to detect a router's redirect so that it isn't stored. `Some` only with `Idempotency-Key`.
     uri: Option<Uri>,
 }
 

@@ -20,14 +20,15 @@ use pushonce_core::key::hidden;
 use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
-/// Fails if the previous run crashed and `max_failures` is reached, because a crashed run can't create its dead letter.
+/// Fails if `max_failures` is reached and the last run crashed. This run then creates the dead letter in its place.
 pub(super) async fn check_failures(max: u32, event: &Event, lease: &Lease) -> Result<(), Unsuccessful> {
     let is_due = matches!(lease.history(), History::Unknown { .. }) && !event.delivery.is_replay();
     if is_due && lease.failed_runs().await >= max { Err(Unsuccessful::TooManyFailures) } else { Ok(()) }
 }
 
-/// Makes the event a dead letter if its handler has rejected it or `max_failures` is reached, which is `None` if this
-/// failure doesn't count. Returns the run's end, or `None` if no dead letter is due, and the error that settles the key.
+/// Makes the event a dead letter if its handler has rejected it, or if `max_failures` is reached. Pass `None` as
+/// `max_failures` if this failure doesn't count. Returns how the run has ended (`None` if no dead letter is due), and the
+/// error with which to release or reject the key.
 pub(super) async fn give_up_if_due(
     run: &mut Run<'_>,
     failed: Unsuccessful,
@@ -66,7 +67,7 @@ pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -
     let is_replayable =
         config.allows_replay && config.stores_dead_letters() && !lease.is_some_and(Lease::is_handed_over);
     let reason = config.text_to_store(&step.to_string());
-    // A step that began after the handler's transaction committed needs no warning, because the delivery's log reports it.
+    // Don't warn of a step that began after the handler's transaction committed. The delivery's log line already reports it.
     if let Some(lease) = lease.filter(|lease| !is_replayable && lease.late_step().is_some()) {
         lease.mark_incomplete(step);
         return Ok(false);

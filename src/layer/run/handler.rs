@@ -26,7 +26,7 @@ use pushonce_core::lease::{Cause, Continued, Lease, RetryAfter, StepError};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
-/// The message for a handler that has passed on, with `?`, the error of a `lock` whose work was already done.
+/// The message for a handler that fails because a `lock` inside it was already done, and `?` has returned that error.
 const DONE_INSIDE: &str = "a `lock` inside the handler was done before: wrap it in `unless_done` to go on";
 
 /// Prefixes of the error messages of axum's extractors. Only the prefix is logged, because the rest may quote the request.
@@ -87,7 +87,7 @@ pub(super) async fn call<B>(
     };
     let (parts, body) = response.into_parts();
     let replays_responses = config.mode == Mode::Api;
-    // The client of an API needs the whole response, and the side effect has happened, so no limit applies.
+    // With `Idempotency-Key`, no limit applies: the work is already done, and the client needs the whole response.
     let limit = if replays_responses { usize::MAX } else { config.response_limit.unwrap_or(RESPONSE_LIMIT) };
     let body = read_to_end(body, limit)
         .await
@@ -144,8 +144,8 @@ pub(super) async fn call<B>(
     Ok(response)
 }
 
-/// Recovers the dead letter or retry that a failed handler has asked for, if the handler's own error type has hidden it.
-/// `is_opaque` is true if the response carries no error at all.
+/// Recovers a `DeadLetter` or `RetryAfter` that was lost when the handler converted it to its own error type. `is_opaque` is
+/// true if the response carries no error at all.
 fn find_hidden_cause(
     lease: Option<&Lease>,
     created: Option<Box<Intent>>,
@@ -191,7 +191,7 @@ pub(super) enum Unsuccessful {
     TooManyFailures,
     /// The handler was stopped between two steps, because it sleeps or has used up its time for this delivery (its slice).
     SliceEnded,
-    /// The proxy could not connect to its service for a wake.
+    /// During a wake, the proxy could not connect to the service behind it.
     NotReached,
 }
 
@@ -269,8 +269,8 @@ fn describe(response: &Response<Bytes>) -> Option<String> {
     ))
 }
 
-/// Translates the verdict of an error inside the handler into the layer's verdict. A duplicate or an outage there counts as
-/// a failure of the handler, because it says nothing about the layer's own key.
+/// Translates the verdict of an error inside the handler, such as from a nested `lock`, into the layer's verdict. A
+/// duplicate or a store outage there is not about the layer's own key, so it counts as a failure of the handler.
 pub(in crate::layer) fn inner_verdict(found: Verdict, status: StatusCode) -> Verdict {
     match found.outcome {
         Outcome::InProgress | Outcome::Misuse => found,

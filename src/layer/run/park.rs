@@ -17,7 +17,7 @@ use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::random;
 use pushonce_core::store::BoxError;
 
-/// The default on a route whose timers retry. With the backoff below, 20 failures take about a day.
+/// The default of `max_failures` when timers retry the event. With the backoff below, 20 failures take about a day.
 const DEFAULT_MAX_FAILURES: u32 = 20;
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(6 * 60 * 60);
@@ -31,7 +31,7 @@ pub(super) enum Retry {
 }
 
 impl Retry {
-    /// Who retries if the handler has asked for no delay. After an event was acked for a timer, only a timer can retry it.
+    /// Decides who retries if the handler hasn't asked for a delay. Once the sender has been acked, only a timer can retry.
     pub(super) fn by_default(Run { config, writer, .. }: &Run<'_>) -> Self {
         let has_waited = writer.open_record().is_some_and(|own| own.is_pending() && own.meta.wait.is_some());
         if has_waited && writer.is_restored() && config.queue().is_some() {
@@ -41,7 +41,8 @@ impl Retry {
         }
     }
 
-    /// Who retries `failed`. If it asks for a delay but the event can't have a timer, replaces it with a setup error.
+    /// Decides who retries. If the handler asks for a delay but no timer is possible, `failed` becomes a configuration
+    /// error.
     pub(super) fn of(run: &Run<'_>, failed: &mut Unsuccessful) -> Self {
         // Several steps may have asked for a delay, but the handler returns only one error. Use the longest delay.
         let of_steps =
@@ -79,8 +80,9 @@ pub(super) fn current_wait(run: &Run<'_>) -> Option<NextWake> {
     Some(NextWake { reason: own.reason_of(wait), step: wait.step.clone(), due_us: wait.due_us })
 }
 
-/// The sleep or wait that the handler has reached, even if it then returned. `Some(Err)` if the event can't wait, such as
-/// after an unfinished step. `None` if there is no sleep, or if the handler's own failure takes precedence.
+/// Returns the sleep or wait that the handler has reached, even if the handler returned afterwards. The result is
+/// `Some(Err)` if the event can't wait. It is `None` if there is no sleep, or if the handler's own error is reported
+/// instead.
 pub(super) fn reached_sleep(
     run: &Run<'_>,
     lease: &Lease,
@@ -111,7 +113,8 @@ pub(super) async fn pause(run: &mut Run<'_>, lease: &Lease, next: NextWake) -> (
     (stop, Continued.into())
 }
 
-/// Sets a timer to retry a failed run. `None` if none was set, so that the sender or the current timer must retry.
+/// Sets a timer to retry a failed run. Returns `None` if no timer was set. The sender, or the timer that started this
+/// delivery, must then retry it.
 pub(super) async fn retry_later(
     run: &mut Run<'_>,
     lease: &Lease,
@@ -140,8 +143,8 @@ pub(super) async fn retry_later(
     }
 }
 
-/// Creates the timer, after renewing the lease so that a run which has lost its key changes nothing. The key is parked after
-/// the run. Even if that fails, the event can be acked, because the timer exists.
+/// Renews the lease to confirm that the run still holds its key, and then creates the timer. The key is parked once the run
+/// has ended. Even if parking fails, the event can be acked, because its timer exists.
 async fn park(
     run: &mut Run<'_>,
     lease: &Lease,

@@ -14,7 +14,7 @@ use pushonce_core::lease::{Continued, Lease, NotOurs};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
-/// Runs the handler, but drops it once it stops between two steps because the slice is over or because it sleeps.
+/// Runs the handler, but drops it between two steps if it sleeps or has used up its time for this delivery (its slice).
 pub(super) async fn until_next_slice(
     handler: impl Future<Output = Result<Response<Bytes>, Unsuccessful>>,
     lease: &Lease,
@@ -45,8 +45,8 @@ pub(super) async fn publish_next_slice(
     }
 }
 
-/// Copies the message, with an attribute that names the key of its steps. If the key rule can derive that key from the copy,
-/// the attribute names only the consumer, because a key can be too long for an attribute.
+/// Copies the message, and adds an attribute that tells the next delivery under which key its steps are. The attribute omits
+/// the key if the key rule can derive it again, because a key can be too long for an attribute.
 fn next_slice(config: &Config, event: &Event) -> Result<Message, InvalidMessage> {
     // Name the key if republishing would change it, or if a replay runs under a key that the current rule doesn't derive.
     let key = event.key().filter(|_| config.key.is_of_delivery() || !event.has_derived_key);

@@ -1,4 +1,4 @@
-//! Under `newest`, makes dead letters of the events that must not run but can't safely be dropped either.
+//! Under `newest`, turns a stale event into a dead letter if it needs an operator, such as when it is half done.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use pushonce_core::chain::chain_about;
 use pushonce_core::lease::{NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
-/// How long a run whose lease has expired keeps trying to read whether another event has taken over its entity.
+/// How long a run retries the check of whether another event has taken over its entity.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const OVERTAKEN: &str = "stale: its run lost the entity to another event, and may have overwritten newer state. Check \
@@ -38,7 +38,7 @@ pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, b
     }
 }
 
-/// Lists the event if another event of its entity has begun during this run. `None` if none has, or that is unknown.
+/// Makes the event a dead letter if another event took over its entity during this run. `None` if not, or if unknown.
 pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxError)> {
     let lease = run.lease?;
     let key = lease.key();

@@ -1,4 +1,4 @@
-//! The work under an event's lease: the handler, and what follows its failure.
+//! Runs the handler while the event holds its lease, and deals with a failure or a sleep.
 
 use http::Request;
 
@@ -123,7 +123,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
     }
 }
 
-/// Writes the dead letter, timer or marker of an unsuccessful run. Returns the error that decides how the key is settled.
+/// Writes the dead letter, timer or marker of an unsuccessful run. The returned error releases or rejects the key.
 async fn stop(run: &mut Run<'_>, mut failed: Unsuccessful, notes: &mut RunNotes) -> BoxError {
     let Run { config, event, lease, .. } = *run;
     if matches!(failed, Unsuccessful::SliceEnded) {

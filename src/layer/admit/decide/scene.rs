@@ -31,7 +31,7 @@ pub(super) enum End {
     Hangs,
 }
 
-/// One action in a test's history. Events are named by their ids, and differ in payload, except that `A2` republishes `A`.
+/// One action in a test's history. The string is an event's id. Each event has its own payload, but `A2` has that of `A`.
 #[derive(Clone, Copy)]
 pub(super) enum Act {
     Run(&'static str, End),
@@ -108,7 +108,7 @@ impl Scene {
         scene
     }
 
-    /// The request of an event that arrives now, and the record of its claim in an empty store.
+    /// Delivers event `id` to an empty store at the current time, and returns its stored request and its key's record.
     pub(super) async fn arrival_of(&self, id: &str) -> (StoredRequest, Stored) {
         let empty = Self { check: self.check, ..Self::on(self.clock.clone()) };
         empty.run(id, End::Hangs, false).await;

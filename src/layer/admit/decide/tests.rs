@@ -58,9 +58,9 @@ impl Case {
         Request::Open(Box::new(self.request.clone()))
     }
 
-    /// Calls `decide`, again after a `Bind`, and returns the text of the table's cell.
+    /// Calls `decide`, and returns the text of the table's cell. If the decision is `Bind`, it calls `decide` again.
     fn outcome(&self) -> String {
-        // No wake gets here if the route has no timers, or if the event is a dead letter, whose wake `read_wake` acks.
+        // These cases are impossible: a route without timers has no wakes, and `read_wake` acks the wake of a dead letter.
         if matches!(self.arrival.trigger, Trigger::Wake { .. })
             && (self.request.is_given_up() || !self.route.has_timers)
         {
