@@ -1,4 +1,4 @@
-//! What a listing is asked for, and the events that it has collected so far.
+//! The options of a listing, and the collector that sorts and limits its results.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -18,11 +18,11 @@ pub(super) const PAGE_SIZE: usize = 500;
 #[expect(missing_debug_implementations)]
 pub struct Query {
     pub is_wanted: Box<dyn Fn(&Summary) -> bool + Send + Sync>,
-    /// The most events to return, not counting failures, which are all returned.
+    /// The maximum number of events to return. Failures don't count toward it, and are always returned.
     pub limit: usize,
-    /// Whether to look for failures in every record, and not only in the index.
+    /// Whether to scan every record for failures, instead of reading only the stored requests and markers.
     pub scans: bool,
-    /// The most records to read in search of keys that have no failure and no stored request, such as done keys.
+    /// The maximum number of records to scan for keys that have no failure and no stored request, such as done keys.
     pub max_records: usize,
 }
 
@@ -41,9 +41,9 @@ pub struct Events {
 /// Collects a listing's events from pages that arrive in any order, and keeps those that sort first, up to the limit.
 pub(super) struct Collector {
     query: Query,
-    /// The events so far, and the keys that they cover, so that a scan doesn't list such a key a second time.
+    /// The events collected so far, and their keys. The keys let a scan skip a key that is already listed.
     state: Mutex<(Events, HashSet<Key>)>,
-    /// The running keys that a scan has found. They are added last, because a later page may have their requests.
+    /// The running keys found by a scan. They are added last, so that a key is skipped if its stored request is listed.
     running: Mutex<Vec<Summary>>,
 }
 
@@ -52,7 +52,7 @@ impl Collector {
         Self { query, state: Mutex::default(), running: Mutex::default() }
     }
 
-    /// Adds the running keys that no listed event covers. Call this after all stored requests are added.
+    /// Adds each running key that is not already listed with an event. Call this after all stored requests are added.
     pub(super) fn add_running_keys(&self) {
         let running = std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
         running.into_iter().for_each(|event| self.add_unlisted(event));
@@ -73,7 +73,7 @@ impl Collector {
         self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
     }
 
-    /// Adds an event. A row without a request id is skipped if another row already covers its key.
+    /// Adds a row, unless it has no stored request and its key is already listed.
     pub(super) fn add_unlisted(&self, event: Summary) {
         let is_listed = |key| self.state.lock().unwrap_or_else(PoisonError::into_inner).1.contains(key);
         if event.id.is_some() || !event.key.as_ref().is_some_and(is_listed) {
@@ -112,12 +112,12 @@ fn keep_first(found: &mut Vec<Summary>, limit: usize) {
     found.truncate(found.partition_point(|event| event.failure.is_some()).saturating_add(limit));
 }
 
-/// Where to look for a key's events. `Named` reads only the requests that the key's record names, and so misses events that
-/// never claimed the key or belong to its earlier work.
+/// Where to look for a key's events. `Named` reads only the requests whose ids are in the key's record. It misses events
+/// that never claimed the key, and events from before the key was reused.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     Named,
-    /// Also searches the stored requests: only the first page if the key is done or names an open request, otherwise all.
+    /// Also searches all stored requests. If the key is done or lists an open request, only the first page is searched.
     Search,
 }

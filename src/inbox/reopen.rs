@@ -8,11 +8,11 @@ use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
-/// Stop adding request ids to a rejected key at this count. A key keeps only its last 16, and must not lose the id of the
-/// rejected event itself.
+/// A key's record holds only the 16 latest request ids. A rejected key stops accepting more at this count, so that the id of
+/// the rejected event is never evicted.
 const MAX_NAMED_BEHIND: usize = 8;
 
-/// Frees the key for a replay. Returns false if its record is no longer `seen`, and in either case the latest record.
+/// Frees the key for a replay. Returns the latest record, with `false` if the record has changed since `seen` was read.
 pub(crate) async fn reopen_for_replay(
     key: &Entry,
     seen: Option<Stored>,
@@ -30,8 +30,8 @@ pub(crate) async fn reopen_for_replay(
     amended.await.map(|amended| (amended.value, amended.latest))
 }
 
-/// Frees the key for a redriven copy, if the event can resume under it and `consents` accepts the key's record. Returns what
-/// a run of the event would find, and the key's record before the change.
+/// Frees the key for a redrive, if the event can resume under it and `consents` accepts the key's record. Returns the
+/// event's `Rerun` and the key's record, both as they were before the change.
 pub(super) async fn reopen_for_redrive(
     key: &Entry,
     request: &StoredRequest,
@@ -53,7 +53,7 @@ pub(super) async fn reopen_for_redrive(
     Ok(amended.await?.value)
 }
 
-/// Adds the request's id to a rejected key, so that the key's next success and `show` find it. The TTL doesn't restart.
+/// Adds the request's id to a rejected key, without restarting the TTL. This lets `show` and a later success find it.
 pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
     let amended = key.amend(First::Unread, |current, stamp| {
         let has_room = |key: &Record| KeyHistory::of(key).into_requests().len() < MAX_NAMED_BEHIND;
@@ -68,8 +68,8 @@ pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Resul
     amended.await.map(drop)
 }
 
-/// Called when a redriven message arrives without its original key. Reopens the derived key if that has failed and is past
-/// its TTL, so that the run resumes after the recorded steps.
+/// Reopens a key that has failed and is past its TTL, so that the run resumes after the recorded steps. This is called when
+/// a redriven message doesn't carry its original key, and the route has to derive the key again.
 pub(crate) async fn reopen_for_redriven(entry: &Entry) -> Result<(), StoreError> {
     let amended = entry.amend(First::Unread, |current, stamp| {
         let failed =
@@ -81,7 +81,7 @@ pub(crate) async fn reopen_for_redriven(entry: &Entry) -> Result<(), StoreError>
     amended.await.map(drop)
 }
 
-/// Frees a key in any state, and closes its failure.
+/// Frees a key in any state, so that it is no longer listed as a failure.
 pub(super) async fn reset(
     store: &Store,
     key: &Key,
@@ -104,7 +104,7 @@ pub(super) async fn reset(
     Ok(reset)
 }
 
-/// If the reset succeeded, removes the signal and timeout of the wait `name`, or of all waits, so that they start afresh.
+/// After a successful reset, removes the stored signal and timeout for `name`, or for every name if `name` is `None`.
 pub(super) async fn forget_signals(
     store: &Store,
     key: &Key,

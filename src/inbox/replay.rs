@@ -43,7 +43,7 @@ pub(crate) const LOST: &str = "it is at-most-once, and its run has begun: use `p
 
 /// A prepared replay. [`send`](Self::send) runs it.
 ///
-/// A replay claims the key like any delivery, so it is safe to interrupt, to repeat, and to race with the sender's retry.
+/// A replay claims the key like any delivery. It is safe to interrupt or repeat, even while the sender is retrying.
 #[derive(Clone)]
 #[must_use = "nothing happens before `send`"]
 pub struct Replay {
@@ -100,8 +100,8 @@ impl ReplayOutcome {
     }
 }
 
-/// A failure of the store, the service or authentication, which would affect other events' replays too. One event's own
-/// failure is a [`Replayed`].
+/// An error in the store, the service or authentication, which would affect every replay. If only one event fails, the
+/// replay returns a [`Replayed`] instead.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplayError {
@@ -136,14 +136,14 @@ impl Replay {
         Self { store, id, overrides: Overrides::default(), path: None, supplied: Supplied::default() }
     }
 
-    /// Allows the replay even if the key's history is gone or belongs to other work, in which case finished steps run again.
-    /// Steps that are still recorded for this event are always skipped.
+    /// Allows the replay even if the key's record of this event is gone, or was replaced by other work. Steps that had
+    /// already finished then run again. Any step that is still recorded for this event is skipped.
     pub fn from_start(self) -> Self {
         Self { overrides: Overrides { from_start: true, ..self.overrides }, ..self }
     }
 
-    /// Allows the replay even if the event is stale under [`newest`](crate::IdempotentLayer::newest), which can overwrite
-    /// newer state. The version recorded for the entity stays the newer one.
+    /// Allows the replay even if the event is stale under [`newest`](crate::IdempotentLayer::newest). The handler may then
+    /// overwrite newer state. The entity keeps the newer event's version.
     pub fn allow_stale(self) -> Self {
         Self { overrides: Overrides { allows_stale: true, ..self.overrides }, ..self }
     }
@@ -213,7 +213,7 @@ impl Replay {
     /// request's URI is only a path.
     ///
     /// # Errors
-    /// [`ReplayError`]. A failure or a refusal of this one event is a [`Replayed`].
+    /// [`ReplayError`]. If only this event fails or is refused, the result is `Ok`, and its [`Replayed`] has the details.
     pub async fn send<S, R>(self, service: S) -> Result<Replayed, ReplayError>
     where
         S: Service<Request<Body>, Response = Response<R>, Error: Into<BoxError>>,
@@ -238,7 +238,7 @@ impl Replay {
                     first.get_or_insert(record);
                     conclusion
                 }
-                // The request has gone since the first try. Only a success deletes a request, so the event is done.
+                // The request was deleted after the first try. Only a success deletes a request, so the event is done.
                 None if first.is_some() => Some((ReplayOutcome::AlreadyDone, None)),
                 None => Some(unknown()),
             };
@@ -348,7 +348,7 @@ impl Replay {
         }))
     }
 
-    /// Whether the event is in a sleep or a wait that this replay would neither end nor move to another path.
+    /// Whether the event would keep waiting after this replay: its wait isn't over, and neither `now` nor `path` was used.
     fn sleeps_on(&self, record: &RequestRecord, stored: Option<&Stored>) -> bool {
         let is_asleep = pending_wait(stored, record)
             .is_some_and(|wait| wait.reason == WaitReason::Sleep && record.now_us() < wait.due_us);
@@ -379,7 +379,7 @@ fn step_of(record: &RequestRecord) -> Option<&str> {
     record.meta.wait.as_ref()?.step.as_deref()
 }
 
-/// Whether the awaited signal is stored. The event can still be waiting then, if `Inbox::signal` couldn't create a timer.
+/// Whether the awaited signal is stored. The event may still be waiting if `Inbox::signal` failed to wake it.
 async fn has_its_signal(record: &RequestRecord) -> Result<bool, StoreError> {
     let Some((awaited, key)) = record.awaited().zip(record.work_key()) else { return Ok(false) };
     Ok(Mailbox::of(&record.at.store, &key)?.list().await?.iter().any(|(name, _)| *name == awaited.name))
@@ -405,7 +405,7 @@ async fn read_reason<R: http_body::Body>(body: R) -> String {
 }
 
 impl fmt::Debug for Replay {
-    // Without the supplied values and the path, which may be secrets.
+    // Leaves out the path and the supplied headers and query parameters, which may contain secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replay")
             .field("id", &self.id)

@@ -1,4 +1,4 @@
-//! Finds unfinished work by the id of its event, without a scan.
+//! Finds unfinished work by event id. It pages through the stored requests and markers, instead of scanning every key.
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -12,7 +12,7 @@ use super::storage::records::{RequestRecord, Space};
 use pushonce_core::key::{Key, split};
 use pushonce_core::store::{Store, StoreError};
 
-/// What a search for an event's id found among the stored requests and the markers.
+/// The stored requests and markers that a search for an event id has found.
 #[derive(Debug, Default)]
 pub struct Unfinished {
     /// The stored events with this id, without their data.
@@ -53,7 +53,7 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
     for request in &mut requests {
         backlogs.check(request).await?;
         let key = read_work_key(request).await?;
-        // A cancelled key makes its events done, although their work never ran.
+        // `assess` reports the events of a cancelled key as done, although they never finished. Report them as closed.
         let is_cancelled = key.as_ref().is_some_and(|key| key.record.is_cancelled());
         let state = match assess(key.as_ref(), Some(request)).state {
             _ if request.is_done() && !is_cancelled => EventState::Done,
@@ -70,7 +70,7 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
     })
 }
 
-/// For some senders the stored id is the event's source joined with its id, so either part matches too.
+/// Whether the event has this id. Some senders' ids are stored as a pair of source and id, and either half also matches.
 fn has_id(event: &DeadLetterEntry, id: &str) -> bool {
     let is_it = |own: &String| own == id || split(own).is_some_and(|parts| parts.contains(&id));
     event.id == id || event.source_message_id.iter().chain(&event.message_id).any(is_it)

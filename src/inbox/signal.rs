@@ -1,5 +1,5 @@
-//! Signals end the [`Lease::wait_for`](crate::Lease::wait_for) of a handler. [`Inbox::signal`] sends one, and
-//! `docs/signals.md` is the guide.
+//! Signals wake a handler that is waiting in [`Lease::wait_for`](crate::Lease::wait_for). Send one with [`Inbox::signal`].
+//! See `docs/signals.md` for the guide.
 
 use std::time::Duration;
 
@@ -26,18 +26,18 @@ pub const DELAYED: &str = "its handler gets it only at its deadline, because thi
     service. Send signals from that service, or with its `PUSHONCE_TIMER_QUEUE`, `PUSHONCE_SERVICE_URL` and \
     `PUSHONCE_TIMER_SERVICE_ACCOUNT`. `pushonce replay KEY` delivers this one now";
 
-/// What has become of a signal.
+/// The result of sending a signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Signalled {
-    /// The signal is stored. A handler that is waiting for it runs now, and a later wait finds it.
+    /// The signal is stored. A handler that is waiting for it runs now. A handler that waits later gets it then.
     Sent,
     /// A signal with this name is already stored, perhaps by an earlier try of this call. The first value is kept.
     AlreadySent,
-    /// The wait has timed out, or the key is done, cancelled or replaced. No handler gets it.
+    /// No handler gets the signal, because the wait has timed out, or the key is done, cancelled or replaced.
     Late,
-    /// This signal or an earlier one of its name is stored, but this process can't reach the waiting handler's Cloud Tasks
-    /// queue. The handler gets the signal only at its deadline. A warning logs the remedy.
+    /// The signal is stored (or was already), but this process can't reach the Cloud Tasks queue that wakes the handler. The
+    /// handler gets the signal only when its wait reaches the deadline. A warning in the log explains how to fix this.
     Delayed,
 }
 
@@ -60,12 +60,12 @@ pub enum SignalError {
     /// The store failed. The signal may or may not be stored, so send it again.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The signal is stored, but no timer could be created. Send it again, or the handler gets it only at its deadline.
+    /// The signal is stored, but creating a timer failed. Send it again, or the handler gets it only at the wait's deadline.
     #[error(
         "the signal is stored, but its handler is not woken before its deadline unless you send it again"
     )]
     NotWoken(#[source] StoreError),
-    /// The store knows other consumers, but not this one. Nothing was stored.
+    /// The key's consumer is not among the consumers that the store knows. Nothing was stored.
     #[error("no route has the consumer name `{name}`: the store knows {}", known.join(", "))]
     UnknownConsumer {
         /// The name as given.
@@ -84,8 +84,8 @@ pub enum SignalError {
 }
 
 impl Inbox {
-    /// Sends a signal to the handler of this key, which gets `value` from [`Lease::wait_for`](crate::Lease::wait_for). The
-    /// signal may be sent before the handler waits, and even before the event arrives, by up to the route's TTL.
+    /// Sends a signal to the handler of this key, which gets `value` from [`Lease::wait_for`](crate::Lease::wait_for). You
+    /// may send it before the handler waits. You may even send it before the event arrives, by at most the route's TTL.
     ///
     /// Only the first value sent under a name is kept, so a retry is safe. A key is limited to 100 signals, totalling 32 KiB
     /// of JSON.
@@ -133,8 +133,8 @@ impl Inbox {
         Ok(signalled)
     }
 
-    /// The keys to signal: usually one, but two if the text could be a plain or a joined key and neither has a record yet.
-    /// Fails if the key has no record and the store is certain that its consumer doesn't exist.
+    /// The keys to signal. There is usually one, but `resolve` returns two if the key's text is ambiguous and neither has a
+    /// record yet. Fails if the key has no record and its consumer is known not to exist.
     #[doc(hidden)]
     pub async fn find_addressees(&self, key: &Key) -> Result<Vec<Key>, SignalError> {
         let (store, mut keys) = (self.store(), resolve(self.store(), key).await?);
@@ -157,7 +157,7 @@ impl Inbox {
         let store = self.store();
         let Some(stored) = read_key(store, key).await? else { return Ok(true) };
         if stored.has_succeeded() {
-            // If the run succeeded and cleared the mailbox just before `signal` wrote to it, only we can remove the value.
+            // The run may have succeeded and cleared the mailbox just before `signal` wrote to it. Clear it again.
             mailbox.sweep().await?;
             return Ok(true);
         }
@@ -176,7 +176,7 @@ impl Inbox {
                 tracing::warn!(event = "signal-delayed", %key, signal = name, "the signal counts, but {DELAYED}");
                 return Ok(false);
             };
-            // Prefer the key's timer id. The request's id is outdated if an instance of release 0.1.2 parked the key last.
+            // Prefer the timer id in the key's record. Release 0.1.2 parks a key without updating the one in the request.
             let timer = parked.as_ref().map_or(awaited.timer, |parked| parked.timer);
             let ends = |wait: &Wait| wait.step.as_deref() == Some(name);
             hasten(&request, timer, &*queue, ends, CREATE_TIMEOUT).await.map_err(SignalError::NotWoken)?;

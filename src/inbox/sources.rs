@@ -1,4 +1,4 @@
-//! Reads the inputs of a listing, a page at a time: the stored requests, and the markers of failures that have none.
+//! Reads the inputs of a listing, a page at a time: stored requests, and the markers of failures without a stored request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,25 +18,24 @@ use pushonce_core::task;
 /// The most records in a page. The store ends a page earlier if it reaches 4 MiB.
 const PAGE_SIZE: usize = 500;
 const CONCURRENT_PAGES: usize = 3;
-/// How many reads are in flight at once. That is enough for a store to batch them.
+/// The maximum number of concurrent reads. It is high enough that a store can batch them.
 pub(super) const CONCURRENT_READS: usize = 64;
 const MAX_TRIES: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// One page of a listing's inputs.
 #[derive(Default)]
 pub(super) struct Sources {
     /// The stored requests, without their payloads, which might not fit in memory.
     pub(super) requests: Vec<RequestRecord>,
     pub(super) markers: Vec<Marker>,
-    /// The keys in their first run, which only a scan finds.
+    /// Keys whose first run is in progress. Only a scan fills this in.
     pub(super) running: Vec<Summary>,
     pub(super) unreadable: Vec<StoreError>,
     /// Whether this is the last page of its stream. Requests and markers are separate streams, except in a scan.
     pub(super) is_last: bool,
 }
 
-/// Repeats a listing while the store's error is temporary.
+/// Calls `call`, and retries transient store errors.
 pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, StoreError> {
@@ -91,7 +90,7 @@ pub(super) fn indexed(store: &Store) -> impl Stream<Item = Result<Sources, Store
     stream::select(requests(store).boxed(), markers(store).boxed())
 }
 
-/// Examines each page in a task of its own while the next is fetched, and yields the results in any order.
+/// Runs `examine` on each page in a separate task while the next page is fetched. The results come in any order.
 pub(super) fn examine<'a, T: Send + 'static, F>(
     pages: impl Stream<Item = Result<Sources, StoreError>> + Send + 'a,
     examine: impl Fn(Sources) -> F + Send + 'a,
@@ -124,7 +123,7 @@ pub(super) async fn find_requests(
     Ok(found)
 }
 
-/// Scans every record, and passes the running total to `on_page`. The last page has all the markers, deduplicated.
+/// Scans every record, and calls `on_page` with the number read so far. All markers are returned with the last page.
 pub(super) fn scanned(
     store: &Store,
     on_page: impl FnMut(u64) + Send,

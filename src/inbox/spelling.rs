@@ -5,7 +5,7 @@ use pushonce_core::__private::{MAX_CONSUMERS, startup};
 use pushonce_core::key::{Consumer, Key, parse_parts, split};
 use pushonce_core::store::{Store, StoreError};
 
-/// The consumers of a store, as far as it can tell.
+/// The consumer names that a store knows. The list may be incomplete.
 pub(crate) struct Consumers {
     names: Vec<Consumer>,
     is_complete: bool,
@@ -21,15 +21,15 @@ impl Consumers {
         Ok(Self { is_complete: is_listed || (!store.outlives_process() && !names.is_empty()), names })
     }
 
-    /// Returns the known consumers' names if the store is certain that `consumer` is not among them.
+    /// If `consumer` definitely doesn't exist, returns the names of those that do. Otherwise returns `None`.
     pub(crate) fn unless_known(&self, consumer: &Consumer) -> Option<Vec<String>> {
         let is_unknown = self.is_complete && !self.names.contains(consumer);
         is_unknown.then(|| self.names.iter().map(ToString::to_string).collect())
     }
 }
 
-/// Text such as `acme | po-123` can mean a plain key, or a key joined from parts. Returns the reading that has a record, or
-/// else all readings, the literal one first. Unambiguous text needs no store call.
+/// Resolves ambiguous text such as `acme | po-123`, which can be a plain key or a key made of two parts. Returns the
+/// candidate that has a record. If none has, returns all candidates, starting with the literal one.
 pub(crate) async fn resolve(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
     let mut readings = vec![key.clone()];
     // A bare string gets the consumer `default`, but in `orders:po-1` the caller may have meant the consumer `orders`.

@@ -11,27 +11,29 @@ use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Record, State, Verb};
 
-/// The state that decides whether an event may run again. Prefer [`EventStatus`](super::EventStatus), which the CLI shows.
+/// An event's state, which decides whether it may run again. For the status that the CLI shows, use
+/// [`EventStatus`](super::EventStatus) instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum EventState {
-    /// Its first run has not ended.
+    /// The event's first run is still in progress.
     InProgress,
     /// Its last run failed, or its delivery was rejected before the handler ran. Its sender may retry.
     Failing,
     /// The handler crashed, never started, or missed its scheduled time.
     Stuck,
-    /// It is acked, and runs only after a replay or a redrive.
+    /// The event was acked, and runs again only after a replay or a redrive.
     DeadLettered,
     /// An at-most-once run of its key began, but recorded no success.
     Lost,
-    /// Its key succeeded within the deduplication window in which it arrived.
+    /// The event's key succeeded in the same deduplication window in which the event arrived.
     Done,
-    /// An operator has discarded or redriven it. A failure without a stored request also closes on a reset or at its TTL.
+    /// An operator has discarded or redriven the event. A failed event that has no stored request is also closed once its
+    /// key is reset or the key's TTL ends.
     Closed,
     /// It was acked as a success, although one of its steps had failed or was dropped.
     Incomplete,
-    /// It is acked, and a timer runs it.
+    /// The event was acked, and a timer will run it.
     Waiting,
 }
 
@@ -57,7 +59,7 @@ impl EventState {
     }
 }
 
-/// What another run of the event would find under a key.
+/// What would happen if the event ran again under a given key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rerun {
     /// The event has never run under this key.
@@ -67,7 +69,7 @@ pub(crate) enum Rerun {
     Held {
         left: Duration,
     },
-    /// The key is at-most-once, and its run has begun.
+    /// The key is at-most-once and a run has already begun, so the event must not run again.
     Lost,
     /// The event has run, but its key's record has expired or was deleted.
     Gone,
@@ -82,7 +84,7 @@ pub(crate) struct Assessment {
     pub(crate) rerun: Rerun,
 }
 
-/// The state of an event, or of the key's last run if there is no request. Records carry their age, so this needs no clock.
+/// Returns the state of the event. Without a stored request, returns the state of the key's last run.
 pub(crate) fn assess(key: Option<&Stored>, request: Option<&RequestRecord>) -> Assessment {
     request.map_or_else(|| assess_key(key), |request| assess_event(key, request).0)
 }
@@ -95,14 +97,14 @@ pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord)
 fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assessment, Option<&'a Wait>) {
     let rerun = rerun(key, request);
     let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
-    // In a backlog of wakes, the event counts as waiting even after the deadline of its parked key has passed.
+    // If earlier wakes are delaying this one, treat the key as still parked, even after its deadline has passed.
     let parked = own.and_then(|own| if request.is_in_backlog { own.record.parked() } else { own.parked() });
     let (is_parked, mut pending) = (parked.is_some(), None);
     let is_own_run = |own: &Stored| {
         own.record.state == State::Claimed
             && KeyHistory::of(&own.record).is_claimed_by(request.name().as_deref())
     };
-    // A sleep notes the wait, creates the timer, then parks the key. If the key isn't parked, the timer may not exist.
+    // A sleep records the wait, creates the timer, and parks the key last. Until then, the timer may not exist.
     let wait = request.meta.wait.as_deref().filter(|wait| {
         let is_unrun = !wait.reason.parks() && request.meta.error.is_none() && !own.is_some_and(is_own_run);
         (request.now_us() < wait.overdue_us || request.is_in_backlog)
@@ -140,7 +142,7 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assess
     (Assessment { state, rerun }, pending)
 }
 
-/// What another run of the event would find under `key`. After a new key rule, the event may never have used that key.
+/// What would happen if the event ran again under `key`. If the key rule has changed, the event may never have used `key`.
 pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     // This event was skipped because a request to another path had used its key. It may be a true duplicate, so only
     // `--from-start` may run it.
@@ -158,7 +160,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     let payloads = payload_digests(record, request);
     let subject = Subject {
         name: name.as_deref(),
-        // After a redrive, the key names the published copy's request instead of this one, so don't match by request id.
+        // After a redrive, the key's record has the id of the republished message's request, so don't match by id.
         id: request.redriven.is_none().then_some(&request.id),
         payloads: request.needs_own_payload().then_some(&payloads),
         canonical: request.by_value.as_ref().map(|value| value.digest.as_str()),
@@ -195,7 +197,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     }
 }
 
-/// Whether a redelivery of a skipped event has since succeeded on the event's own path, after a reset or the key's TTL.
+/// Whether a skipped event was later redelivered and succeeded on its own path. A reset or an expired TTL allows that.
 fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
     key.has_succeeded()
         && key
@@ -207,15 +209,16 @@ fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
         && request.name().is_some_and(|name| KeyHistory::of(&key.record).has_run(&name))
 }
 
-/// The short digests that count as this request's payload: the digest of its bytes, and the digest in the key's record if
-/// the two payloads differ only in formatting.
+/// The short digests that match this request's payload. One is the digest of the payload's bytes. The digest in the key's
+/// record also matches if its payload differs from this one only in formatting.
 fn payload_digests(key: &Record, request: &StoredRequest) -> Vec<String> {
     let is_equal = || request.by_value.as_ref().is_some_and(|value| has_payload_value(key, &value.digest));
     let equal = key.digest.as_ref().filter(|_| is_equal()).map(short_digest);
     request.meta.checked_digest.iter().cloned().chain(equal).collect()
 }
 
-/// Whether only an operator may run a late copy: other work has replaced the event's steps, or its at-most-once run is lost.
+/// Whether a late redelivery must be left to an operator. That is the case if other work has replaced the event's steps, or
+/// if its at-most-once run began without recording a success.
 pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64) -> bool {
     let since = request.arrivals()[0];
     // A request to another path has completed the key, and so dropped any steps that this event had finished.
@@ -226,7 +229,7 @@ pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64
     {
         return true;
     }
-    // An event without an id can't be told from new work with the same payload, so it runs.
+    // Without an id, a redelivery looks the same as new work with the same payload, so let it run.
     request.source_message_id.is_some()
         && Duration::from_micros(arrival.saturating_sub(since)) >= key.record.ttl
         && match rerun(Some(key), request) {
@@ -253,7 +256,7 @@ fn assess_key(key: Option<&Stored>) -> Assessment {
         Status::Released => (EventState::Closed, Rerun::Resume),
         _ => return Assessment { state: EventState::Done, rerun: Rerun::Done },
     };
-    // A failure is closed by the end of the TTL, or by a reset, which removes the record's holder.
+    // A failure counts as closed once the TTL has ended or the key was reset. A reset leaves the record without a holder.
     let is_closed = stored.is_past_ttl() || record.holder.is_none();
     Assessment { state: if is_closed { EventState::Closed } else { state }, rerun }
 }

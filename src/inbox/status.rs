@@ -1,4 +1,4 @@
-//! `EventStatus`: the one word that an operator is told about an event or a key.
+//! `EventStatus`: the status that an operator sees for an event or a key.
 
 use std::fmt;
 
@@ -9,11 +9,11 @@ use crate::document::time;
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Progress, Verb};
 
-/// The status of an event or a key, in the words of the CLI and the console.
+/// The status of an event or a key, as the CLI and the console show it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum EventStatus {
-    /// It is acked, and runs only after a replay or a redrive.
+    /// The event was acked, and runs again only after a replay or a redrive.
     DeadLettered,
     /// Its at-most-once run began, but recorded no success.
     Lost,
@@ -23,9 +23,9 @@ pub enum EventStatus {
     Stuck,
     /// Its last run failed. Its sender or its timer may retry it.
     Failing,
-    /// Its first run has not ended.
+    /// The event's first run is still in progress.
     Running,
-    /// It is acked, and a timer or a signal runs it.
+    /// The event was acked, and a timer or a signal will run it.
     Waiting,
     /// Under [`newest`](crate::IdempotentLayer::newest), a newer event has replaced it.
     Stale,
@@ -82,8 +82,8 @@ impl fmt::Display for EventStatus {
     }
 }
 
-/// The status of an event, or of the key's last run if there is no request. `None` if that run released the key without
-/// failing or finishing (its work continues in another message), or if its failure has expired.
+/// The status of the event, or of the key's last run if there is no stored request. Returns `None` if that run handed its
+/// work on to another message, or if it failed and the key's TTL has ended since.
 pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> Option<EventStatus> {
     let is_cancelled = key.is_some_and(|key| key.record.is_cancelled());
     if let Some(request) = request
@@ -116,7 +116,7 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
     })
 }
 
-/// Whether a copy of a discarded event has succeeded since. A reset of the key lets it run, but may leave the tombstone.
+/// Whether a discarded event was redelivered and succeeded. A key reset allows that, and may leave the tombstone in place.
 fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
     key.record.receipt.as_ref().is_some_and(|receipt| {
         receipt.progress == Progress::Finished

@@ -1,4 +1,4 @@
-//! `Summary`: an event of any status, as a row of a list.
+//! `Summary`: one row of a listing, for an event of any status.
 
 use chrono::{DateTime, Utc};
 
@@ -26,13 +26,13 @@ pub struct Summary {
     pub id: Option<String>,
     /// The id that its sender gave it.
     pub event_id: Option<String>,
-    /// Its error, or else its status in a sentence.
+    /// The event's error, or a sentence that describes its status if it has no error.
     pub detail: String,
     /// The step that failed, or the name of its sleep or signal.
     pub step: Option<String>,
     pub since: Option<DateTime<Utc>>,
     pub last_at: Option<DateTime<Utc>>,
-    /// The reason and the due time, if it waits for a timer. A failing event has them too if a timer will retry it.
+    /// Why the event waits for a timer, and until when. Also set for a failing event that a timer will retry.
     pub wait: Option<(WaitReason, DateTime<Utc>)>,
     /// Whether its request is stored with its data.
     pub is_open: bool,
@@ -40,7 +40,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// The summary of a key's last run, ignoring its stored requests.
+    /// The key's last run, summarized from the key's record alone. Stored requests are ignored.
     pub fn of_key(key: &Key, stored: &Stored) -> Option<Self> {
         Self::of(Some(key.clone()), Some(stored), None)
     }
@@ -120,7 +120,7 @@ impl Summary {
     }
 }
 
-/// Checks whether a failing event is stale under `newest`. No other status depends on that, so other events skip the read.
+/// If the event is failing, checks whether it is stale under `newest`. That costs a read, and affects no other status.
 pub(super) async fn check_if_failing(
     key: Option<&Stored>,
     request: &mut RequestRecord,

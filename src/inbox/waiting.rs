@@ -23,7 +23,7 @@ use crate::document::{read_key, time};
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Page, Store, StoreError};
 
-/// A listing of up to this many events is served from the timer records. A longer one reads every stored request.
+/// The largest `limit` for which a listing uses the timer records. Above it, the listing reads every stored request.
 const MAX_BY_TIMERS: usize = 1000;
 const MAX_TIMER_PAGE_SIZE: usize = 4000;
 
@@ -44,7 +44,7 @@ pub struct Waiting {
 }
 
 impl Summary {
-    /// The row of a waiting event. `Waiting` has no error text, so the row of an event that backs off lacks its error.
+    /// Converts a waiting event to a row. The row never shows an error, even during a backoff, because `Waiting` has none.
     pub fn of_waiting(Waiting { key, due_at, reason, step, request }: Waiting, now: DateTime<Utc>) -> Self {
         Self {
             status: if reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting },
@@ -101,8 +101,8 @@ impl Finder {
         Ok(found.into_iter().map(|(_, converted)| converted).collect())
     }
 
-    /// Finds the events that are due first through the in-process timers, which are sorted by time. `None` tells the caller
-    /// to read every request instead, as when there are too few timers or `sample` shows that Cloud Tasks has some.
+    /// Finds the events that are due first from the records of in-process timers, which are sorted by time. Returns `None`
+    /// if the caller must read every request instead, for example because a request in `sample` uses Cloud Tasks.
     async fn next_by_timers(
         &self,
         sample: &Sources,
@@ -127,8 +127,8 @@ impl Finder {
         Ok((found.len() == limit).then_some(found))
     }
 
-    /// The `limit` events of one consumer that are due first. A long sleep's timer fires before its event is due, so this
-    /// may read more than `limit` timers.
+    /// The `limit` events of one consumer that are due first. A long sleep uses a chain of timers, so an early timer may
+    /// belong to an event that is due much later. This may therefore read more than `limit` timers.
     async fn next_of(&self, consumer: &Consumer, limit: usize) -> Result<Vec<Waiting>, StoreError> {
         let (filter, mut page) = (timer::filter(consumer), Page { after: None, limit: limit + 1 });
         let (mut unread, mut found) = (BinaryHeap::new(), Vec::<Waiting>::new());
@@ -166,7 +166,7 @@ impl Finder {
         }
     }
 
-    /// The waiting event of this key: the one that has parked it, or one that was restarted under a separate key.
+    /// The event that is waiting under this key. Also finds an event that `--from-start` has moved to a separate key.
     pub(super) async fn under_key(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
         for key in [key.clone()].into_iter().chain(Restarts::own_keys(&self.store, key).await?) {
             let Some(parked) = read_key(&self.store, &key).await?.and_then(|key| key.record.parked()) else {
@@ -208,7 +208,7 @@ impl Finder {
     }
 }
 
-/// Skips an unreadable record, because the listing of failures reports it.
+/// Treats an unreadable record as missing. The listing of failures already reports such records.
 fn unless_unreadable<T>(read: Result<Option<T>, StoreError>) -> Result<Option<T>, StoreError> {
     read.or_else(|error| if is_unreadable(&error) { Ok(None) } else { Err(error) })
 }

@@ -1,7 +1,7 @@
-//! How far the wakes of a consumer lag behind, so that an event that waits its turn isn't listed as stuck.
+//! Tracks how far a consumer's wakes are behind schedule, so that an event that is merely queued isn't listed as stuck.
 //!
-//! Wakes run roughly in the order in which they are due, and late ones record the oldest due time among them. While that
-//! record exists, a listing judges whether an event is overdue by that time instead of the clock.
+//! Wakes run roughly in order of their due times. A wake that runs late saves its due time in the consumer's backlog record.
+//! While that record exists, a listing decides what is overdue by the oldest saved time, instead of the current time.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -17,7 +17,7 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 use pushonce_core::time::{duration_micros, micros};
 
-/// A wake counts as late after this many leases. The backlog is also measured in windows of that length.
+/// A wake counts as late after this many lease durations. Each window of a `Backlog` has the same length.
 const LATE_LEASES: u32 = 3;
 
 /// The due time of the oldest late wake, in the current and in the previous window. Entities and instances lag by different
@@ -70,7 +70,7 @@ impl Reporter {
     }
 }
 
-/// The backlogs that a listing has read.
+/// Caches each consumer's backlog for the duration of a listing.
 #[derive(Default)]
 pub(crate) struct Backlogs(tokio::sync::Mutex<HashMap<String, Option<u64>>>);
 

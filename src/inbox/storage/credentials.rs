@@ -24,7 +24,7 @@ const CREDENTIAL_WORDS: [&str; 19] = [
     "signature",
     "token",
 ];
-/// A name is also a credential if one of its words is one of these.
+/// A name is also a credential if it contains one of these as a whole word, as in `x-auth`.
 const CREDENTIAL_PARTS: [&str; 9] =
     ["assertion", "auth", "oidc", "otp", "pass", "pw", "pwd", "session", "sig"];
 /// A name that ends with `key` is a credential too, unless the word before that is one of these.
@@ -42,7 +42,7 @@ const URL_HEADERS: [&str; 6] = [
 /// The fields that a route always stores or always omits, overriding `looks_like_credential`.
 #[derive(Debug, Default)]
 pub(crate) struct FieldPolicy {
-    /// The fields in `store_fields`, and those that the key rule reads, whose values are stored in the key anyway.
+    /// The fields in `store_fields`, plus the fields that the key rule reads. The key already contains the latter's values.
     stored: Vec<Field>,
     omitted: Vec<Field>,
 }
@@ -65,8 +65,8 @@ impl FieldPolicy {
         Ok(Self { stored, omitted })
     }
 
-    /// Whether leaving out this field could break a wake unexpectedly. True for any path parameter, and for a query
-    /// parameter that isn't in `omit_fields`. False for a header, which only gets a warning.
+    /// Whether a wake could fail unexpectedly because this field was not stored. True for a path parameter, and for a query
+    /// parameter that the user didn't list in `omit_fields`. A missing header only causes a warning.
     pub(crate) fn is_lost_silently(&self, omitted: &str) -> bool {
         omitted.starts_with("path:") || (omitted.starts_with("query:") && !self.is_omitted(omitted))
     }
@@ -75,7 +75,7 @@ impl FieldPolicy {
         self.omitted.iter().any(|own| own.to_string() == field)
     }
 
-    /// `Some(true)` if the route omits the field, `Some(false)` if it stores the field, and `None` if it names neither.
+    /// `Some(true)` if the route always omits the field, `Some(false)` if it always stores it, and `None` if it has no rule.
     pub(super) fn omits(&self, field: &Field) -> Option<bool> {
         self.omitted.contains(field).then_some(true).or_else(|| self.stored.contains(field).then_some(false))
     }
@@ -99,7 +99,7 @@ pub(super) fn looks_like_credential(field: &Field) -> bool {
             || words.iter().any(|word| CREDENTIAL_PARTS.contains(&word.as_str())))
 }
 
-/// The lower-case words of a name in any case style.
+/// Splits a name such as `apiKey` or `X-Api-Key` into lower-case words.
 fn split_words(name: &str) -> Vec<String> {
     let (mut spaced, mut previous) = (String::new(), ' ');
     for c in name.chars() {

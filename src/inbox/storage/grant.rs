@@ -11,16 +11,16 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
 use pushonce_core::store::{Store, StoreError};
 
-/// Marks a grant whose id is in `Space::Requests`. It also makes an instance that still runs release 0.1.1 reject the grant,
-/// instead of replaying the event by that release's rules.
+/// The prefix of a grant for an event in `Space::Requests`. Release 0.1.1 can't parse such a grant, so an instance that
+/// still runs that release rejects the replay instead of running it incorrectly.
 const REQUEST_PREFIX: &str = "inbox.";
 /// Long enough for a cold start.
 const GRANT_TTL: Duration = Duration::from_secs(5 * 60);
-/// Several operators may replay one event at once.
+/// An event can hold several grants, because several operators may replay it at once.
 const MAX_GRANTS: usize = 4;
 
-/// Writes a grant for a replay whose request has this `body`, and returns the value of its header. `None` if the event
-/// is gone, redriven or discarded.
+/// Stores a grant, and returns the value for the replay's grant header. `body` is the body that the replay will send.
+/// Returns `None` if the event is gone, redriven or discarded.
 pub(crate) async fn issue(
     record: &RequestRecord,
     overrides: Overrides,
@@ -47,7 +47,7 @@ pub async fn issue_grant(store: &Store, id: &str, from_start: bool) -> Result<Op
     issue(&record, Overrides { from_start, ..Overrides::default() }, None).await
 }
 
-/// Hashes the supplied values together with the secret, so that a reader of the store can't test guesses of those values.
+/// Hashes a replay's body together with the secret, so that someone who reads the store can't brute-force the body's values.
 fn seal(secret: &str, body: &str) -> String {
     hash(&join(&[secret.to_owned(), body.to_owned()]))
 }
@@ -70,7 +70,7 @@ pub(crate) fn parse<'a>(store: &Store, value: &'a str) -> Option<(Entry, &'a str
     Some((space.entry(store, id)?, secret))
 }
 
-/// Uses up a grant, and returns it with the whole event. `None` if there is no such grant.
+/// Consumes a grant, and returns it with the stored request and its payload. `None` if there is no such grant.
 pub(crate) async fn redeem(at: Entry, secret: &str) -> Result<Option<(Grant, RequestRecord)>, StoreError> {
     let redeemed = at.amend(First::Unread, |current, stamp| {
         let Some((stored, mut request)) = StoredRequest::find(current)? else {

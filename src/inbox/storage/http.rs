@@ -1,4 +1,4 @@
-//! The HTTP part of a stored request, without its credentials, from which a replay rebuilds the delivery.
+//! The method, URL, headers and body of a stored request, without credentials. A replay rebuilds the delivery from them.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -18,11 +18,11 @@ use crate::delivery::{Delivery, Field, Shape, path_params, unwrapped};
 use crate::sender::{Credentials, Sender, Signing, encode_parameter};
 use pushonce_core::key::hex;
 
-/// An extension that carries a webhook's signed bytes and their content type past the layer, for the proxy.
+/// A request extension through which the proxy gets a webhook's original, signed body and its content type.
 #[derive(Debug, Clone, Default)]
 pub struct OriginalBody(pub Arc<OnceLock<(Bytes, Option<HeaderValue>)>>);
 
-/// The headers and query parameters that an operator adds to a replay. They travel in its body.
+/// The headers and query parameters that an operator adds to a replay. They are sent in the body of the replay request.
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Supplied {
     /// Values are Latin-1, so that any bytes fit into JSON.
@@ -72,10 +72,10 @@ pub(crate) struct HttpRequest {
     /// The names of the omitted headers that were also attributes of the message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted_attributes: Vec<String>,
-    /// Which of the route's webhook secrets signed the request, as an index.
+    /// The index of the webhook secret that signed the request, among the route's secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secret: Option<u16>,
-    /// Whether signing a replay restores the omitted path parameters, as when the sender's secret is part of the URL.
+    /// True if signing a replay fills in the omitted path parameters. That happens if the URL contains the secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) signs_path: bool,
 }
@@ -126,7 +126,7 @@ impl HttpRequest {
             secret: credentials.secret,
             signs_path: false,
         };
-        // A replay is signed again, so the signature's fields don't count as missing.
+        // A replay gets a new signature, so don't report the fields that signing restores as omitted.
         if let Some(sender) = sender.filter(|_| !omitted.is_empty()) {
             let (mut signed, ()) = http::Request::new(()).into_parts();
             signed.uri = Uri::try_from(request.target_path()).unwrap_or_default();
@@ -152,7 +152,6 @@ impl HttpRequest {
         self.path.contains('{')
     }
 
-    /// The path to which a replay is sent.
     pub(crate) fn target_path(&self) -> String {
         self.path.replace('{', "%7B").replace('}', "%7D")
     }
@@ -210,7 +209,8 @@ impl HttpRequest {
 
 fn is_credential(field: &Field, head: &Parts, delivery: &Delivery) -> bool {
     let Field::Header(name) = field else { return looks_like_credential(field) };
-    // In an unwrapped push, custom headers are the message's attributes, unless their prefix suggests a gateway added them.
+    // In an unwrapped push, custom headers are message attributes. The exception is a header with one of these prefixes,
+    // which a gateway has probably added.
     let is_attribute = delivery.shape() == Shape::Unwrapped
         && !unwrapped::is_transport(name)
         && !["x-", "cf-", "ocp-"].iter().any(|prefix| name.starts_with(prefix));
@@ -242,7 +242,7 @@ fn path_with(head: &Parts, mut keeps: impl FnMut(Field) -> bool) -> String {
     path
 }
 
-/// The path with `{name}` in place of a parameter's decoded value.
+/// Replaces a parameter's value in `path` with `{name}`. `value` is already percent-decoded.
 fn hide_parameter(path: &str, name: &str, value: &str) -> String {
     let (decode, placeholder) = (|text| percent_decode_str(text).decode_utf8_lossy(), format!("{{{name}}}"));
     let mut segments: Vec<_> = path.split('/').collect();

@@ -1,4 +1,5 @@
-//! Finds the stored request of a message that Pub/Sub has forwarded to a dead-letter topic, which drops its original id.
+//! Links a message that Pub/Sub has forwarded to a dead-letter topic to its stored request. Forwarding gives the message a
+//! new id, so the link is keyed by the message's content instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use pushonce_core::key::{Consumer, Key, hex};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 
-/// The lowest maximum of delivery attempts that Pub/Sub allows before it forwards a message to a dead-letter topic.
+/// Pub/Sub makes at least this many delivery attempts before it forwards a message to a dead-letter topic.
 const MIN_FORWARDED_ATTEMPT: u32 = 5;
-/// How long the receiver may take to get the forwarded message: the default retention of a subscription.
+/// How long a forwarded message may take to reach the dead-letter receiver. This is a subscription's default retention.
 const TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,8 +50,8 @@ impl LastAttempt {
         written.await.map(drop)
     }
 
-    /// The id of a forwarded message's stored request. `None` unless the recorded attempt has reached the message's delivery
-    /// count, because an earlier attempt may belong to another message with the same content and publish time.
+    /// The id of a forwarded message's stored request. `None` if the recorded attempt is lower than the message's delivery
+    /// count, because the record may then belong to another message with the same content and publish time.
     pub(crate) async fn find(
         store: &Store,
         forwarded: &DeadLetterEntry,

@@ -19,7 +19,7 @@ use pushonce_core::key::{Consumer, Key};
 pub struct DeadLetterEntry {
     /// The entry's id: `dl-` and 32 hex digits. Copies of the same dead letter have the same id.
     pub id: String,
-    /// What has happened to the entry since it was stored.
+    /// Whether the entry is still kept, or has been redriven or discarded.
     pub state: DeadLetterState,
     /// Why it was stored.
     pub source: Source,
@@ -60,7 +60,7 @@ pub struct DeadLetterEntry {
     pub data: Option<Bytes>,
     /// The length of the data in bytes, even if the data is not kept.
     pub data_len: u64,
-    /// Its new message, if it was redriven.
+    /// The republished message, if the dead letter was redriven.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redriven: Option<Republished>,
     /// When it was discarded, if it was.
@@ -79,7 +79,7 @@ pub struct DeadLetterEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Part {
-    /// The entry itself without the other parts, if its attributes, headers or key are large.
+    /// Everything except the other three parts. It moves to chunks only if the attributes, headers or key are large.
     Head,
     Data,
     Body,
@@ -95,7 +95,7 @@ pub enum DeadLetterState {
     Kept,
     /// It was published again.
     Redriven,
-    /// An operator discarded it. The entry stays for its 30 days, without the data.
+    /// An operator discarded it. The entry is kept without its data until its 30-day retention ends.
     Discarded,
 }
 
@@ -113,7 +113,7 @@ pub enum Source {
     /// Not a dead letter: the route [keeps each request](crate::IdempotentLayer::keep_requests) until it succeeds. The event
     /// may be running.
     Unfinished,
-    /// It was acked without a run, because another event had been rejected under its key.
+    /// The event was acked without a run, because another event with the same key had been rejected.
     Duplicate,
     /// It was acked as a success, although one of its steps had failed or was dropped.
     Incomplete,
@@ -172,7 +172,7 @@ impl DeadLetterEntry {
         self.http.as_ref().map_or(&[], |request| &request.omitted)
     }
 
-    /// The stored request's headers. Each byte of a value is one character.
+    /// The stored request's headers. Values are decoded as Latin-1, so each byte becomes one character.
     #[doc(hidden)]
     pub fn headers(&self) -> &[(String, String)] {
         self.http.as_ref().map_or(&[], |request| &request.headers)

@@ -1,7 +1,7 @@
 //! The failure index: one marker for each failed key without a stored request, and one for each dead letter of a topic. A
 //! store can list the markers without scanning its other records.
 //!
-//! A marker is only a pointer. The key or dead letter says whether the failure is open, so an outdated marker is harmless.
+//! A marker is only a pointer. A listing checks the key or dead letter that it points to, so an outdated marker is harmless.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::record::{Record, State, Verb};
 use pushonce_core::store::{Page, Store, StoreError, Stored, Version};
 
-/// Added to a marker's ttl, so that repeated failures extend it once a day at most.
+/// Added to a marker's TTL, so that a key that keeps failing needs its marker extended only once a day.
 const EXTENSION: Duration = Duration::from_secs(24 * 60 * 60);
-/// A longer key may not fit in a record, so the marker omits it. The failure is then found by its dead letter or a scan.
+/// A marker omits a longer key, which might not fit in a record. Only a dead letter or a scan then reveals the failure.
 const MAX_KEY_BYTES: usize = 8 * 1024;
 const MAX_EVENTS: usize = 16;
 
 /// A pointer to a failed key, or to a dead letter of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
-    /// The marker's id. If the failure has a dead letter in `Space::Letters`, that has the same id.
+    /// The marker's id. If the failure has a dead letter in `Space::Letters`, the dead letter has the same id.
     pub id: String,
     /// The key as `consumer:text`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,7 @@ impl Marker {
         Self { id: id.to_owned(), key: None, events: Vec::new() }
     }
 
-    /// Lets a search by this event's id find the key.
+    /// Adds the event's id to the marker, so that a search for that id finds the key.
     pub(crate) fn for_event(self, id: Option<&str>) -> Self {
         Self { events: id.map(event_name).into_iter().collect(), ..self }
     }
@@ -63,7 +63,7 @@ impl Marker {
         Key::new(Consumer::new(consumer).ok()?, text).ok()
     }
 
-    /// One page of the index.
+    /// Reads one page of markers.
     pub async fn list(store: &Store, page: &Page) -> Result<Listed<Self>, StoreError> {
         Listed::read(store, space(), page).await
     }

@@ -13,9 +13,9 @@ use pushonce_core::lease::Entry;
 use pushonce_core::store::StoreError;
 use pushonce_core::store::record::DATA_LIMIT;
 
-/// Leaves room for what is added later: an error, a reason, a key, grants and the result of a redrive.
+/// Leaves room in the record for fields that are added later, such as an error or a grant.
 const MAX_INLINE_BYTES: usize = DATA_LIMIT - 12 * 1024;
-/// If a request's head is moved to a chunk, fields longer than this are removed from the record.
+/// When `Part::Head` moves to chunks, the record keeps only the strings that are at most this long.
 pub(crate) const MAX_FIELD_BYTES: usize = 1024;
 
 impl Document for DeadLetterEntry {
@@ -88,7 +88,8 @@ impl DeadLetterEntry {
         }
     }
 
-    /// Leaves only what identifies the event. `whole` is the entry with its head loaded, in case the key was in a chunk.
+    /// Erases everything except the fields that identify the event. If the key was moved to a chunk, it is restored from
+    /// `whole`, which is the same entry with `Part::Head` loaded.
     pub(crate) fn erase_head(&mut self, whole: &Self) {
         self.key = self.key.take().or_else(|| whole.key.clone());
         (self.reason, self.ordering_key) = (None, None);
@@ -132,7 +133,6 @@ impl DeadLetterEntry {
         })
     }
 
-    /// The entry without its data and its request's body.
     pub(crate) fn without_data(mut self) -> Self {
         for part in [Part::Data, Part::Body, Part::OriginalBody] {
             self.part(part).map(Option::take);
@@ -148,7 +148,7 @@ impl DeadLetterEntry {
             || self.http.as_ref().is_some_and(|request| request.data_at.is_some())
     }
 
-    /// The entry without its data and its request.
+    /// The entry without the message's data and the HTTP request.
     #[doc(hidden)]
     #[must_use]
     pub fn without_payload(self) -> Self {

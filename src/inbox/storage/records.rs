@@ -87,7 +87,7 @@ pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<RequestRecord
 pub(crate) struct RequestRecord {
     pub(crate) at: Entry,
     pub(crate) stored: Stored,
-    /// May include the contents of chunks, and so be too large to write back. An update reads the record again instead.
+    /// May include data loaded from chunks, which makes it too large to write back. So `update` reads the record again.
     pub(crate) request: StoredRequest,
     /// Whether the event's wake is late only because older wakes are still running. `Backlogs::check` sets this.
     pub(crate) is_in_backlog: bool,
@@ -123,7 +123,7 @@ impl RequestRecord {
         }
     }
 
-    /// Loads the headers and other fields that were too large for the record. `None` if the event is deleted by now.
+    /// Loads the headers and other fields that were too large for the record. `None` if the event has been deleted.
     pub(crate) async fn with_head(mut self) -> Result<Option<Self>, StoreError> {
         match self.request.read_head(&self.at).await {
             Ok(head) => self.request.letter = head.unwrap_or(self.request.letter),
@@ -133,7 +133,7 @@ impl RequestRecord {
         Ok(Some(self))
     }
 
-    /// Adds everything that is in chunks. `None` if the event has been deleted meanwhile.
+    /// Loads all of the request's chunks. `None` if the event has been deleted meanwhile.
     pub(crate) async fn with_payload(self) -> Result<Option<Self>, StoreError> {
         let mut found = self;
         loop {
@@ -157,7 +157,7 @@ impl RequestRecord {
         Ok(latest.is_none_or(|latest| latest.version != self.stored.version))
     }
 
-    /// Frees the memory of the payload, for a listing. The event can still be deleted.
+    /// Drops the payload to save memory in a listing. `delete` still works on the result.
     pub(crate) fn without_data(mut self) -> Self {
         self.request.letter = self.request.letter.without_data();
         self.stored.record.data = Bytes::new();
@@ -168,7 +168,7 @@ impl RequestRecord {
         *self.at.key.consumer() == space.consumer()
     }
 
-    /// Whether a route has stored it, and not the receiver of a topic.
+    /// Whether a route stored this record. Otherwise the receiver of a dead-letter topic did.
     pub(crate) fn is_from_route(&self) -> bool {
         self.is_in(Space::Requests) || self.request.route().is_some()
     }
@@ -178,13 +178,15 @@ impl RequestRecord {
         self.stored.record.written.saturating_add(duration_micros(self.stored.age))
     }
 
-    /// How much longer a delivery counts as handling the request. `None` if none is handling it, or that time is over.
+    /// The time left before the delivery that is handling the request counts as stuck. `None` if no delivery is handling the
+    /// request, or if that time has passed.
     pub(crate) fn busy_for(&self) -> Option<Duration> {
         let until = Duration::from_millis(self.request.meta.busy_until_age_ms?);
         until.checked_sub(self.stored.full_age())
     }
 
-    /// Changes an open event without extending its retention. `change` also gets the record's age. `None` if closed or gone.
+    /// Changes an open event without extending its retention. `change` is passed the request and the record's age. Returns
+    /// `None` if the event is closed or gone.
     pub(crate) async fn update(
         &self,
         change: impl Fn(&mut StoredRequest, Duration) + Send + Sync,
@@ -208,7 +210,7 @@ impl RequestRecord {
         if tombstone.erasing.is_empty() && !tombstone.needs_redirect() {
             return self.at.delete(&self.stored).await;
         }
-        // Write a tombstone instead, so that a listing can finish erasing the chunks, and a late copy can find the key.
+        // Keep a tombstone. A listing needs it to finish erasing the chunks, and a late redelivery to find the key.
         tombstone.strip_head();
         let written = self.at.amend(First::Is(self.stored.clone()), |current, stamp| {
             Ok(match current.filter(|current| current.version == self.stored.version) {
@@ -223,7 +225,7 @@ impl RequestRecord {
         }
     }
 
-    /// Blanks the chunks that a tombstone names.
+    /// Erases the chunks that this tombstone lists, then deletes the tombstone if it is no longer needed.
     pub(crate) async fn finish_erasing(&self) -> Result<(), StoreError> {
         if self.request.erasing.is_empty() {
             return Ok(());

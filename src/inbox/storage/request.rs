@@ -1,4 +1,4 @@
-//! `StoredRequest`: the document of one event, with its message and what has happened to it.
+//! `StoredRequest`: what the inbox stores for one event, which is its message and its progress.
 
 use std::ops::{Deref, DerefMut};
 
@@ -29,30 +29,30 @@ pub(crate) struct StoredRequest {
     /// A hash of the request's path. `None` if paths must not be compared, as with `shared_consumer`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) route: Option<u32>,
-    /// Whether the event was acked without a run, because a request to another path had used its key.
+    /// Whether the event was acked without a run, because a request to another path had already used the same key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_skipped: bool,
-    /// The last signal that it has waited for.
+    /// The signal that the event most recently waited for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) signal: Option<Box<Awaited>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) version: Option<Box<StoredVersion>>,
-    /// In a tombstone, whether a cancel or a newer event closed the request. `None` after an ordinary discard.
+    /// Set in a tombstone if a cancel or a newer event closed the request. `None` after an ordinary discard.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) closed_as: Option<ClosedAs>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) grants: Vec<Grant>,
-    /// The chunks of a removed payload, until they are blanked.
+    /// The chunks of a removed payload that still have to be erased.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) erasing: Vec<Blob>,
 }
 
-/// The state of a stored request by its own record, without looking at its key.
+/// The state of a stored request, judged only by the request's own record. The key's record is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestState {
-    /// Its sender or its timer runs it again.
+    /// The sender or a timer will run the event again.
     Pending,
-    /// Its sender was acked or has stopped retrying, so only an operator runs it again.
+    /// The sender got an ack or has stopped retrying, so only an operator can run the event again.
     GivenUp,
     /// A redrive has published it again, and the new message runs in its place.
     Redriven,
@@ -60,15 +60,15 @@ pub(crate) enum RequestState {
     Closed(Closure),
 }
 
-/// Why a request is closed, which decides what happens to a late copy.
+/// Why a request is closed. This decides what happens if the event is delivered again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Closure {
-    /// It was discarded while its sender still retried it, so a copy runs.
+    /// The event was discarded while its sender was still retrying. A redelivery runs.
     Withdrawn,
-    /// It was discarded, cancelled or erased. A copy is acked without a run.
+    /// The event was discarded, cancelled or erased for good. A redelivery is acked without a run.
     Discarded,
-    /// The event has succeeded. The tombstone stays only to point a late copy to the key under which the event ran, or to
-    /// name chunks that are yet to be blanked.
+    /// The event has succeeded. The tombstone remains only to tell a late redelivery which key the event ran under, or to
+    /// list chunks that still have to be erased.
     Done,
 }
 
@@ -91,17 +91,17 @@ pub(crate) struct StoredVersion {
     pub(crate) supersedes: bool,
 }
 
-/// How a request relates to the key that it names.
+/// Which key an event runs under. The "named key" is the one in the stored request's `key` field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Binding {
     /// The event runs under the named key, or without a key if none is named.
     Named,
     /// The event was rejected before it had a key, so it must not run without one.
     Missing,
-    /// The event runs under a key from an earlier key rule. Other work is using the key that the current rule derives, so
-    /// this event's success must not complete that key too.
+    /// The event runs under the key from an earlier key rule. The current rule derives a different key, which other work is
+    /// using. This event's success must therefore not complete that second key.
     Earlier,
-    /// Later work has taken the key, so after `--from-start` the event runs under a separate key.
+    /// Later work has reused the named key, so `--from-start` has moved the event to a separate key.
     Restart,
 }
 
@@ -109,7 +109,7 @@ pub(crate) enum Binding {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Metadata {
-    /// The name by which the key's record refers to the event: a hash of the event's id, or of its payload if it has none.
+    /// A hash of the event's id, or of its payload if it has no id. The key's record refers to the event by this name.
     pub(crate) name: Option<String>,
     /// A hash of its path and the bytes of its payload.
     pub(crate) fingerprint: Option<String>,
@@ -130,14 +130,14 @@ pub(crate) struct Metadata {
     /// The digest of its payload's bytes, if the route compares payloads.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) checked_digest: Option<String>,
-    /// When the delivery that began the last run arrived, or else the first delivery. The event is done only if the key's
-    /// successes cover both this time and `last_arrival_us`.
+    /// The arrival time of the delivery that began the last run, or of the first delivery if none has run. The event is done
+    /// only if its key has succeeded in the deduplication windows of both this time and `last_arrival_us`.
     pub(crate) since_us: Option<u64>,
     pub(crate) last_arrival_us: Option<u64>,
     /// The number of deliveries after the first.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) retries: u32,
-    /// A delivery is handling the request until its record reaches this age. After that, the event is stuck.
+    /// A delivery counts as handling the request until the record reaches this age. After that, the event is stuck.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) busy_until_age_ms: Option<u64>,
     /// Why its last delivery failed.
@@ -172,13 +172,12 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// The flags of a request that has just arrived.
     pub(crate) fn new(binding: Binding, needs_own_payload: bool) -> Self {
         Self { is_unkeyed: binding == Binding::Missing, needs_own_payload, is_unrun: true, ..Self::default() }
     }
 }
 
-/// Identifies a payload regardless of formatting. A payload without a canonical form is compared bytewise instead.
+/// Hashes that identify a payload regardless of its formatting. Payloads without a canonical form are compared bytewise.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ByValue {
     /// The payload's [`canonical::digest`] in hex, for comparison with the digest in a key's record.
@@ -196,7 +195,8 @@ pub(crate) struct Grant {
     pub(super) until_age_seconds: u64,
     #[serde(flatten)]
     pub(crate) overrides: Overrides,
-    /// A hash of the secret and the headers and query parameters that the operator supplies. `None` if there are none.
+    /// A hash of the grant's secret and the replay's body, which holds the operator's extra headers and query parameters.
+    /// `None` if the operator supplied none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) supplied: Option<String>,
 }
@@ -295,7 +295,7 @@ impl StoredRequest {
         self.state() == RequestState::Closed(Closure::Done)
     }
 
-    /// The tombstone, which names the chunks that are yet to be blanked.
+    /// Turns the request into a tombstone. It has no payload, and lists the chunks that still have to be erased.
     pub(crate) fn close(self, closure: Closure) -> Self {
         let (erasing, mut meta) = (self.blobs(), self.meta);
         (meta.error, meta.busy_until_age_ms, meta.carried, meta.wait) = (None, None, Vec::new(), None);
@@ -324,14 +324,15 @@ impl StoredRequest {
         }
     }
 
-    /// Sets the binding. Except for `Earlier`, this also resets `has_run`, because the event moves to a new key.
+    /// Sets the binding. Every binding except `Earlier` moves the event to a new key, and so also resets `has_run`.
     pub(crate) fn bind(&mut self, binding: Binding) {
         let flags = &mut self.meta.flags;
         (flags.has_own_key, flags.lacks_alias) = (binding == Binding::Restart, binding == Binding::Earlier);
         flags.is_unrun |= binding != Binding::Earlier;
     }
 
-    /// Whether the event runs under a key that a late copy wouldn't derive, so that its success must leave a tombstone.
+    /// Whether a late redelivery would derive a different key than the event runs under. If so, a success leaves a
+    /// tombstone, which points the redelivery to the right key.
     pub(crate) fn needs_redirect(&self) -> bool {
         matches!(self.binding(), Binding::Earlier | Binding::Restart)
     }
@@ -341,7 +342,7 @@ impl StoredRequest {
         !self.meta.flags.is_unrun
     }
 
-    /// Records a run. `arrival` is when the sender's delivery arrived, and replaces earlier arrivals. `None` leaves them.
+    /// Records that the event has run. If `arrival` is given, both stored arrival times advance to at least that time.
     pub(crate) fn note_run(&mut self, arrival: Option<u64>) {
         self.meta.flags.is_unrun = false;
         if let Some(arrival) = arrival {
@@ -349,7 +350,7 @@ impl StoredRequest {
         }
     }
 
-    /// Whether `--from-start` has restarted the event, so that its key may lack steps that had already run.
+    /// Whether the event was replayed with `--from-start`. If so, some steps that had already run may no longer be recorded.
     pub(crate) fn has_restarted(&self) -> bool {
         self.meta.flags.has_restarted
     }
@@ -384,13 +385,13 @@ impl StoredRequest {
             .is_some_and(|(own, other)| own.digest == other.digest)
     }
 
-    /// Whether both have the same path and payload.
+    /// Whether both requests have the same path and payload.
     pub(crate) fn has_same_content(&self, other: &Self) -> bool {
         self.meta.fingerprint == other.meta.fingerprint
             || (self.by_value.is_some() && self.by_value == other.by_value)
     }
 
-    /// Whether `later`, read from the same id, is still this event. Once an event is deleted, another can take its id.
+    /// Whether `later`, a newer read of the same id, is still this event. Once an event is deleted, another can take its id.
     pub(crate) fn is_still(&self, later: &Self) -> bool {
         self.received_at == later.received_at || self.meta.key_tag == later.meta.key_tag
     }
@@ -415,7 +416,7 @@ impl StoredRequest {
         Waiter { request: self.id.clone(), received_us: self.received_at.timestamp_micros() }
     }
 
-    /// The two arrival times, earlier one first, that the key's successes must cover for this event to be done.
+    /// Returns `since_us` and `last_arrival_us`. Each defaults to the time at which the request was first received.
     pub(crate) fn arrivals(&self) -> [u64; 2] {
         let received = u64::try_from(self.received_at.timestamp_micros()).unwrap_or_default();
         [self.meta.since_us, self.meta.last_arrival_us].map(|arrival| arrival.unwrap_or(received))
@@ -432,7 +433,7 @@ impl StoredRequest {
         }
     }
 
-    /// Takes over the key of the event's own tombstone, which this request replaces, because that key may hold its steps.
+    /// Copies the key from the tombstone that this request replaces. That key may hold the event's earlier steps.
     pub(crate) fn resuming(mut self, tombstone: &Self) -> Self {
         let (own, earlier) = (&mut self.meta, &tombstone.meta);
         if (earlier.key_tag != own.key_tag || tombstone.binding() == Binding::Restart)

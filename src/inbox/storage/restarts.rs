@@ -1,4 +1,5 @@
-//! For each key, lists the events that `--from-start` runs under separate keys because later work has taken the original.
+//! If later work has reused an event's key, `--from-start` runs the event under a separate key. This record lists those
+//! events for each original key.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,8 +24,8 @@ impl Document for Restarts {
 }
 
 impl Restarts {
-    /// Adds the request to its key's list. Call this before each claim of the separate key: that renews the list's TTL, so
-    /// the list outlives the request.
+    /// Adds the request to its original key's list, and renews the list's TTL. Call this before each claim of the separate
+    /// key, so that the list outlives the request.
     pub(crate) async fn add(request: &RequestRecord) -> Result<(), StoreError> {
         let Some(at) = request.named_key().and_then(|key| entry(&request.at.store, &key)) else {
             return Ok(());
@@ -44,7 +45,7 @@ impl Restarts {
         Ok(document::load::<Self>(&at).await?.unwrap_or_default().requests)
     }
 
-    /// The separate keys of this key's restarted events that are still open.
+    /// The separate keys of the open events that were restarted from `key`.
     pub(crate) async fn own_keys(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
         let mut keys = Vec::new();
         for id in Self::ids(store, key).await? {

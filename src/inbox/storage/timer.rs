@@ -23,7 +23,7 @@ struct StoredTimer {
     timer: Id,
     method: String,
     path: String,
-    /// No wake is sent before this. It begins as the time in the record's name, and is moved by a claim or a nack.
+    /// No wake is sent before this time. It starts as the time in the record's name. A claim or a nack postpones it.
     not_before_us: u64,
     #[serde(default)]
     nacks: u32,
@@ -32,10 +32,10 @@ struct StoredTimer {
     place: Option<Place>,
 }
 
-/// What orders a wake in the queue for a `concurrency` slot. Times are microseconds since the Unix epoch.
+/// The sort key of a wake in the queue for a `concurrency` slot. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Place {
-    /// When the event's wait ends. A long sleep takes several timers, so this can be later than the timer.
+    /// When the event's wait ends. A long sleep uses a chain of timers, so this can be later than when this timer fires.
     pub(crate) due_us: u64,
     pub(crate) received_us: i64,
     /// A hash of the event's entity, if the route uses `serialize`.
@@ -91,14 +91,14 @@ pub(crate) async fn delete_for(
     }
 }
 
-/// Whether the event has since parked its key with a timer other than `timer`.
+/// Whether the event's key is now parked with a different timer than `timer`.
 pub(crate) async fn is_replaced(request: &RequestRecord, timer: Id) -> Result<bool, StoreError> {
     let Some(key) = request.work_key() else { return Ok(false) };
     let parked = read_key(&request.at.store, &key).await?.and_then(|key| key.record.parked());
     Ok(parked.is_some_and(|parked| parked.waiter == request.waiter() && parked.timer != timer))
 }
 
-/// The time in the name of a listed timer.
+/// Parses the time from a timer record's name, which has the form `pushonce-timers:CONSUMER:TIME:ID`.
 pub(crate) fn named_time(found: &Found) -> Option<u64> {
     found.key.rsplit(':').nth(1)?.parse().ok()
 }
@@ -172,8 +172,8 @@ impl TimerRecord {
     /// Whether this timer is obsolete: its event is gone, closed or a dead letter, or now waits for another timer.
     pub(crate) async fn has_ended(&self) -> Result<bool, StoreError> {
         match Space::Requests.read(&self.at.store, self.request_id()).await? {
-            // `replay --path` has moved the event, and made a new timer with the same due time. Compare the paths, because
-            // `is_replaced` can't see the new timer while its run holds the key.
+            // The paths differ if `replay --path` has moved the event, which creates a new timer. `is_replaced` would miss
+            // the new timer while its handler is running, because the key is not parked then.
             Some(request)
                 if request.http.as_ref().is_some_and(|http| http.target_path() != self.document.path) =>
             {
@@ -184,7 +184,7 @@ impl TimerRecord {
         }
     }
 
-    /// Claims this wake for `lease`, so that no other instance sends it. `None` if it is already claimed, or gone.
+    /// Claims this wake until `lease` has passed, so no other instance sends it. `None` if it is already claimed or gone.
     pub(crate) async fn claim(&self, lease: Duration) -> Result<Option<Self>, StoreError> {
         let seen = self.not_before_us();
         self.update(lease, |document| document.not_before_us == seen).await

@@ -1,4 +1,4 @@
-//! Stores a request that has arrived, or merges it into the one that is stored.
+//! Stores an incoming request, or merges it with the request that is already stored under its id.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ const CHUNK_MARGIN: Duration = Duration::from_secs(24 * 60 * 60);
 /// What to do if a request is already stored under the id.
 pub(crate) enum Merge {
     Leave,
-    /// Writes the arrived request in its place.
+    /// Replaces the stored request with the incoming one.
     Replace,
-    /// Writes the given request. If that is open, its retention starts again.
+    /// Writes the given request. If the request is open, its retention restarts.
     Update(StoredRequest),
 }
 
 pub(crate) struct Upserted {
     pub(crate) record: RequestRecord,
-    /// Whether this call has written the arrived request.
+    /// Whether this call stored the incoming request, instead of keeping an existing one.
     pub(crate) is_new: bool,
 }
 
@@ -51,8 +51,8 @@ pub(crate) async fn upsert(
             };
             let found = StoredRequest::find(current)?;
             let decision = match &found {
-                // An earlier try of this write succeeded, but its response was lost. Replacing that record would erase the
-                // chunks that both tries share.
+                // The record already lists our chunks, so an earlier try of this write succeeded and its response was lost.
+                // Replacing the record would erase those chunks.
                 Some((_, request)) if !arrived.chunks.is_empty() && request.chunks == arrived.chunks => {
                     Merge::Leave
                 }

@@ -7,7 +7,7 @@ use pushonce_core::random::Id;
 
 /// The most timer secrets that a request keeps. Each delivery or signal that creates a timer adds one.
 const MAX_SECRETS: usize = 16;
-/// A wake is overdue after this many leases.
+/// A wake counts as overdue once it is late by this many lease durations.
 pub(crate) const OVERDUE_LEASES: u32 = 10;
 
 /// Why an event waits.
@@ -46,14 +46,14 @@ impl WaitReason {
         }
     }
 
-    /// Whether a wait for this reason follows a run, and so keeps the key parked until the wait is due.
+    /// Whether this kind of wait parks the key, which means that the key stays reserved for the event until the wait is due.
     pub(crate) fn parks(self) -> bool {
         !matches!(self, Self::Deferred | Self::Duplicate)
     }
 }
 
-/// What an event waits for. This stays in the request after the wake, to show that a timer, not the sender, retries the
-/// event. Times are microseconds since the Unix epoch.
+/// What an event waits for. It stays in the stored request after the wake, as a sign that retries now come from a timer
+/// instead of the sender. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) reason: WaitReason,
@@ -68,8 +68,8 @@ pub(crate) struct Wait {
     pub(crate) secrets: Vec<String>,
 }
 
-/// What `Inbox::signal` needs to wake a request. The [`Wait`] itself is stored as a sleep, so that instances that still run
-/// release 0.1.2 can read it.
+/// The details of a wait for a signal, which `Inbox::signal` needs to wake the event. They are separate because the [`Wait`]
+/// is stored as a plain sleep, which instances of release 0.1.2 can also read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Awaited {
     pub(crate) name: String,
@@ -105,7 +105,8 @@ impl Wait {
         wait
     }
 
-    /// At the limit, evicts the second secret. The first must stay, because it belongs to the timer that parked the key.
+    /// Adds the hash of a timer's secret. If the list is full, this evicts the second entry. The first entry must stay,
+    /// because it belongs to the timer that parked the key.
     pub(crate) fn add_secret(&mut self, hash: String) {
         if !self.secrets.contains(&hash) {
             self.secrets.push(hash);

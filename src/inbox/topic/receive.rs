@@ -1,4 +1,4 @@
-//! Reads a dead letter from the push of a topic, and stores it.
+//! Parses and stores the messages that a dead-letter topic's subscription pushes.
 
 use chrono::{DateTime, Utc};
 
@@ -40,8 +40,8 @@ pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry,
 }
 
 /// Stores a dead letter, unless it was received before or its route has already stored the request. Returns the stored
-/// entry, and whether this is its first receipt. A message that is dead-lettered again after a redrive (`published` is later
-/// than the redrive) replaces the old entry.
+/// entry, and `true` if the dead letter is new. If a redriven message is dead-lettered again, it replaces its old entry.
+/// That case is recognized by `published` being later than the redrive.
 pub async fn receive(
     store: &Store,
     letter: DeadLetterEntry,
@@ -76,7 +76,7 @@ pub async fn receive(
     Ok((if is_new { letter } else { record.request.letter }, is_new))
 }
 
-/// The request that a route has stored for the same event, if any. Reusing it means that one discard or replay settles both.
+/// Finds the request that a route has already stored for this event. Reusing it keeps the event from being listed twice.
 async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<RequestRecord>, StoreError> {
     if letter.source == Source::Attempts {
         let Some(id) = LastAttempt::find(store, letter).await? else { return Ok(None) };
@@ -95,7 +95,7 @@ async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<
     Ok(None)
 }
 
-/// Makes the request a dead letter, and records the id of the topic's message. Later messages change nothing.
+/// Turns the request into a dead letter, and saves its message id in the dead-letter topic. Later calls do nothing.
 fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
     if event.message_id.is_none() {
         event.message_id.clone_from(&letter.message_id);
@@ -104,7 +104,7 @@ fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
     }
 }
 
-/// Who gave up on the message, and the dead letter's id.
+/// Returns who gave up on the message (the handler or Pub/Sub), and the id under which to store the dead letter.
 ///
 /// The id is derived from the original message, because a handler's dead letter may be published twice under two message
 /// ids. It includes the publish time, because a restarted Pub/Sub emulator repeats message ids. Pub/Sub doesn't report the
@@ -120,7 +120,7 @@ fn identify(delivery: &Delivery) -> Option<(Source, String)> {
     } else if is_given(SUBSCRIPTION) {
         (Source::Attempts, vec![text(SUBSCRIPTION_PROJECT), text(SUBSCRIPTION), message?, text(PUBLISH_TIME)])
     } else {
-        // Another program published it.
+        // Neither pushonce nor Pub/Sub's dead-letter forwarding published this message: it has the attributes of neither.
         let time = delivery.publish_time().map(|time| time.to_rfc3339()).unwrap_or_default();
         (Source::Attempts, vec![delivery.subscription().unwrap_or_default().to_owned(), message?, time])
     };

@@ -74,14 +74,14 @@ impl Redrive {
         self
     }
 
-    /// Publishes even if the message's key has lost its history, so that all of its steps run. Steps that are still
-    /// recorded are skipped in any case.
+    /// Publishes the message even if its key's history is gone, in which case finished steps run again. Any step that is
+    /// still recorded is skipped.
     pub fn from_start(mut self) -> Self {
         self.from_start = true;
         self
     }
 
-    /// Only returns what would happen.
+    /// Reports what would happen, without changing anything.
     pub fn dry_run(mut self) -> Self {
         self.dry_run = true;
         self
@@ -135,14 +135,14 @@ impl Redrive {
         }
     }
 
-    /// Resets the key if it is rejected, except in a dry run. Returns the key twice: first if it is (or would be) reset, and
-    /// second if the published copy can resume its steps.
+    /// Resets the key if it is rejected, except in a dry run. The first result is the key if it needed a reset. The second
+    /// is the key if the republished message can resume after its recorded steps.
     async fn reopen_key(&self, record: &RequestRecord) -> Result<(Option<Key>, Option<Key>), RedriveError> {
         let (event, Some(key)) = (&record.request, record.named_key()) else { return Ok((None, None)) };
         let rejected =
             |stored: &Stored| stored.record.receipt.as_ref().and_then(|receipt| receipt.message.clone());
-        // Any publisher can forge the attributes that name a key. So for a dead letter from a topic, check that the key's
-        // record names the same message as rejected.
+        // A dead letter from a topic gets its key from message attributes, which any publisher can forge. So check that the
+        // key's record says that this very message was rejected.
         let is_confirmed = |stored: &Stored| match Status::of(stored) {
             // The lease has expired, but its holder may still be running and record a rejection.
             Status::Lapsed => false,
@@ -203,7 +203,7 @@ impl Redrive {
         let marked = record.update(|event, _| {
             (event.state, event.redriven) = (DeadLetterState::Redriven, Some(republished.clone()));
             if is_request {
-                // Move the arrival to now, so that the success of the published copy also makes this event done.
+                // Set the arrival time to now, so that this event counts as done when the republished message succeeds.
                 (event.meta.since_us, event.meta.last_arrival_us) = (Some(now), Some(now));
             }
         });
@@ -237,11 +237,11 @@ fn message(entry: &StoredRequest, resumed: Option<&Key>) -> Message {
     let mut attributes = entry.attributes.clone();
     attributes.extend(entry.meta.carried.iter().cloned());
     let from = entry.source_message_id.as_ref().unwrap_or(&entry.id);
-    // Pub/Sub would reject a message with one more attribute.
+    // Skip the attribute if the message is already at Pub/Sub's limit on attributes.
     if attributes.len() < MAX_ATTRIBUTES || attributes.contains_key(REDRIVEN_FROM) {
         attributes.insert(REDRIVEN_FROM.to_owned(), from.clone());
     }
-    // Send the key along: the route might derive another one, from the copy's new message id or under a new key rule.
+    // Attach the key. Otherwise the route might derive a different one, from the new message id or a changed key rule.
     if let Some(key) = resumed.map(Key::in_full).filter(|key| key.len() <= MAX_VALUE_BYTES)
         && attributes.len() < MAX_ATTRIBUTES
     {
