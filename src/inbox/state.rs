@@ -104,7 +104,8 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assess
         own.record.state == State::Claimed
             && KeyHistory::of(&own.record).is_claimed_by(request.name().as_deref())
     };
-    // A sleep records the wait, creates the timer, and parks the key last. Until then, the timer may not exist.
+    // A sleep records its wait, creates the timer, and then parks the key. So its wait counts only once the key is parked,
+    // because the timer may not exist before. A wait that never parks counts until the event runs or fails.
     let wait = request.meta.wait.as_deref().filter(|wait| {
         let is_unrun = !wait.reason.parks() && request.meta.error.is_none() && !own.is_some_and(is_own_run);
         (request.now_us() < wait.overdue_us || request.is_in_backlog)

@@ -85,7 +85,7 @@ pub(crate) enum ClosedAs {
 /// The entity and the version of an event under `newest`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredVersion {
-    /// The text of its entity's key.
+    /// The entity that `serialize` has derived, such as a customer id.
     pub(crate) entity: String,
     pub(crate) value: String,
     pub(crate) supersedes: bool,

@@ -9,7 +9,7 @@ use crate::layer::read::key::Event;
 use pushonce_core::key::split;
 use pushonce_core::store::record::Receipt;
 
-/// Limits the memory that `LOGGED` can use. Further pairs of sources are not logged.
+/// The most entries in `LOGGED`. Each is a pair of subscriptions, queues or jobs whose keys have collided.
 const MAX_PAIRS: usize = 256;
 
 static LOGGED: Mutex<BTreeSet<[String; 2]>> = Mutex::new(BTreeSet::new());

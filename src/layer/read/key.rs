@@ -82,7 +82,8 @@ impl Event {
 
     /// Whether the key was used with another payload, and this event must not be acked as its duplicate.
     pub(in crate::layer) fn is_nacked_conflict(&self, config: &Config, skip: &Skip) -> bool {
-        // Nack if the earlier run is unfinished (no receipt), the check is `Refuse`, or two messages share an id.
+        // Nack if the run with the other payload is unfinished (no receipt), or if the check is `Refuse`. Also nack if the
+        // key is the message id, because another payload then means that two different messages have the same id.
         matches!(skip, Skip::Duplicate { conflict: true, receipt }
             if receipt.is_none() || config.check == PayloadCheck::Refuse || config.is_keyed_by_id(self.task_id.as_deref()))
     }

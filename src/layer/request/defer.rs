@@ -1,4 +1,4 @@
-//! Decides which events of a deferred route are acked before they run, and handles those that get no timer.
+//! Decides which events a `.deferred()` route acks at once and runs by a timer, and what to do if that timer can't be set.
 
 use std::time::Duration;
 

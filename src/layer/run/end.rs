@@ -24,7 +24,7 @@ pub(in crate::layer) enum RunEnd {
     NotRouted(Response<Bytes>, &'static str),
     /// The event is stored or published as a dead letter.
     GivenUp,
-    /// The event has become a dead letter, because a newer version of its entity has begun to run.
+    /// The event has become a dead letter, because `newest` doesn't let its version run.
     Stale,
     /// The event should be a dead letter, but storing or publishing it has failed.
     NotGivenUp,
