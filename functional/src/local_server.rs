@@ -15,7 +15,14 @@ pub struct LocalServer {
 
 impl LocalServer {
     pub async fn start(app: Router) -> Self {
-        let listener = TcpListener::bind(crate::client::local(0)).await.expect("a free port");
+        Self::on_port(0, app).await
+    }
+
+    pub async fn on_port(port: u16, app: Router) -> Self {
+        Self::on(TcpListener::bind(crate::client::local(port)).await.expect("a free port"), app)
+    }
+
+    pub fn on(listener: TcpListener, app: Router) -> Self {
         let address = listener.local_addr().expect("a bound address");
         let mut serving = JoinSet::new();
         serving.spawn(async { axum::serve(listener, app).await.expect("the server runs") });
@@ -25,6 +32,11 @@ impl LocalServer {
     /// The URL of this path.
     pub fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.address)
+    }
+
+    /// Returns when the server has dropped its listener.
+    pub async fn stop(&mut self) {
+        self.serving.shutdown().await;
     }
 }
 

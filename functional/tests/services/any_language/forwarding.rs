@@ -7,13 +7,13 @@ use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::response::Response;
 use bytes::Bytes;
+use functional::local_server::LocalServer;
 use functional::client;
 use http::{Method, Request, StatusCode};
 use pushonce_testing::Push;
 use serde_json::json;
 
 use super::{ORDERS, Pair, get, header, outcome, post, push_to, request, start_proxy, status};
-use crate::command::local_server::Server;
 
 fn order(id: &str) -> Push {
     Push::json(&json!({ "id": id }))
@@ -139,7 +139,7 @@ async fn without_service(route: (&str, &str)) -> Pair {
 
 async fn restart_service(pair: &mut Pair) {
     let router = axum::Router::new().fallback(async || "done");
-    pair.service = Server::on_port(pair.service.address.port(), router).await;
+    pair.service = LocalServer::on_port(pair.service.address.port(), router).await;
 }
 
 #[tokio::test]

@@ -35,6 +35,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::response::Response;
 use bytes::Bytes;
+use functional::local_server::LocalServer;
 use functional::client;
 use functional::process::{Instance, free_port};
 use http::{Request, StatusCode};
@@ -42,7 +43,6 @@ use http_body_util::BodyExt as _;
 use pushonce_testing::Push;
 use serde_json::Value;
 
-use crate::command::local_server::Server;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ORDERS: (&str, &str) =
@@ -54,7 +54,7 @@ pub(crate) struct Pair {
     proxy: Instance,
     /// The requests that the service got.
     seen: Arc<Mutex<Vec<Request<Bytes>>>>,
-    service: Server,
+    service: LocalServer,
 }
 
 impl Pair {
@@ -90,8 +90,8 @@ impl Pair {
     /// The service's requests are neither buffered nor recorded.
     pub(crate) async fn with_router(variables: &[(&str, &str)], router: Router) -> Self {
         // Once the service is down, no other server must get its port.
-        let service = Server::on_port(free_port(), router).await;
-        Self { proxy: start_proxy(&service.url(), variables).await, seen: Arc::default(), service }
+        let service = LocalServer::on_port(free_port(), router).await;
+        Self { proxy: start_proxy(&service.url(""), variables).await, seen: Arc::default(), service }
     }
 
     pub(crate) async fn send(&self, request: Request<Bytes>) -> http::Response<Bytes> {

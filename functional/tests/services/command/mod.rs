@@ -13,7 +13,6 @@ mod find;
 pub(crate) mod fixture;
 mod keys;
 mod lists;
-pub(crate) mod local_server;
 pub(crate) mod program;
 mod push;
 mod replay;

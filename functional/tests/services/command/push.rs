@@ -2,10 +2,10 @@
 
 use axum::Router;
 use axum::routing::post;
+use functional::local_server::LocalServer;
 use pushonce::{Delivery, Failure, IdempotentLayer, Store};
 use serde_json::{Value, json};
 
-use crate::command::local_server::Server;
 use crate::command::program::run;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -16,8 +16,8 @@ async fn a_message_is_delivered_as_often_as_asked() {
     };
     let layer = IdempotentLayer::new("charge", Store::memory()).key("/id");
     let app = Router::new().route("/charge", post(handler).layer(layer));
-    let server = Server::start(app).await;
-    let url = format!("{}/charge", server.url());
+    let server = LocalServer::start(app).await;
+    let url = server.url("/charge");
     let push = |arguments: &[&str]| run(&[&["push", &url], arguments].concat(), b"");
 
     let twice = push(&[r#"{"id":"po-1"}"#, "--attribute", "region=eu", "--times", "2"]);

@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn, map_request};
 use axum::response::IntoResponse as _;
 use axum::routing::post;
+use functional::local_server::LocalServer;
 use functional::client;
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
@@ -23,7 +24,6 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::any_language::request;
-use crate::command::local_server::Server;
 
 const GITHUB_SECRET: &str = "s3cr3t";
 const STRIPE_SECRET: &str = "whsec_test";
@@ -123,11 +123,11 @@ pub(crate) struct WebhookShop {
     pub(crate) ledger: Arc<Ledger>,
     /// Outlives each release, so that the URL stays the same.
     listener: TcpListener,
-    server: Server,
+    server: LocalServer,
 }
 
-fn serve(listener: &TcpListener, app: Router) -> Server {
-    Server::on(tokio::net::TcpListener::from_std(listener.try_clone().unwrap()).unwrap(), app)
+fn serve(listener: &TcpListener, app: Router) -> LocalServer {
+    LocalServer::on(tokio::net::TcpListener::from_std(listener.try_clone().unwrap()).unwrap(), app)
 }
 
 impl WebhookShop {
@@ -143,7 +143,7 @@ impl WebhookShop {
         let (listener, ledger) = (TcpListener::bind(client::local(0)).unwrap(), Arc::<Ledger>::default());
         listener.set_nonblocking(true).unwrap();
         let server = serve(&listener, routes(ledger.clone()));
-        Self { url: server.url(), ledger, listener, server }
+        Self { url: server.url(""), ledger, listener, server }
     }
 
     /// Replaces the server for Stripe by a new one, whose mail works.

@@ -6,12 +6,12 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use axum::extract::State;
 use axum::{Json, Router};
+use functional::local_server::LocalServer;
 use functional::client;
 use http::{Method, StatusCode, Uri};
 use serde_json::{Value, json};
 
 use super::setup::SERVICE;
-use crate::command::local_server::Server;
 
 /// Response bodies by path.
 #[derive(Clone, Default)]
@@ -41,8 +41,8 @@ impl FakeGoogle {
     }
 
     /// Returns the server, and the variables that point the CLI at it.
-    pub(super) async fn start(&self) -> (Server, Vec<(&'static str, String)>) {
-        let server = Server::start(Router::new().fallback(respond).with_state(self.clone())).await;
+    pub(super) async fn start(&self) -> (LocalServer, Vec<(&'static str, String)>) {
+        let server = LocalServer::start(Router::new().fallback(respond).with_state(self.clone())).await;
         let variables = vec![("PUBSUB_EMULATOR_HOST", server.address.to_string())];
         (server, variables)
     }

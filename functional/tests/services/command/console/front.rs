@@ -12,10 +12,10 @@ use axum::routing::get;
 use axum::{Json, Router};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use functional::local_server::LocalServer;
 use functional::client;
 use serde_json::{Value, json};
 
-use crate::command::local_server::Server;
 
 pub(super) const AUDIENCE: &str = "/projects/1/locations/europe-west1/services/shop-console";
 pub(super) const HEADER: &str = "x-goog-iap-jwt-assertion";
@@ -25,7 +25,7 @@ pub(super) struct Google {
     pub(super) address: SocketAddr,
     /// The audience of each ID token that was asked for.
     pub(super) audiences: Arc<Mutex<Vec<String>>>,
-    servers: Vec<Server>,
+    servers: Vec<LocalServer>,
 }
 
 fn now() -> u64 {
@@ -64,7 +64,7 @@ impl Google {
         let router = Router::new()
             .route("/keys", get(Json(json!({ "keys": [jwk] }))))
             .route("/computeMetadata/v1/instance/service-accounts/default/identity", get(identity));
-        let server = Server::start(router).await;
+        let server = LocalServer::start(router).await;
         Self { key, address: server.address, audiences, servers: vec![server] }
     }
 
@@ -83,7 +83,7 @@ impl Google {
             response.headers_mut().remove("transfer-encoding");
             response.map(Body::from)
         };
-        let server = Server::start(Router::new().fallback(forward)).await;
+        let server = LocalServer::start(Router::new().fallback(forward)).await;
         let address = server.address;
         self.servers.push(server);
         address

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::routing::post;
+use functional::local_server::LocalServer;
 use functional::client;
 use http::Request;
 use pushonce::{Ack, IdempotentLayer, Lease, json_pointer};
@@ -14,7 +15,6 @@ use super::browser::Page;
 use super::hostile_text::{MARKUP, assert_is_plain_text};
 use super::server::Console;
 use crate::command::fixture::Asked;
-use crate::command::local_server::Server;
 
 #[tokio::test]
 async fn a_waiting_event_is_signalled_run_or_cancelled_and_its_handler_is_counted() {
@@ -28,7 +28,7 @@ async fn a_waiting_event_is_signalled_run_or_cancelled_and_its_handler_is_counte
     let layer = IdempotentLayer::without_env("trials", &asked.store).key(json_pointer("/id")).timers();
     let app = Router::new().route("/", post(handler).layer(layer));
     pushonce::timer::start(&app).unwrap();
-    let server = Server::start(app).await;
+    let server = LocalServer::start(app).await;
     let send = async |id: &str| {
         let request = Request::post("/").body(json!({ "id": id }).to_string().into()).unwrap();
         client::send(server.address, request).await.unwrap().status()
@@ -36,7 +36,7 @@ async fn a_waiting_event_is_signalled_run_or_cancelled_and_its_handler_is_counte
     for id in ["ada", "bo", "cy"] {
         assert_eq!(send(id).await, 202);
     }
-    let console = Console::start(&asked.variables, &["--write", "--url", &server.url()]).await;
+    let console = Console::start(&asked.variables, &["--write", "--url", &server.url("")]).await;
     let page = Page::open(&console).await;
     page.click("3 waiting").await;
     page.expect(".row", MARKUP).await;
