@@ -279,6 +279,17 @@ pub(crate) fn started(app: Router) -> Router {
     app
 }
 
+/// Chooses a size: the second one under `make test-long`.
+pub(crate) fn by_suite<T>(short: T, long: T) -> T {
+    if std::env::var_os("PUSHONCE_TEST_LONG").is_some_and(|set| !set.is_empty()) { long } else { short }
+}
+
+/// Jumps ahead, so that a started timer doesn't poll all the way. Then gives it a minute to wake what is due.
+pub(crate) async fn skip_time(time: Duration) {
+    tokio::time::advance(time).await;
+    tokio::time::sleep(secs(60)).await;
+}
+
 /// A route under a layer.
 pub(crate) fn app(route: MethodRouter, layer: IdempotentLayer) -> Router {
     Router::new().route("/", route.layer(layer))

@@ -15,7 +15,7 @@ use pushonce_testing::own::log::Log;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::fixture::{DAY, SECOND, World, app, key, mentions, message, push, started};
+use crate::fixture::{DAY, SECOND, World, app, key, mentions, message, push, skip_time, started};
 use crate::layer::wakes::{Tasks, wake};
 
 const WAITING: (u16, &str) = (202, "waiting");
@@ -80,7 +80,7 @@ async fn a_signal_wakes_its_handler_and_its_value_goes_with_the_success() {
     assert_eq!(shop.pay("m", "s3cr3t").await, Signalled::Sent);
     sleep(SECOND / 10).await;
     assert_eq!((shop.branches(), shop.has_stored("s3cr3t").await), (json!(["s3cr3t"]), false));
-    sleep(6 * DAY).await;
+    skip_time(6 * DAY).await;
     assert_eq!(shop.pay("m", "s3cr3t").await, Signalled::AlreadySent);
     assert_eq!(shop.inbox.signal(&key("m"), "other", "s3cr3t").await.unwrap(), Signalled::Late);
     assert_eq!((shop.branches(), shop.has_stored("s3cr3t").await), (json!(["s3cr3t"]), false));

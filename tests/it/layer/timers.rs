@@ -20,7 +20,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::{
-    DAY, HOUR, Runs, SECOND, World, app, http, key, mentions, message, push, send, started, with_data,
+    DAY, HOUR, Runs, SECOND, World, app, http, key, mentions, message, push, send, skip_time, started,
+    with_data,
 };
 use crate::layer::wakes::{failures, timers};
 
@@ -259,7 +260,7 @@ async fn a_cancel_stops_an_event_that_sleeps_beside_later_work() {
     assert_eq!(inbox.cancel(&key("k")).await.unwrap(), Cancelled::AlreadyDone);
     assert!(inbox.waiting().await.unwrap().is_empty());
 
-    sleep(2 * DAY).await;
+    skip_time(2 * DAY).await;
     assert_eq!(message(&app, &order("first")).await.result(), (204, "duplicate"));
     assert_eq!((trial.effects(), failures(&trial.world).await), (vec![("welcome", 7200)], vec![]));
 }

@@ -8,11 +8,10 @@ use pushonce::Lease;
 use pushonce::store::BoxError;
 use pushonce_testing::Push;
 
-use crate::fixture::secs;
+use crate::fixture::{by_suite, secs};
 use crate::one_transaction::fake::{FakeSql, Fault};
 use crate::one_transaction::fixture::*;
 
-const SEEDS: u64 = 300;
 /// Simultaneous deliveries of one message.
 const COPIES: usize = 3;
 /// Faults end after this time, so that deliveries can succeed.
@@ -160,7 +159,7 @@ fn a_message_is_committed_once_under_random_faults() {
             quiet(panic);
         }
     }));
-    for seed in 0..SEEDS {
+    for seed in 0..by_suite(60, 300) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         runtime.unwrap().block_on(scenario(seed));
     }

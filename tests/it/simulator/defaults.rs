@@ -1,6 +1,6 @@
 //! Compares settings for the lease and the wait, to justify the defaults of 30 s and 5 s.
 //!
-//! `cargo test --all-features --test it simulator::defaults -- --nocapture` prints the table of `DECISIONS.md`.
+//! `PUSHONCE_TEST_LONG=1 cargo test --all-features --test it simulator::defaults -- --nocapture` prints the table of `DECISIONS.md`.
 
 use pushonce::Store;
 use std::convert::Infallible;
@@ -17,7 +17,7 @@ use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{PushFault, PushSimulator};
 use tower::{ServiceExt as _, service_fn};
 
-use crate::fixture::{World, app, secs};
+use crate::fixture::{World, app, by_suite, secs};
 use crate::simulator::fixture::order;
 
 struct Choice {
@@ -106,7 +106,8 @@ async fn the_defaults_lose_no_event_and_few_attempts() {
     println!(
         "lease | wait | Pub/Sub: runs again after, burned | Eventarc Advanced | trips of ten minutes of work | repeated after 1 and 5 minutes of outage"
     );
-    for (lease, wait) in [(15, 0), (15, 5), (30, 0), (30, 5), (30, 9), (60, 5), (60, 9)] {
+    let choices = [(30, 5), (15, 0), (15, 5), (30, 0), (30, 9), (60, 5), (60, 9)];
+    for (lease, wait) in choices.into_iter().take(by_suite(1, choices.len())) {
         let choice = Choice { lease: secs(lease), wait: secs(wait) };
         let (again, burned) = choice.crash(None).await.unwrap();
         let event = choice.crash(Some([1, 2, 4, 8])).await;

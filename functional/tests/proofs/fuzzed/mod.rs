@@ -44,7 +44,7 @@ pub(crate) fn number(name: &str) -> Option<u64> {
 /// Fails if an input breaks a property, or if a possible result never occurs, which would prove nothing.
 fn holds(name: &str, cases: usize) {
     let target = TARGETS.iter().find(|target| target.name == name).unwrap();
-    let ends = fuzz(target, cases);
+    let ends = fuzz(target, functional::by_suite(cases / 10, cases));
     println!("{name}: {ends:?}");
     let missing: Vec<_> = target.ends.iter().filter(|end| !ends.contains_key(*end)).collect();
     assert!(missing.is_empty(), "{name}: no input had the result {missing:?}");

@@ -103,8 +103,8 @@ fn every_order_of_four_versions_ends_with_the_newest_state() {
     let orders = (0..256_u64).map(|n| [n % 4 + 1, n / 4 % 4 + 1, n / 16 % 4 + 1, n / 64 + 1]);
     let orders = orders.filter(|order| (1..=4).all(|version| order.contains(&version)));
     let mut cases = 0;
-    for (index, order) in orders.enumerate() {
-        // The long run has each variant. The short one rotates them, and the kind of fault.
+    for (index, order) in orders.enumerate().step_by(functional::by_suite(5, 1)) {
+        // The long run has each order and variant. The short one rotates the variants, and the kind of fault.
         for (position, variant) in
             (0..=REPLAY).flat_map(|position| (0..functional::by_suite(1, 32)).map(move |n| (position, n)))
         {
@@ -128,5 +128,5 @@ fn every_order_of_four_versions_ends_with_the_newest_state() {
         }
     }
     println!("{cases} cases");
-    assert!(cases > 24 * 5 * 5);
+    assert!(cases > functional::by_suite(5, 24) * 5 * 5);
 }

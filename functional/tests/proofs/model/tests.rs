@@ -6,6 +6,7 @@ use std::time::Duration;
 use stateright::{Checker, Model};
 
 use super::Protocol;
+use super::bounds::Bounds;
 use super::models::MODELS;
 use super::plant::ALL;
 use super::reached::Places;
@@ -33,7 +34,10 @@ fn checked(protocol: Protocol, name: &str) -> Option<Vec<super::Action>> {
 
 #[test]
 fn the_rules_hold_in_every_state() {
-    for (bounds, reached) in MODELS {
+    // The short form has the smaller models, in which every run succeeds and no lease is renewed.
+    let is_small = |bounds: &Bounds| bounds.ends.len() == 1 && !bounds.renews && bounds.behind == 0;
+    for (bounds, reached) in MODELS.iter().filter(|(bounds, _)| functional::by_suite(is_small(bounds), true))
+    {
         let places = Arc::<Places>::default();
         let found = checked(Protocol { bounds: *bounds, plant: None, places: places.clone() }, bounds.name);
         println!("    {bounds}\n    reached among others: {reached:?}");

@@ -35,14 +35,13 @@ use std::time::Duration;
 use axum::Router;
 use axum::response::Response;
 use bytes::Bytes;
-use functional::local_server::LocalServer;
 use functional::client;
+use functional::local_server::LocalServer;
 use functional::process::{Instance, free_port};
 use http::{Request, StatusCode};
 use http_body_util::BodyExt as _;
 use pushonce_testing::Push;
 use serde_json::Value;
-
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ORDERS: (&str, &str) =

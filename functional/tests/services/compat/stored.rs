@@ -2,6 +2,8 @@
 
 use functional::firestore::Native;
 use functional::sql::{Server, TestDb};
+use pushonce::IntoKey as _;
+use pushonce::inbox::Inbox;
 use pushonce::store::{Page, Store};
 use pushonce_datastore::firestore::v1::{self, value::ValueType, write::Operation};
 use pushonce_submit::dead_letter::DeadLetters;
@@ -107,7 +109,11 @@ async fn check_documents(release: &str) {
 async fn first_deliveries_get_the_same_keys_and_effect_ids() {
     for release in RELEASES {
         let db = TestDb::<Sqlite>::ready().await;
-        replay(&Shop::start(db.store()).await, read_exchanges(release, "first.jsonl").1).await;
+        let shop = Shop::start(db.store()).await;
+        // 20d8865 had this signal before its event arrived.
+        let (inbox, key) = (Inbox::new(db.store()), ("approvals", "taken").into_key().unwrap());
+        let _ = inbox.signal(&key, "paid", &json!({ "by": "taken" })).await.unwrap();
+        replay(&shop, read_exchanges(release, "first.jsonl").1).await;
         // No handler sees the key of an entity, but both releases must lock the same one.
         let rows = read_lines::<Row>(&recordings(release).join("rows.jsonl"));
         let (entity, ..) = rows.iter().find(|(name, ..)| name.contains("entity")).unwrap();

@@ -6,8 +6,8 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use axum::extract::State;
 use axum::{Json, Router};
-use functional::local_server::LocalServer;
 use functional::client;
+use functional::local_server::LocalServer;
 use http::{Method, StatusCode, Uri};
 use serde_json::{Value, json};
 

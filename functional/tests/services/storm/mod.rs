@@ -1,7 +1,7 @@
 //! The crash storm: thousands of messages go through the real Pub/Sub emulator to four real processes, which are
 //! killed and stopped all the time. No message may be lost, and each repeated run must have an observed cause.
 //!
-//! Run `make storm-short` or `make storm`. The seed is printed; `PUSHONCE_STORM_SEED` repeats the same kills and stops.
+//! `make test` runs a short form, and `make storm` the long one. The seed is printed; `PUSHONCE_STORM_SEED` repeats the same kills and stops.
 
 use functional::{client, number_from_env, process, pubsub, report, site, supplier};
 

@@ -12,10 +12,9 @@ use axum::routing::get;
 use axum::{Json, Router};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use functional::local_server::LocalServer;
 use functional::client;
+use functional::local_server::LocalServer;
 use serde_json::{Value, json};
-
 
 pub(super) const AUDIENCE: &str = "/projects/1/locations/europe-west1/services/shop-console";
 pub(super) const HEADER: &str = "x-goog-iap-jwt-assertion";

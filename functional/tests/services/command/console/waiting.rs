@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::routing::post;
-use functional::local_server::LocalServer;
 use functional::client;
+use functional::local_server::LocalServer;
 use http::Request;
 use pushonce::{Ack, IdempotentLayer, Lease, json_pointer};
 use serde_json::json;

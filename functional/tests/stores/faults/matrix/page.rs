@@ -17,6 +17,18 @@ fn writes() -> bool {
     std::env::var_os(WRITE).is_some_and(|wish| !wish.is_empty())
 }
 
+/// Whether this run makes the cell. The short form gives each row one of the faults of a connection, which differs from
+/// store to store, so that each cell is still made on two stores.
+pub(crate) fn is_made(name: &str, row: Row, fault: Fault) -> bool {
+    let store = STORES.iter().position(|store| *store == name).unwrap_or_default();
+    let in_turn = Fault::OF_THE_WIRE[(store + row as usize) % Fault::OF_THE_WIRE.len()];
+    is_whole() || fault == in_turn || !Fault::OF_THE_WIRE.contains(&fault)
+}
+
+pub(crate) fn is_whole() -> bool {
+    functional::by_suite(writes(), true)
+}
+
 /// The finished columns. The last one prints the table.
 static COLUMNS: Mutex<BTreeMap<&'static str, Cells>> = Mutex::new(BTreeMap::new());
 
@@ -26,7 +38,7 @@ pub(crate) fn check(name: &'static str, cells: Cells) {
     let is_taken = writes() && cells.values().all(Result::is_ok);
     let mut columns = COLUMNS.lock().unwrap_or_else(PoisonError::into_inner);
     columns.insert(name, cells);
-    if STORES.iter().all(|store| columns.contains_key(store)) {
+    if is_whole() && STORES.iter().all(|store| columns.contains_key(store)) {
         let table = table(&columns);
         println!("\n{table}");
         keep(&table);
@@ -45,7 +57,8 @@ pub(crate) fn check(name: &'static str, cells: Cells) {
 /// The cells of a column that differ from the docs.
 pub(crate) fn wrong(name: &str, cells: &Cells) -> Vec<String> {
     let mut wrong = Vec::new();
-    for (row, fault) in Row::ALL.into_iter().flat_map(|row| Fault::ALL.map(|fault| (row, fault))) {
+    let all = Row::ALL.into_iter().flat_map(|row| Fault::ALL.map(|fault| (row, fault)));
+    for (row, fault) in all.filter(|(row, fault)| is_made(name, *row, *fault)) {
         let said = said(cells, row, fault);
         let expected = expected(name, row, fault);
         if expected.as_deref() != Some(&*said) {

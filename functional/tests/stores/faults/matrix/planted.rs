@@ -95,9 +95,9 @@ async fn a_fault_on_another_connection_fails() {
 
 #[test]
 fn a_missing_or_different_cell_fails() {
-    let all = Row::ALL.len() * Fault::ALL.len();
-    assert_eq!(page::wrong("redis", &Cells::new()).len(), all);
+    let all = Row::ALL.len() * if page::is_whole() { Fault::ALL.len() } else { 3 };
+    assert_eq!(page::wrong("postgres", &Cells::new()).len(), all);
     let at = (Row::CompleteSwap, Fault::CutAfter);
-    let wrong = |said| all - page::wrong("redis", &Cells::from([(at, Ok(said))])).len();
+    let wrong = |said| all - page::wrong("postgres", &Cells::from([(at, Ok(said))])).len();
     assert_eq!((wrong("recorded"), wrong("lost")), (1, 0));
 }

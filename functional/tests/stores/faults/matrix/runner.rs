@@ -92,7 +92,7 @@ impl StoreUnderTest {
     async fn each_alone(&self, faults: &[Fault]) -> Cells {
         let (mut made, turns) = (RunningCells::default(), Arc::new(Semaphore::new(AT_ONCE)));
         for fault in faults.iter().copied() {
-            for row in Row::ALL {
+            for row in Row::ALL.into_iter().filter(|row| page::is_made(self.name, *row, fault)) {
                 let link = self.link().await;
                 let cell = cell(&self.site, (row, fault), "", None, &link, LEASES);
                 let (its, turns) = (cell.clone(), turns.clone());
