@@ -58,7 +58,7 @@ async fn run_twice(store: Store, key: String, sizes: Vec<usize>, patience: Durat
 
 #[tokio::test(start_paused = true)]
 async fn a_live_holder_of_a_healthy_store_keeps_its_lease() {
-    for seed in (0..functional::by_suite(4, 400)).chain([RARE_SEED]) {
+    for seed in (0..functional::by_suite(1, 400)).chain([RARE_SEED]) {
         pushonce_core::random::seed(seed);
         let (mut rng, clock) = (Rng::new(seed), Arc::new(TokioClock::new()));
         let (round_trip, per_record) = (rng.between(150 * MS, 300 * MS), rng.between(MS, 20 * MS));

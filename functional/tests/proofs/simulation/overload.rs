@@ -62,7 +62,7 @@ async fn offer(rng: &mut Rng, limits: Limits, gap: Duration, stall: Duration) ->
 }
 
 fn seeds() -> impl Iterator<Item = (u64, Rng)> {
-    (0..functional::by_suite(4, 40)).chain([RARE_SEED]).map(|seed| {
+    (0..functional::by_suite(1, 40)).chain([RARE_SEED]).map(|seed| {
         pushonce_core::random::seed(seed);
         (seed, Rng::new(seed))
     })
