@@ -144,7 +144,8 @@ impl Executor {
                 return Ok(Next::PlanAgain(writer.record().map_or(Request::Absent, |_| Request::of(writer))));
             }
             (Write::DeleteRequest | Write::TryDeleteRequest, _, Some(own)) => {
-                if !delete(own, *ending).await? && write == Write::DeleteRequest {
+                let is_deleted = delete(own, *ending).await?;
+                if !is_deleted && write == Write::DeleteRequest {
                     self.latest = RequestRecord::read(own.at.clone()).await?;
                     return Ok(Next::PlanAgain(Request::after_lost_swap(self.latest.as_ref(), event)));
                 }
@@ -153,7 +154,7 @@ impl Executor {
             (Write::DiscardRequest, _, Some(own)) => drop(discard_stale(own).await?),
             (Write::NoteIdle, ..) if !self.is_deleted => writer.note_idle().await?,
             (Write::NoteFailure { has_run }, ..) => {
-                writer.note_failure(event, error.as_deref(), has_run).await?
+                writer.note_failure(event, error.as_deref(), has_run).await?;
             }
             (Write::NoteSlice, ..) => writer.note_slice().await?,
             (Write::DeleteSiblings, ..) => {
@@ -173,7 +174,7 @@ impl Executor {
                     _ => marker.delete(store).await?,
                 }
             }
-            (Write::WriteMarker, Some(key), _) => {
+            (Write::Mark, Some(key), _) => {
                 let _permit = store.admit().await?;
                 let ttl = if *ending == Ending::DeadLettered { ttl.max(DEAD_LETTER_TTL) } else { ttl };
                 marker_of(key, event).write(store, ttl).await?;

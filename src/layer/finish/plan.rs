@@ -51,7 +51,7 @@ pub(super) enum Write {
     /// Deletes the marker without a read, using the version that an earlier run has saved in the key's record.
     DeleteKnownMarker,
     FindAndDeleteMarker,
-    WriteMarker,
+    Mark,
     /// Writes the marker, without which no listing would show the unfinished step. It does so even if a deletion has failed.
     MarkIncomplete,
 }
@@ -103,7 +103,7 @@ fn plan_inbox(ending: Ending, found: &Snapshot) -> Vec<Write> {
         Ending::Continued if is_open => vec![Write::NoteSlice],
         Ending::Failed if can_note => vec![Write::NoteFailure { has_run: found.key != KeyState::NotRun }],
         Ending::Failed | Ending::DeadLettered if found.request == Request::NotStored => {
-            vec![Write::WriteMarker]
+            vec![Write::Mark]
         }
         Ending::StaleReplay if can_note => vec![Write::NoteFailure { has_run: false }],
         // Only a sender's delivery notes why it could not run. A replay or a wake would overwrite the last run's error.

@@ -77,7 +77,7 @@ fn name_of(write: Write, ending: Ending) -> &'static str {
         Write::NoteSlice => "note slice",
         Write::DeleteSiblings => "delete siblings",
         Write::DeleteKnownMarker | Write::FindAndDeleteMarker => "unmark",
-        Write::WriteMarker | Write::MarkIncomplete => "mark",
+        Write::Mark | Write::MarkIncomplete => "mark",
     }
 }
 

@@ -97,7 +97,7 @@ pub(crate) fn service(store: Store, supplier: SocketAddr, own: Own, dice: Dice) 
             Ok::<_, Failure>(Ack)
         }
     };
-    Router::new().route("/", post(handler).layer(layer(store.into())))
+    Router::new().route("/", post(handler).layer(layer(store)))
 }
 
 /// How long a run goes on after its effect.
