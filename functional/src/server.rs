@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::process::free_port;
 
 /// Long, because the machine may be busy with other tests.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(20);
 const PORTS_TRIED: usize = 5;
 
@@ -100,7 +100,8 @@ impl Server {
                 // If the port was taken, another server may have answered.
                 return self.process.try_wait().expect("a child has a status").is_none();
             }
-            tokio::time::sleep(POLL).await;
+            // Each check starts a script and a client, which compete with the server for the CPU.
+            tokio::time::sleep(POLL * 10).await;
         }
         false
     }
