@@ -13,7 +13,7 @@ use tower_service::Service;
 use super::{IdempotentLayer, IdempotentService};
 use pushonce_core::store::BoxError;
 
-/// A body type that can be built from bytes. The layer builds both the handler's request and its own response that way.
+/// A body type that can be built from bytes. The layer buffers requests and responses, so it must rebuild their bodies.
 #[doc(hidden)]
 #[diagnostic::on_unimplemented(
     message = "middleware beside `IdempotentLayer` has changed the type of a body",

@@ -27,7 +27,6 @@ use pushonce_core::random;
 use pushonce_core::store::record::Verb;
 use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TTL, InvalidSetting, Settings};
 
-/// The longest error that is stored with a request, in characters.
 const MAX_ERROR_CHARS: usize = 500;
 
 /// Whether a route serves events or an API.
@@ -44,7 +43,7 @@ pub(super) enum Mode {
 pub(super) struct Config {
     options: Options,
     pub(super) consumer: Consumer,
-    /// The push token check, if the environment asks for one.
+    /// Checks the Google token of each push. `None` unless the environment asks for that check.
     pub(super) auth: Option<PushAuth>,
     /// True if `PUSHONCE_DISABLED` has turned deduplication off.
     pub(super) is_disabled: bool,
@@ -55,7 +54,7 @@ pub(super) struct Config {
     pub(super) sizing_warnings: Vec<Finding>,
 }
 
-/// There is no `DerefMut`, so the options stay valid.
+/// Read-only on purpose: a `DerefMut` would let callers change the options after they were validated.
 impl std::ops::Deref for Config {
     type Target = Options;
 
@@ -94,17 +93,16 @@ impl Config {
         Ok(config)
     }
 
-    /// Whether the layer guards requests with this method.
     pub(super) fn guards(&self, method: &Method) -> bool {
-        // If push tokens are checked, guard every unsafe method too, or a PUT would reach the handler without a token.
+        // Pushes are POSTs. But unguarded methods skip the token check, so if there is one, also guard PUT, DELETE, etc.
         let is_push = || *method == Method::POST || self.auth.is_some() && !method.is_safe();
         self.sender.as_ref().map_or_else(is_push, |sender| sender.sends(method))
             || self.methods.contains(method)
     }
 
-    /// Whether this method becomes part of the key, which is the case if `guard_methods` has added it.
+    /// Whether the layer must add `method` to the key, so that a PUT is not a duplicate of a POST with the same id.
     pub(super) fn adds_method(&self, method: &Method) -> bool {
-        // Don't add a method that `IdempotencyKey` already puts into the key. Webhook senders never put it there themselves.
+        // The `IdempotencyKey` sender already puts its default methods into the key, so don't add those a second time.
         let is_own =
             || self.sender.as_ref().is_some_and(|sender| sender.wants_answers() && sender.sends(method));
         self.methods.contains(method) && *method != Method::POST && !is_own()
@@ -114,7 +112,7 @@ impl Config {
         self.warnings.log_once(&self.consumer, warning);
     }
 
-    /// How long a timer's queue must wait for the response to a wake.
+    /// How long the timer queue must wait for the response to a wake: the handler's time limit, plus a lease as a margin.
     pub(super) fn wake_time_limit(&self) -> Duration {
         self.settings.time_limit.saturating_add(self.settings.lease)
     }
@@ -133,7 +131,6 @@ impl Config {
         self.keeps_requests && !self.is_disabled
     }
 
-    /// The queue in which timers are created. `None` if the route has no timers, or pushonce is disabled.
     pub(super) fn queue(&self) -> Option<&dyn Queue> {
         self.route_timers().map(|timers| &*timers.queue)
     }
@@ -142,7 +139,7 @@ impl Config {
         self.timers.as_ref()?.as_deref().ok().filter(|_| !self.is_disabled)
     }
 
-    /// Records that the wake due at `due_us` is being handled, so that listings don't show later, queued wakes as stuck.
+    /// Saves how late the current wake is. A listing then knows that later wakes are only queued, and not stuck.
     pub(super) async fn report_backlog(&self, due_us: u64) {
         if let Some(timers) = self.route_timers() {
             timers.backlog.report(&self.store, &self.consumer, self.settings.lease, due_us).await;
@@ -171,7 +168,7 @@ impl Config {
         }
     }
 
-    /// Adapts the verdict's status to the sender. For an ack without a run, `duplicate_status` takes precedence.
+    /// Picks the HTTP status that the sender expects. For a request that is acked without a run, `duplicate_status` wins.
     pub(super) fn for_sender(&self, verdict: Verdict) -> Verdict {
         if let Some(status) = self.duplicate_status
             && (verdict.status == StatusCode::NO_CONTENT || verdict.outcome == Outcome::Waiting)
@@ -214,7 +211,8 @@ impl Config {
                 self.settings.lease
             ));
         }
-        // Extend the TTL only if the key includes the event's id. A business key may be meant to expire, so its work reruns.
+        // Raise the default TTL to cover the sender's resends. A business key keeps its TTL, because the user may want the
+        // same key to run again once it has expired.
         if !self.explicit.ttl && ttl >= DEFAULT_TTL && self.key.always_has_message_id() {
             self.options.settings.ttl = ttl.max(window);
         }
@@ -226,7 +224,7 @@ impl Config {
         }
     }
 
-    /// Under `PUSHONCE_DISABLED`, gives the handler a lease on a throwaway key, so that its steps still work.
+    /// With `PUSHONCE_DISABLED` no key is claimed, but steps need a lease. So this gives the handler one on a random key.
     pub(super) fn add_unguarded_lease(&self, extensions: &mut Extensions) {
         if self.is_disabled
             && let Ok(key) = Key::new(self.consumer.clone(), random::id().to_string())

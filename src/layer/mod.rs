@@ -27,21 +27,21 @@
 //! 4. It reads the handler's response to its end, so that work in a streamed body is guarded too.
 //! 5. It completes or releases the key, and then responds.
 //!
-//! If the caller disconnects, the handler continues in another tokio task, and its result is recorded. So the handler can't
-//! use task-locals of a middleware around the layer. Work that the handler spawns and does not await is not guarded.
-//! A request that is not a POST goes to the handler unchanged, unless [`guard_methods`](IdempotentLayer::guard_methods)
-//! names its method. With `PUSHONCE_PUSH_AUTH` set, only safe methods such as GET bypass the layer.
+//! If the caller disconnects, the handler moves to a new tokio task, where it finishes and its result is recorded.
+//! Task-locals don't move with it, so the handler can't use those of outer middleware. Work that the handler spawns and does
+//! not await is not guarded. A request that is not a POST goes to the handler unchanged, unless its method is in
+//! [`guard_methods`](IdempotentLayer::guard_methods). With `PUSHONCE_PUSH_AUTH` set, only safe methods such as GET bypass
+//! the layer.
 //!
 //! # Dead letters
 //!
 //! If a message can never succeed, the handler returns a [`DeadLetter`](crate::DeadLetter). The layer then stores the
 //! message as a [dead letter](crate::inbox), or publishes it to the [`dead_letters`](IdempotentLayer::dead_letters) topic.
-//! After that, it records the key as rejected and acks the message. `docs/limits.md` says what happens if one of these steps
-//! fails.
+//! It then records the key as rejected and acks the message. `docs/limits.md` says what happens if any of this fails.
 //!
 //! # Messages that belong to a task
 //!
-//! With [`follow`](IdempotentLayer::follow), the layer keeps the status of each message's task up to date. See [`Follow`].
+//! A task is a submitted job with a status. [`follow`](IdempotentLayer::follow) keeps that status current: see [`Follow`].
 //!
 //! # What is logged
 //!

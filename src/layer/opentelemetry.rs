@@ -8,18 +8,17 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use crate::delivery::{Delivery, Trace};
 
-/// Makes the span a child of the request's trace. Call it before the span is entered, because the parent can't change
-/// later.
+/// Makes `span` continue the trace in the request's headers. Call it before entering the span, which freezes its parent.
 pub(super) fn continue_request(span: &Span, headers: &HeaderMap) {
     let Some(trace) = (!span.is_disabled()).then(|| Trace::of(headers)).flatten() else { return };
-    // The app's own middleware may have continued the trace already.
+    // If the app's tracing middleware has already joined the request's trace, keep the middleware's span as the parent.
     if context_of(&Span::current()).is_none_or(|own| own.trace_id() != trace_id(trace)) {
         let _ = span.set_parent(remote_parent(trace, headers));
     }
 }
 
-/// If the event belongs to a different trace than its HTTP request, returns a new span in the event's trace, linked to the
-/// request's span. This is a separate step because the event's trace is known only after its body is read.
+/// An event can carry its publisher's trace, which is known only once the body is read. If that trace differs from the HTTP
+/// request's, this returns a new span in the publisher's trace, linked to the `request` span.
 pub(super) fn continue_event(
     request: &Span,
     headers: &HeaderMap,

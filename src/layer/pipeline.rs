@@ -66,7 +66,8 @@ pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> 
     caller: Caller,
 ) -> Response<Bytes> {
     let (config, (mut head, body)) = (&pipeline.config, request.into_parts());
-    // A replay or a wake is authenticated by its grant header. These rare paths are boxed, to keep a push's future small.
+    // Replays and wakes skip the sender's authentication, because they carry a secret in `GRANT_HEADER` instead. Both are
+    // rare, so their futures are boxed to keep this function's future small.
     if head.headers.keys().any(|name| name == GRANT_HEADER) {
         if is_wake(&head.headers) {
             return Box::pin(pipeline.handle_wake(ready, head, caller)).await;
@@ -95,7 +96,7 @@ pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> 
         Ok(arrived) => arrived,
         Err(why) => return pipeline.reject(why),
     };
-    // Like `handle_event`, but calls `instrument` only if there is a new span, because that call copies the large future.
+    // This inlines `handle_event`, which always calls `instrument`. That copies a large future, so skip it if possible.
     let span = pipeline.switch_span(&arrived);
     if span.is_none() {
         return pipeline.run_stages(ready, arrived, Via::Sender, caller).await;
@@ -116,7 +117,7 @@ impl Pipeline {
         events: Vec<Delivery>,
         body_length: usize,
     ) -> Response<Bytes> {
-        // The service that was polled ready may hold a concurrency permit, so drop it before its clones wait for one.
+        // `ready` may hold a permit of a concurrency limit. Drop it, or the clones below could wait for that permit forever.
         let fresh = ready.clone();
         drop(ready);
         let responses = stream::iter(events).map(move |event| {
@@ -182,7 +183,7 @@ impl Pipeline {
         if has_key {
             return handled.await;
         }
-        // The event has no key to claim, so a lock on its request keeps two concurrent replays from both running it.
+        // Normally the claim on the key stops two replays from running at once. This event has no key, so lock its request.
         with_lock(&self.config.store, &id, handled).await.unwrap_or_else(|error| {
             self.reject(Rejection::Run(match error {
                 LockError::InProgress { left } => RunError::Skipped(Skip::InProgress { left }),
@@ -192,7 +193,6 @@ impl Pipeline {
         })
     }
 
-    /// Switches to a new span if the event's trace differs from its request's. Returns that span, or else `Span::none()`.
     fn switch_span(&mut self, arrived: &Arrived) -> Span {
         let span = span::open_for_event(&self.config, &self.span, &arrived.head.headers, &arrived.delivery);
         if !span.is_none() {
@@ -284,7 +284,6 @@ impl Pipeline {
     }
 }
 
-/// The request for the handler: the same body, and the decoded delivery as an extension.
 fn handler_request<B: From<Bytes>>(config: &Config, delivery: &Delivery, head: Parts) -> Request<B> {
     let body = delivery.body();
     let mut request = Request::from_parts(head, B::from(body.clone()));
@@ -294,7 +293,7 @@ fn handler_request<B: From<Bytes>>(config: &Config, delivery: &Delivery, head: P
         // The layer has enforced its own `body_limit`, so axum's extractors must not reject the body.
         DefaultBodyLimit::disable().apply(&mut request);
     }
-    // Unwrapped pushes may have no content type. axum's `Json` would return 415, and nack the message forever.
+    // A Pub/Sub push with payload unwrapping may lack a content type. axum's `Json` would then return 415 on every retry.
     if !request.headers().contains_key(CONTENT_TYPE) && serde_json::from_slice::<IgnoredAny>(body).is_ok() {
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }

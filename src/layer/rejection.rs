@@ -15,8 +15,8 @@ use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
 use pushonce_core::store::{BoxError, StoreError};
 
-/// An extension that the proxy inserts when its upstream service is down. The proxy puts it on the request if it knows that
-/// before the run, and on the response if it fails to connect.
+/// An extension with which the pushonce proxy tells the layer that the upstream service is down. It is on the request if the
+/// proxy knows of the outage before the run, and on the response if connecting fails during the run.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceDown;
 
@@ -72,8 +72,8 @@ pub(super) enum Acked {
     /// The event's work is already done. `conflict` is true if it was done with a different payload.
     #[error("{}", if *conflict { "its key was done before, with another payload" } else { "the event was done before" })]
     Done { conflict: bool },
-    /// The event is done: either its stored request is already deleted, or it succeeded under a key from an earlier key
-    /// rule.
+    /// The event is done, but its current key doesn't show it. Either its stored request was deleted after a success, or it
+    /// succeeded before the key rule changed, and so under a different key.
     #[error("the event was done before")]
     DoneElsewhere,
     #[error("an operator has discarded the event")]
@@ -106,8 +106,8 @@ impl Acked {
 pub(super) enum NotRun {
     Acked(Acked),
     Rejected(Rejection),
-    /// The event was skipped because another URL path has used its key. It is listed for operators, and gets the response of
-    /// the wrapped `NotRun`.
+    /// The event was skipped because a request to a different URL path has used the same key. That may be a mistake, so the
+    /// event is listed as a dead letter. The inner `NotRun` decides the response.
     OtherPath(Box<NotRun>),
 }
 
@@ -128,7 +128,6 @@ impl<T: Into<Rejection>> From<T> for NotRun {
 #[error("it waits until {}", time(*.0).to_rfc3339_opts(SecondsFormat::Secs, true))]
 pub(super) struct WaitsUntil(pub(super) u64);
 
-/// Why a wake doesn't run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WakeRefusal {
     #[error(
@@ -242,8 +241,8 @@ fn legacy_event_id(data: &[u8]) -> Option<&'static str> {
         .find(|id| has(id) && has(&id.replace("eventId", "eventType")))
 }
 
-/// The key already has a record that names no caller or tenant, so the record may belong to someone else. This error is
-/// logged, but not sent to the caller.
+/// The request comes from a known caller or tenant, but its key has an existing record that names no owner. Sharing that
+/// record could expose or skip someone else's work. This error is logged, but not sent to the caller.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the record of `{0}` names no caller or tenant, so it may be another's: look at it with `pushonce show`. \
@@ -251,7 +250,6 @@ fn legacy_event_id(data: &[u8]) -> Option<&'static str> {
 )]
 pub(super) struct UnownedKey(pub(super) Key);
 
-/// Why a replay doesn't run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReplayRefusal {
     #[error(

@@ -54,7 +54,7 @@ impl Report<'_> {
         receipt.as_ref()
     }
 
-    /// The key as the log shows it. For an `Uncertain` outcome it is never hashed, because an operator needs it.
+    /// The key as the log shows it. It is never hashed for `Uncertain`, because an operator must look the key up to act.
     pub(super) fn key_shown(&self) -> Option<String> {
         self.key.map(|key| match self.outcome {
             Outcome::Uncertain => key.shown(),
@@ -71,7 +71,7 @@ impl Report<'_> {
         Some(self.hidden_in(&self.lease?.failed_step()?.name))
     }
 
-    /// A message id as the log shows it. By default a webhook's id is also its key, so it is hashed whenever keys are.
+    /// A message id as the log shows it. A webhook's id is its default key, so if keys are hashed, the id is hashed too.
     pub(super) fn id_shown<'b>(&self, id: &'b str) -> Cow<'b, str> {
         match self.delivery.map(Delivery::shape) {
             Some(Shape::Event) => self.hidden_in(id).into(),

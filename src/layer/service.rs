@@ -25,7 +25,7 @@ use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::task::{Outliving, box_in_place, outlive_caller};
 use pushonce_core::{env, meter};
 
-/// A shorter lease logs a warning, because it may expire before a slow store call has renewed it.
+/// A shorter lease logs a warning, because it may expire while a slow store is still renewing it.
 const MIN_SAFE_LEASE: Duration = Duration::from_secs(3);
 
 impl<S> Layer<S> for IdempotentLayer {
@@ -107,7 +107,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // Call the instance that was polled ready, and leave a fresh clone in its place.
+        // `poll_ready` was called on `self.inner`, and a clone may not be ready. So take `self.inner`, and leave the clone.
         let clone = self.inner.clone();
         let mut ready = std::mem::replace(&mut self.inner, clone);
         let config = self.config.clone();
@@ -116,7 +116,7 @@ where
                 config, &mut ready, request,
             )));
         }
-        // A disabled layer skips the pipeline. Wakes and routes with a `sender` still need it for authentication.
+        // A disabled layer skips the pipeline, except for wakes and a `sender`'s requests, which the pipeline authenticates.
         if config.is_disabled && config.sender.is_none() && !is_wake(request.headers()) {
             return ResponseFuture(ResponseFutureKind::PassThrough(Box::pin(handle_disabled(
                 config, ready, request,

@@ -10,9 +10,7 @@ use super::config::Config;
 use crate::delivery::{Delivery, Shape, Trace};
 use pushonce_core::key::{Key, hidden};
 
-/// Opens the span, with the consumer and the request's trace.
-///
-/// The span's level is `ERROR`, so that it stays enabled under a `warn` filter, and warnings still carry its fields.
+/// Opens the span at level `ERROR`. A `warn` filter would disable an `INFO` span, and warnings would lose its fields.
 pub(super) fn open(config: &Config, headers: &HeaderMap) -> Span {
     let span = create(config, headers);
     #[cfg(feature = "opentelemetry")]
@@ -64,8 +62,8 @@ fn create(config: &Config, headers: &HeaderMap) -> Span {
     )
 }
 
-/// Records the message id, key and publisher's trace on the span. If the request has no trace, the span uses the
-/// publisher's.
+/// Records the message id, key and publisher's trace on the span. If the HTTP request has no trace header, the publisher's
+/// trace also fills `trace_id`, `span_id` and `trace_sampled`.
 pub(super) fn record_delivery(span: &Span, headers: &HeaderMap, delivery: &Delivery, key: Option<&Key>) {
     if span.is_disabled() {
         return;

@@ -23,11 +23,9 @@ use pushonce_core::store::StoreError;
 use pushonce_core::store::record::RESULT_LIMIT;
 use pushonce_core::task;
 
-/// The header that tells a client that it gets a stored response.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 /// These headers are valid only for the original response. `Set-Cookie` may also hold a session secret.
 const UNSTORED_HEADERS: [HeaderName; 5] = [CONNECTION, CONTENT_LENGTH, DATE, SET_COOKIE, TRANSFER_ENCODING];
-/// The header that tells a client that the stored response lacks its body.
 const BODY_OMITTED: HeaderName = HeaderName::from_static("pushonce-body-omitted");
 /// How long writing a large response's chunks may delay the completion of its key.
 const CHUNKS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,13 +66,14 @@ struct StoredResponse {
     blob: Option<Blob>,
 }
 
-/// Whether a response with this status is stored for duplicates. Statuses that mean a rejected request or an outage are not.
+/// Whether a response with this status is stored for duplicates. After a rejected request or an outage, the client's retry
+/// must run the handler again, so those statuses are not stored.
 pub(super) fn is_final(status: StatusCode) -> bool {
     !matches!(status.as_u16(), 400 | 401 | 403 | 408 | 415 | 422 | 425 | 429 | 502..=504)
 }
 
-/// Stores the response in the key's record. A large body goes into separate chunks, or is left out if that fails. Errors are
-/// only logged, because the work is done.
+/// Stores the response in the key's record. A large body is stored in chunks, and omitted if they can't be written. Errors
+/// are only logged: the handler has already done its work, so the request must not fail.
 pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Duration) {
     if response.status().is_server_error() {
         tracing::warn!(
@@ -106,11 +105,12 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     if fits && try_store(&stored) {
         return;
     }
-    // The body didn't fit in the record, so store it in chunks. This point is also reached if the handler's own transaction
-    // has already completed the key. The record can't change then, so the `try_store` calls below fail too.
+    // Usually we get here because the body is too large for the record, so store it in chunks. We also get here if the
+    // handler completed the key in its database transaction. The record is then final, and every `try_store` fails.
     (stored.text, stored.base64) = (None, None);
     stored.blob = write_body(lease, response.body(), ttl).await;
-    // An instance still on 0.1.0 can't read chunks, so it needs this header to tell clients that the body is missing.
+    // Instances that run 0.1.0 can't read chunks, and return an empty body. This header tells their clients so. `load_body`
+    // removes the header once it has read the chunks.
     let omitted = (BODY_OMITTED.to_string(), "true".to_owned());
     stored.headers.push(omitted.clone());
     if !try_store(&stored) {

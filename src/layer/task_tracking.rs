@@ -1,4 +1,4 @@
-//! Keeps the status of a message's task up to date through the layer's `Follow`. Its panics and timeouts become errors.
+//! Updates the status of a task (a submitted job) through the layer's `Follow`. A panic or timeout there becomes an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,9 @@ use pushonce_core::verbs::Job;
 use pushonce_core::{random, task};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest pause between two retries of `Follow::ended`.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Rejects the event if its task was cancelled or has expired. Work that began before the expiry may still finish.
+/// Rejects the event if its task was cancelled, or is past its deadline to start. Work that started in time may finish.
 pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), Rejection> {
     let (Some(follow), Some(id), Some(Job { entry, .. })) = (&config.follow, &event.task_id, &event.job)
     else {
@@ -34,14 +33,15 @@ pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), R
         };
     let inspected = with_timeout(|| Box::pin(async { Ok(entry.store.inspect(&entry.key).await?) })).await;
     match inspected.map_err(Rejection::TaskUnavailable)? {
-        // The key is already used. Let the duplicate update the task, in case the first run crashed before doing so.
+        // The work has already run, but a crash may have left the task's status behind. Let the event continue as a
+        // duplicate, which updates the task.
         Some(Inspected { status: Status::Done { .. } | Status::Started { .. }, .. }) => return Ok(()),
-        // The task has expired, but its work began in time and is only sleeping, so it may finish.
+        // The deadline to start has passed, but the work started in time and is waiting for a timer. Let it finish.
         Some(Inspected { record, .. }) if record.parked().is_some() && late => return Ok(()),
         Some(Inspected { status: Status::Held { left }, record, .. }) if record.parked().is_none() => {
             return Err(RunError::Skipped(Skip::InProgress { left }).into());
         }
-        // An expired task's work may also be retried if it began in time, and then crashed or failed.
+        // Work that started before its deadline, and then crashed or failed, may be retried after the deadline.
         Some(Inspected { status: Status::Lapsed, .. }) if late => return Ok(()),
         Some(Inspected { status: Status::Released, record, .. })
             if late && (record.runs > 0 || !record.data.is_empty()) =>
@@ -62,9 +62,9 @@ pub(super) async fn resume(follow: &(dyn Follow + 'static), delivery: &Delivery)
     with_timeout(|| Box::pin(resume)).await.map_err(Rejection::TaskUnavailable)
 }
 
-/// Updates the task with the result of its work. `is_recorded` says whether the key's record has that result. If so, a
-/// failed update is retried by a redelivery. If not, a redelivery would repeat the work, so the update is retried in the
-/// background.
+/// Updates the task with the result of its work. `is_recorded` is true if the result is saved with the key. In that case a
+/// failed update can be left to the sender's redelivery, which is a duplicate and only updates the task. Without a saved
+/// result, a redelivery would run the handler again, so a failed update is retried in the background.
 pub(super) async fn record_end(
     follow: &Arc<dyn Follow>,
     id: &str,
@@ -78,7 +78,6 @@ pub(super) async fn record_end(
     Err(NotUpdated(error).into())
 }
 
-/// Retries until the task is updated or the process ends.
 async fn retry_ended(follow: Arc<dyn Follow>, id: String, end: End) {
     let mut backoff = Duration::from_secs(1);
     while !task::draining() {

@@ -10,10 +10,11 @@ use pushonce_core::key::Consumer;
 /// Bounds memory use. One warning quotes the request's HTTP method, so a client could cause endless distinct warnings.
 const MAX_WARNINGS: usize = 32;
 
-/// Warnings raised before a `tracing` subscriber was set. `serve` sets one after the router is built, and logs them then.
+/// Warnings raised before a `tracing` subscriber was set. `pushonce::serve` logs them once it has set a subscriber.
 pub(crate) static UNLOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// The warnings that a layer and its clones have logged. The `bool` is true if a `tracing` subscriber was set at the time.
+/// The warnings that a layer and its clones have logged, each with whether a `tracing` subscriber existed. A warning that
+/// had no subscriber was lost, so it may be logged once more.
 #[derive(Clone, Default)]
 pub(super) struct Warnings(Arc<Mutex<BTreeSet<(String, bool)>>>);
 

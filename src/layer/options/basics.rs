@@ -29,12 +29,12 @@ impl IdempotentLayer {
         Self { options }
     }
 
-    /// Fails a run whose success is in doubt, so that its sender retries it. Use it for every new route.
+    /// Treats a 2xx as a failure if the work may be unfinished, so that the sender retries. Use it for every new route.
     ///
-    /// A success is in doubt if the handler used a step's name twice, or responded with a whole HTML page. It is also in
-    /// doubt if a step failed, was dropped or is still running, unless the handler called
-    /// [`accept_failure`](crate::Lease::accept_failure). Without `strict`, such a run is acked and logged. If it left a step
-    /// unfinished, it is also listed as incomplete.
+    /// The work may be unfinished if the handler used a step's name twice, or returned a whole HTML page (often a catch-all
+    /// route). The same goes for a step that failed, was dropped or is still running;
+    /// [`accept_failure`](crate::Lease::accept_failure) exempts a step. Without `strict`, such a run is acked and logged,
+    /// and a run with an unfinished step is also listed as incomplete.
     pub fn strict(mut self) -> Self {
         self.options.is_strict = true;
         self
@@ -60,8 +60,8 @@ impl IdempotentLayer {
         self
     }
 
-    /// Lets the layer share a `ServiceBuilder` or a tuple with middleware that changes the body type, as most of
-    /// tower-http's does. Call it after all other options. It isn't needed if the layer has its own `.layer(..)` call.
+    /// Lets the layer share a `ServiceBuilder` or a tuple with middleware that changes the body type, as most tower-http
+    /// layers do. Call it after all other options. You don't need it if you add each layer with a separate `.layer(..)`.
     ///
     /// ```
     /// use axum::{Router, routing::post};

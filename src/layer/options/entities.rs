@@ -5,10 +5,10 @@ use crate::key_rule::KeyRule;
 
 /// # Keep the events of one entity in order
 impl IdempotentLayer {
-    /// Runs the messages of one entity one at a time, in any order. `rule` finds the entity.
+    /// Runs the messages of one entity, such as a customer, one at a time and in any order. `rule` finds the entity's id.
     ///
-    /// Layers whose rules have the same [`scope`](KeyRule::scope) share their entities. Without a scope, the entities
-    /// belong to this consumer alone.
+    /// By default only the messages of this consumer wait for each other. To make the messages of several layers wait for
+    /// each other, give their rules the same [`scope`](KeyRule::scope).
     ///
     /// In each instance, up to 16 messages wait for an entity, for at most five minutes. Further messages are nacked.
     pub fn serialize(mut self, rule: impl Into<KeyRule>) -> Self {
@@ -43,9 +43,9 @@ impl IdempotentLayer {
     }
 
     /// Lets a newer event replace an unfinished older one, even if the older one has finished some steps. The older event is
-    /// closed as [`Stale`](crate::Outcome::Stale) and doesn't become a dead letter. This happens at once if its request is
-    /// stored, and otherwise at its next retry. A dead letter that the handler itself returned stays listed. If two events
-    /// have the same version, the one that started later wins.
+    /// closed as [`Stale`](crate::Outcome::Stale) instead of becoming a dead letter. It is closed at once if its request is
+    /// stored, and otherwise at its next retry. An event for which the handler returned a `DeadLetter` stays a dead letter.
+    /// If two events have the same version, the one that started later wins.
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};

@@ -10,7 +10,7 @@ impl IdempotentLayer {
     /// Stores each event before it runs, so that a webhook that is never retried survives a crash or a failure. The event is
     /// kept until it is done, at most 30 days after its last arrival. It implies [`allow_replay`](Self::allow_replay).
     ///
-    /// A successful request costs two more writes, which add the latency of one. Credentials are not stored. A request that
+    /// A successful request costs two more writes, but the latency of only one. Credentials are not stored. A request that
     /// can't be stored gets 503 and doesn't run. Startup fails if the sender stores responses (`IdempotencyKey`).
     #[doc(alias("inbox"))]
     pub fn keep_requests(mut self) -> Self {
@@ -18,14 +18,14 @@ impl IdempotentLayer {
         self.allow_replay()
     }
 
-    /// Makes a message a dead letter after this many failed runs. By default the sender decides when to give up. Once a
-    /// [timer](Self::timers) has taken over the retries, the default is 20. It implies [`allow_replay`](Self::allow_replay).
+    /// Makes a message a dead letter after this many failed runs. By default the sender decides when to give up; a message
+    /// that a [timer](Self::timers) retries gets 20 runs. It implies [`allow_replay`](Self::allow_replay).
     ///
-    /// Errors, panics, timeouts and crashes count. Waiting for a key, overload and shutdowns don't, and a sleep resets the
-    /// count. If the last allowed run panics, times out or crashes, the message becomes a dead letter only when it is
-    /// delivered again. Zero fails startup.
+    /// Errors, panics, timeouts and crashes count as failures. Waiting for a key, overload and shutdowns don't, and
+    /// `Lease::sleep` resets the count. If the last allowed run panics, times out or crashes, the message becomes a dead
+    /// letter only when it is delivered again. Startup fails if `runs` is zero.
     ///
-    /// An event without a key has no failure count. It is stored and listed as soon as it fails or gets 422.
+    /// Failures are counted per key. An event without a key is therefore stored and listed as soon as it fails or gets 422.
     #[doc(alias("max_attempts", "poison"))]
     pub fn max_failures(mut self, runs: u32) -> Self {
         self.options.max_failures = Some(runs);

@@ -8,7 +8,7 @@ use super::IdempotentLayer;
 impl IdempotentLayer {
     /// Cancels a handler after this time and returns 504. Default 15 minutes.
     ///
-    /// The message runs again only after its lease has expired, because work that the handler started may still be running.
+    /// A retry must then wait for the lease to expire, because work that the cancelled handler started may still be running.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.options.settings.time_limit = limit;
         self
@@ -16,8 +16,8 @@ impl IdempotentLayer {
 
     /// How long a message stays locked after its instance has crashed. Default 30 seconds.
     ///
-    /// The lease is renewed for as long as the handler runs, so it need not be as long as the handler.
-    /// It is capped at two thirds of the sender's retry window, and a warning is logged if that shortens it.
+    /// The lease is renewed while the handler runs, so the handler may take longer than this. The lease is capped, with a
+    /// warning, at two thirds of the sender's retry window, so that a retry still arrives after it has expired.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.settings.lease = lease;
         self.options.explicit.lease = true;

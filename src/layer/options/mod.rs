@@ -77,7 +77,6 @@ pub(crate) struct Options {
     pub(crate) subscription: Result<Option<Sizing>, InvalidSizing>,
     pub(in crate::layer) key: KeyRule,
     pub(in crate::layer) serialize: Option<KeyRule>,
-    /// The rule that finds an event's version. `None` unless `.newest()` was called.
     pub(in crate::layer) newest: Option<KeyRule>,
     pub(in crate::layer) supersedes: bool,
     /// The HTTP methods that `.guard_methods()` has added to the sender's default ones.
@@ -96,7 +95,6 @@ pub(crate) struct Options {
     pub(crate) limits: Limits,
     pub(in crate::layer) hooks: Vec<(Outcome, Arc<Hook>)>,
     pub(in crate::layer) follow: Option<Arc<dyn Follow>>,
-    /// The publisher of dead letters, and their topic.
     pub(in crate::layer) dead_letters: Option<(Arc<dyn Publisher>, Arc<str>)>,
     /// The publisher and topic to which `.slices()` republishes a message whose work is unfinished.
     pub(in crate::layer) next_slices: Option<(Arc<dyn Publisher>, Arc<str>)>,
@@ -105,15 +103,16 @@ pub(crate) struct Options {
     pub(in crate::layer) omitted_fields: Vec<String>,
     pub(in crate::layer) max_failures: Option<u32>,
     pub(in crate::layer) allows_replay: bool,
-    /// Rate-limits lookups of invalid replay grants. In an `Arc`, because axum may rebuild the service for each request.
+    /// Limits the store reads that replays with an invalid secret can cause. The `Arc` keeps the count when axum rebuilds
+    /// the service, which it may do for each request.
     pub(in crate::layer) replay_lookups: Arc<LookupLimit<16>>,
     /// `None` unless `.timers()` was called. `Err` says why the timers couldn't be set up, and fails startup.
     pub(in crate::layer) timers: Option<Result<Arc<RouteTimers>, String>>,
     pub(in crate::layer) concurrency: Option<usize>,
     pub(in crate::layer) is_deferred: bool,
-    /// Whether attempts are stored with their error message.
+    /// False after `.omit_errors()`: the record of a failed run then leaves out the error message.
     pub(in crate::layer) stores_errors: bool,
-    // Only deprecated setters change these three.
+    // Only deprecated setters change the three fields below.
     pub(crate) legacy: LegacyOptions,
     pub(crate) serialize_wait: Option<Duration>,
     pub(crate) response_limit: Option<usize>,
@@ -145,8 +144,8 @@ impl fmt::Debug for Options {
 
 /// A [`tower_layer::Layer`] that guards the pushes of a route. See [the manual](crate::layer).
 ///
-/// The consumer's name is part of every key. Give each route a layer with a name of its own, or two handlers of one topic
-/// skip each other's messages.
+/// The consumer's name is part of every key, so give each route's layer a different name. If two handlers of one topic share
+/// a name, the first to get a message runs it, and the second skips it as a duplicate.
 ///
 /// ```
 /// use axum::{Router, routing::post};

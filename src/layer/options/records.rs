@@ -10,11 +10,11 @@ use pushonce_core::store::BoxError;
 
 /// # Choose what is reported, logged and stored
 impl IdempotentLayer {
-    /// Calls `hook` for each delivery that ends in `outcome`, after the key is recorded and before the response. If a
-    /// hook fails or panics, a warning is logged and the response stays the same.
+    /// Calls `hook` for each delivery that ends in `outcome`, after the key's record is written and before the response is
+    /// sent. If a hook fails or panics, a warning is logged and the response stays the same.
     ///
-    /// For a webhook, a hook on [`Outcome::Unauthorized`] sees each invalid signature. For Pub/Sub and the other senders
-    /// with a Google token, that hook would never be called, so [`check`](Self::check) rejects it.
+    /// For a webhook, a hook on [`Outcome::Unauthorized`] sees each invalid signature. An invalid Google token, as from
+    /// Pub/Sub, is refused before any hook runs, so [`check`](Self::check) rejects that hook for senders with such a token.
     pub fn on<H>(mut self, outcome: Outcome, hook: H) -> Self
     where
         H: Fn(&Report<'_>) -> Result<(), BoxError> + Send + Sync + 'static,
@@ -25,8 +25,8 @@ impl IdempotentLayer {
 
     /// How logs and errors show this layer's keys and the entities of [`serialize`](Self::serialize). Default: in full.
     ///
-    /// If keys are hashed, their text is also removed from logged errors. Text of fewer than eight characters is removed
-    /// only where it is a whole word, so that errors stay readable.
+    /// If keys are hashed, a key that appears in a logged error is hashed there too. A key of fewer than eight characters is
+    /// replaced only where it is a whole word, so that errors stay readable.
     ///
     /// Two places still show the key:
     /// - the log line of [`Uncertain`](Outcome::Uncertain), because an operator needs the key to act on it;
@@ -43,16 +43,16 @@ impl IdempotentLayer {
         self
     }
 
-    /// Omits these fields from stored requests, in the same way as credentials. A replay reports the missing fields, and an
-    /// operator can supply them. Startup fails if the key rule reads one of them, or if [`store_fields`](Self::store_fields)
-    /// lists one.
+    /// Omits these fields from stored requests, as is done for credentials. Write each as in
+    /// [`store_fields`](Self::store_fields). A replay reports the missing fields, and an operator can supply them. Startup
+    /// fails if the key rule reads an omitted field, or if `store_fields` lists one.
     pub fn omit_fields(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options.omitted_fields.extend(fields.into_iter().map(Into::into));
         self
     }
 
     /// Stores these request fields even though their names look like credentials. Write each as `header:NAME`, `query:NAME`
-    /// or `path:NAME`; any other form fails startup. The sender's own secret is never stored.
+    /// or `path:NAME`; any other form fails startup. The secret that authenticates the sender is never stored.
     pub fn store_fields(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options.stored_fields.extend(fields.into_iter().map(Into::into));
         self

@@ -28,8 +28,8 @@ impl IdempotentLayer {
 
     /// Stores each event and returns 202 at once. A timer then runs it, with retries. It implies [`timers`](Self::timers).
     ///
-    /// An event is not deferred if it has no key, or if its sender needs the handler's response, as for a handshake. If the
-    /// timer can't be created, the event runs before the response, within the [`concurrency`](Self::concurrency) limit.
+    /// An event is not deferred if it has no key, or if its sender needs the handler's response, as for a webhook handshake.
+    /// If the timer can't be created, the event runs before the response, subject to [`concurrency`](Self::concurrency).
     #[doc(alias("background", "async"))]
     pub fn deferred(mut self) -> Self {
         self.options.is_deferred = true;
@@ -40,9 +40,9 @@ impl IdempotentLayer {
     /// Cloud Tasks.
     ///
     /// Further wakes wait, oldest first. Waiting is not a failure, and doesn't count toward
-    /// [`time_limit`](Self::time_limit). Replays and a sender's deliveries are not limited, so use
-    /// [`deferred`](Self::deferred) to make every run a wake. If layers with the same consumer name and store use the
-    /// in-process timer, they share one limit, which is the smallest of theirs.
+    /// [`time_limit`](Self::time_limit). The limit doesn't apply to replays or to a sender's deliveries; add
+    /// [`deferred`](Self::deferred) to run deliveries as wakes. With the in-process timer, layers that have the same
+    /// consumer name and store share the smallest of their limits.
     ///
     /// ```
     /// use pushonce::{IdempotentLayer, Store};
@@ -58,9 +58,9 @@ impl IdempotentLayer {
         self
     }
 
-    /// Tracks the status of the task that each message was submitted for, for example with `pushonce_submit::Tasks`.
+    /// Updates the status of a task (a job submitted with `pushonce_submit::Tasks`, for example) as its message is handled.
     ///
-    /// A message names its task in an [attribute](Follow::attribute); without that attribute, it has no task. The
+    /// An [attribute](Follow::attribute) of the message holds the task id; a message without that attribute has no task. The
     /// [`key`](Self::key) rule still decides which messages are duplicates, but it uses the task id in place of the message
     /// id. If the rule finds no key, the task id is the key.
     pub fn follow(mut self, follow: impl Follow) -> Self {
