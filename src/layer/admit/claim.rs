@@ -72,7 +72,7 @@ pub(super) fn options(
     }
 }
 
-/// Warns if the key was cancelled or completed with a different payload. It is for duplicates found without a claim.
+/// Warns if a duplicate's key was cancelled, or was completed with a different payload. Call it if no claim has checked.
 pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
     event.key().inspect(|key| done.warn_if_cancelled(key));
     if let Some((hint, job)) = payload_hint(config, event).zip(event.job.as_ref()) {
@@ -82,7 +82,7 @@ pub(super) fn warn_of_duplicate(config: &Config, event: &Event, done: &Record) {
 
 fn payload_hint(config: &Config, event: &Event) -> Option<PayloadHint> {
     let retries_differ = config.sender.as_ref().is_none_or(|sender| sender.retries_differ());
-    // If the sender's retries may change the payload and the key is the event's id, a different payload needs no warning.
+    // Some senders change the payload between retries. If the key is the event's id, such a change is not worth a warning.
     let is_pointless =
         retries_differ && config.is_keyed_by_id(event.task_id.as_deref()) && !is_published_by_step(event);
     if config.explicit.check || config.compares_payloads() || is_pointless {
@@ -115,7 +115,7 @@ pub(super) async fn claim(
     }
 }
 
-/// Passes the marker and request ids in the key's record to `writer`. Warns if the run inherits another event's steps.
+/// Tells `writer` which marker and requests to delete after a success. Warns if the run inherits another event's steps.
 pub(super) fn inspect(acquired: &Acquired, writer: &mut RequestWriter, event: &Event) {
     if acquired.record().unknown.is_empty() {
         return;
@@ -125,7 +125,7 @@ pub(super) fn inspect(acquired: &Acquired, writer: &mut RequestWriter, event: &E
         return;
     }
     let history = KeyHistory::of(acquired.record());
-    // Under a payload check, two copies of one event can differ only in formatting, which needs no warning.
+    // A payload check has already compared the payloads by value. Any remaining difference is formatting, so don't warn.
     let retries_differ = writer.config().compares_payloads()
         || writer.config().sender.as_ref().is_some_and(|sender| sender.retries_differ());
     if history.steps_owner().zip(history.claimant()).is_some_and(|(steps, own)| {

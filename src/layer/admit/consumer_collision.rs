@@ -19,8 +19,8 @@ fn is_new(pair: [&str; 2]) -> bool {
     logged.len() < MAX_PAIRS && logged.insert(pair.map(str::to_owned))
 }
 
-/// Logs that an event was skipped as a duplicate of an event from another source, once for each pair of sources. A route
-/// that does this on purpose sets `shared_consumer`, which turns the log off.
+/// Logs an error if an event was skipped as a duplicate of one from a different subscription, queue or job. Each pair is
+/// logged once. A route that deduplicates across sources on purpose can turn this off with `shared_consumer`.
 pub(super) fn log_other_source(config: &Config, receipt: &Receipt, event: &Event) {
     let (consumer, delivery) = (&config.consumer, &event.delivery);
     if config.shares_consumer {

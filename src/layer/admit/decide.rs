@@ -17,7 +17,6 @@ use pushonce_core::random::Id;
 use pushonce_core::store::record::State;
 use pushonce_core::store::{Record, Stored};
 
-/// The route's options that affect admission.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Policy {
     pub(super) keeps_requests: bool,
@@ -32,7 +31,6 @@ pub(super) enum Trigger {
     Wake { timer: Id },
 }
 
-/// What is known about a delivery without reading the store.
 #[derive(Debug, Clone)]
 pub(super) struct Arrival {
     pub(super) trigger: Trigger,
@@ -50,24 +48,22 @@ pub(super) struct Arrival {
     pub(super) can_wait: bool,
 }
 
-/// What was read from the store about the event.
 #[derive(Debug, Clone)]
 pub(super) struct Snapshot {
     pub(super) request: Request,
     pub(super) keys: Keys,
-    /// Whether the event that was rejected under this key has the same payload as this event, ignoring formatting.
+    /// Whether the arriving event has the same payload as the event that was rejected under its key, ignoring formatting.
     pub(super) has_rejected_value: bool,
     /// Whether another run has changed the key since this delivery first tried to claim it.
     pub(super) is_contended: bool,
 }
 
-/// The event's stored request.
 #[derive(Debug, Clone)]
 pub(super) enum Request {
     /// The route doesn't keep requests, and the event is not a stored dead letter.
     None,
     Open(Box<StoredRequest>),
-    /// The event has no key, and another delivery is running it. That run counts as active for this much longer.
+    /// The event has no key, and another delivery is running it. Contains the time left until that run counts as stuck.
     Busy(Duration),
     Discarded,
     Done,
@@ -78,8 +74,8 @@ pub(super) enum Keys {
     None,
     /// The event's key is chosen. Contains the key's record, or `None` if there is none or it hasn't been read.
     Bound(Option<Stored>),
-    /// The event's key is not chosen yet. `stored` is the key that is saved in the stored request. `current` is the key that
-    /// the current key rule derives. It is `None` if it would equal `stored`, or if the rule derives no key.
+    /// The key is not chosen yet, because the key rule may have changed. `stored` is the key in the stored request.
+    /// `current` is the key that the current rule derives, and is set only if it differs from `stored`.
     Unbound {
         stored: Option<Candidate>,
         current: Option<Candidate>,
@@ -115,11 +111,11 @@ pub(super) enum Decision {
     },
     /// Create a timer for the event, and ack it.
     Defer,
-    /// Another event is sleeping under the key. It may never finish, so give the arriving event a timer of its own.
+    /// Another event is sleeping under the key and may never finish, so set a timer to try the arriving event again later.
     WaitBehind(Parked),
     /// The key is done, is rejected, or was used by an at-most-once run. `Skip` has the details for the response.
     Duplicate(Skip),
-    /// The key is rejected, and this is a copy of the rejected event, so it needs no stored request of its own.
+    /// The arriving event is a copy of the dead letter that was rejected under its key, so don't store it a second time.
     CopyOfDeadLetter(Skip),
     /// Another event was rejected under this key, so list this event for an operator instead of running it. The `Skip` is
     /// the response to a sender, and is `None` for a wake.
@@ -132,21 +128,21 @@ pub(super) enum Decision {
 pub(super) enum Target {
     Stored,
     Current,
-    /// A new key for this event alone. Later work has taken its usual key, and they must not share steps or effect ids.
+    /// A new key for `--from-start`, so that the event shares no steps or effect ids with later work under its usual key.
     Restart,
 }
 
-/// What to do with the current rule's key while the event runs under the key of an earlier rule.
+/// After the key rule has changed, an event may run under its old key. This says what happens to the new rule's key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum CurrentRuleKey {
     Untouched,
-    /// Hold the current key too, and complete it after a success, so that a late copy is a duplicate.
+    /// Claim the new key too, and complete both keys on success. A late copy derives the new key, and so is a duplicate.
     Alias,
-    /// Other work uses the current key, so leave it alone. A tombstone will tell late copies that this event has succeeded.
+    /// Other work uses the new key, so leave it alone. On success, a tombstone tells late copies that the event is done.
     Taken,
 }
 
-/// Compares the event's URL path with the paths saved in its key and stored request. `shared_consumer` saves no paths.
+/// Used to detect that two URL paths have used the same key or event id. Under `shared_consumer`, paths are not compared.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Paths {
     /// Whether a request to another path has completed the event's key.
@@ -154,7 +150,7 @@ pub(super) struct Paths {
     pub(super) request: RequestPath,
 }
 
-/// Whether the request that is stored under the event's id was sent to this event's URL path or to another.
+/// Compares the arriving event's URL path with the path of the request that is stored under the event's id.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum RequestPath {
     /// There is no such request, or it has no path.
@@ -169,7 +165,7 @@ pub(super) enum RequestPath {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Listing {
     Nothing,
-    /// The event is acked only because a request to another path has used its key or id. Unless listed, it would be lost.
+    /// The event is skipped because a request to another URL path used its key or id. It may be different work, so list it.
     SkippedForOtherPath,
     /// A wake could not run the event, and a later wake would fail too, so the event becomes a dead letter.
     DeadLetter,
@@ -193,7 +189,7 @@ pub(super) fn decide(
     if let Some(why) = rejection {
         return Decision::Refuse(why);
     }
-    // Only a pending request is deferred. For a copy of a dead letter, the key's record decides whether it may run again.
+    // A copy of a dead letter is not pending, so it gets no timer here. The checks below decide whether it may run again.
     if arrival.is_deferred && request.is_some_and(StoredRequest::is_pending) {
         return Decision::Defer;
     }
@@ -220,7 +216,7 @@ pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, pa
             return if paths.is_done_by_other { Listing::SkippedForOtherPath } else { Listing::DeadLetter };
         }
         (Trigger::Wake { .. } | Trigger::Replay { .. }, _) => false,
-        // An event on another path has stored its request under the same id, and the timer will run only that event.
+        // If the stored request with this id came from another URL path, the timer runs that request and skips this event.
         (_, NotRun::Acked(Acked::Deferred | Acked::Waiting(_))) => paths.request == RequestPath::Other,
         // The event is listed already, or was discarded.
         _ if paths.request == RequestPath::Own { is_pending: false } => false,
@@ -233,7 +229,6 @@ pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, pa
     if is_skipped { Listing::SkippedForOtherPath } else { Listing::Nothing }
 }
 
-/// Decides about a sender's delivery. Until its TTL ends, a done key makes every event with that key a duplicate.
 fn admit_sent(
     route: &Policy,
     arrival: &Arrival,
@@ -276,7 +271,8 @@ fn admit_restored(
         (Rerun::Superseded, _) => refuse(ReplayRefusal::HistoryGone),
         (_, Some(parked)) => wait_for(arrival, Some(request), parked),
         (Rerun::Held { .. }, _) => Decision::Claim(Terms::default()),
-        // A wake never reopens a rejected key. A replay does, unless another run has changed the key since the replay began.
+        // Only a replay may reopen a rejected key, so a wake lists its event instead. If another run has changed the key
+        // during the replay, the rejection is a new one, and the replay counts as a duplicate.
         (Rerun::Resume, _) if is_rejected && is_wake => Decision::ListBehind(None),
         (Rerun::Resume, _) if is_rejected && found.is_contended => {
             Decision::Duplicate(arrival.duplicate_of(&key.record))
@@ -293,8 +289,8 @@ fn claim_free(arrival: &Arrival, request: Option<&StoredRequest>, key: &Stored) 
     if conflict && !key.record.data.is_empty() && !key.is_past_ttl() {
         return refuse(Skip::Duplicate { receipt: None, conflict });
     }
-    // After the key's TTL, an event may be new work that must not skip the recorded steps. So it resumes only if its sender
-    // gave it an id and it first arrived before the TTL ended.
+    // After its TTL, a key is normally reused for new work, which must not skip the old steps. A late retry should still
+    // resume after them. An event counts as a retry if it has an id from its sender and first arrived within the TTL.
     let resumes = request.is_some_and(|request| {
         request.source_message_id.is_some()
             && request.arrivals()[0] < key.record.window_end()
@@ -303,7 +299,7 @@ fn claim_free(arrival: &Arrival, request: Option<&StoredRequest>, key: &Stored) 
     Decision::Claim(Terms { resumes: resumes && !conflict, unparks: false })
 }
 
-/// Stops a late copy that only an operator may run, such as when its recorded steps are gone. `None` lets the copy run.
+/// Stops a late copy that is unsafe to run automatically, as when its recorded steps are gone. `None` lets the copy run.
 fn leave_to_operator(arrival: &Arrival, request: &StoredRequest, key: &Stored) -> Option<Decision> {
     needs_operator(key, request, arrival.at_us).then(|| {
         match request.is_given_up() || rerun(Some(key), request) == Rerun::Lost {
@@ -313,8 +309,8 @@ fn leave_to_operator(arrival: &Arrival, request: &StoredRequest, key: &Stored) -
     })
 }
 
-/// Decides about an event whose key is parked until a timer fires. To avoid losing the event, it is acked only if it is
-/// already closed, is listed for an operator, or has a timer.
+/// Decides about an event whose key is parked until a timer fires. An ack ends the sender's retries, so the event is acked
+/// only if it can't get lost: it has a timer, is listed for an operator, or was discarded.
 fn wait_for(arrival: &Arrival, request: Option<&StoredRequest>, parked: Parked) -> Decision {
     let Some(request) = request else { return Decision::Ack(Acked::Discarded) };
     let takes = Decision::Claim(Terms { resumes: false, unparks: true });
@@ -351,8 +347,8 @@ fn choose_key(
         Decision::Bind { to, current, restarts }
     };
     let from_start = arrival.trigger == Trigger::Replay { from_start: true };
-    // Without `keep_requests`, a sender's retry may have succeeded under the current key and left this request behind. Once
-    // that key's record has expired, nothing shows the success, and a replay would repeat the work.
+    // Without `keep_requests`, a retry can succeed under the current rule's key without deleting the stored request. After
+    // the TTL, that key's record is gone, so the request looks unfinished although a replay could repeat the work.
     let may_be_forgotten = !route.keeps_requests
         && request.is_pending()
         && (time(arrival.at_us) - request.received_at).to_std().is_ok_and(|age| age >= route.ttl)
@@ -375,7 +371,8 @@ fn choose_key(
         _ if may_be_forgotten && arrival.trigger != Trigger::Sender && !from_start => {
             refuse(ReplayRefusal::HistoryGone)
         }
-        // The old key has another event's steps. The new rule may be meant to separate the two events, so don't reuse them.
+        // The steps under the old key belong to a different event. Don't reuse them: the key rule may have been changed to
+        // tell the two events apart.
         (Some(Resume | Held { .. }), Some(Fresh | Resume))
             if stored.is_some_and(|stored| stored.has_steps_of_another(request))
                 && current.is_some_and(|current| reruns.1 == Some(Fresh) || !current.has_steps()) =>
@@ -394,7 +391,7 @@ fn choose_key(
     }
 }
 
-/// Makes an event wait while the current rule's key is parked, although the event will resume under its stored key.
+/// Makes the event wait while its key under the current rule is parked. It later resumes under its stored key.
 fn wait_behind_current(arrival: &Arrival, request: &StoredRequest, parked: Parked) -> Decision {
     match request.waiter() == parked.waiter {
         true => Decision::Ack(Acked::Waiting(parked.due_us)),
@@ -426,8 +423,8 @@ impl Arrival {
     /// Whether the arriving event is the one that was rejected under the key, either redelivered or published again.
     pub(super) fn repeats_rejected(&self, key: &Record, has_same_value: bool) -> bool {
         let (history, own) = (KeyHistory::of(key), &self.tag);
-        // The event is no copy if its URL differs (it may be another tenant's) or its attributes do (it may be a
-        // correction).
+        // A matching message id identifies a redelivery, unless the URL path differs (it may be another tenant's). Otherwise
+        // the payload, URL and attributes must all match: an event with new attributes may be a correction.
         if self.message.is_some()
             && key.receipt.as_ref().is_some_and(|receipt| receipt.message == self.message)
         {
@@ -442,7 +439,7 @@ impl Arrival {
 }
 
 impl Candidate {
-    /// What a run of the request would find under this key. A key without a record counts as unused, not as expired.
+    /// Like `rerun`, but a missing record means `Fresh`, because the event may never have used this key.
     fn rerun_of(&self, request: &StoredRequest) -> Rerun {
         self.record.as_ref().map_or(Rerun::Fresh, |record| rerun(Some(record), request))
     }
@@ -466,10 +463,10 @@ impl Candidate {
         }
         let Some(Stored { record, .. }) = &self.record else { return true };
         match self.rerun_of(request) {
-            // Completing an expired key would drop its steps, which the replay of another event may still need.
+            // The key's TTL has ended, but completing it would drop steps that a replay of another event may need.
             Rerun::Fresh => !(self.has_steps_of_another(request) && record.may_have_requests()),
-            // This event may have created the record itself. Its retry claims the current key, then finds the stored request
-            // with the old key, and releases the claim. That leaves a record behind.
+            // A record doesn't always mean other work. A retry of this event claims the current rule's key before it learns
+            // that its stored request names an older key. The retry then releases the claim, but the record stays.
             Rerun::Resume => {
                 KeyHistory::of(record).is_claimed_by(request.name().as_deref())
                     || (record.runs == 0 && !record.is_rejected() && !self.has_steps())

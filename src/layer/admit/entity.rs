@@ -1,5 +1,4 @@
-//! The last part of admission under `serialize`. It checks the event's version. For an event without a key, it also claims
-//! the entity.
+//! The last part of admission under `serialize`: checks the event's version, and claims the entity if the event has no key.
 
 use http::request::Parts;
 
@@ -17,8 +16,8 @@ use pushonce_core::task::Caller;
 #[derive(Debug, Clone, Copy)]
 pub struct RemoteHandler;
 
-/// Checks the event's version, and rejects a stale event. If an operator needs to see the stale event, it is admitted
-/// instead, and `run` makes it a dead letter without calling the handler.
+/// Checks the event's version. A stale event is normally rejected. If it needs an operator, as when some of its steps have
+/// already run, it is admitted so that `run` can make it a dead letter without calling the handler.
 pub(super) async fn admit(
     event: &Event,
     head: &Parts,
@@ -73,7 +72,7 @@ async fn dismiss_replaced(acquired: Acquired, head: &Parts, event: &Event) {
 
 /// Whether the event's recorded steps may be gone, because it was restarted or new work has begun under its key.
 fn may_have_lost_its_steps(writer: &RequestWriter, key: &Record) -> bool {
-    // A stale replay needs no such check, because it is refused and its event stays listed.
+    // A replay returns false: a stale replay is refused anyway, and its event stays listed for the operator.
     writer.open_record().is_some_and(|own| match writer.is_restored() {
         true => own.has_restarted() && writer.is_wake(),
         false => own.has_restarted() || KeyHistory::of(key).began_after(own.arrivals()[0]),

@@ -28,7 +28,7 @@ use pushonce_core::store::record::{Progress, Verb};
 use pushonce_core::store::{StoreError, Stored};
 use pushonce_core::task::Caller;
 
-/// Limits how often `apply` calls `decide`. It decides again whenever this delivery or another run has changed a record.
+/// Limits the loop in `apply`, which calls `decide` again each time that a record changes during admission.
 const MAX_DECISIONS: usize = 8;
 
 const COPY_OF_DEAD_LETTER: &str =
@@ -46,7 +46,7 @@ pub(in crate::layer) struct Gate<'a> {
     is_done_by_other_path: bool,
 }
 
-/// `Ok` means that the event may run, and holds its claims, if it needs any. `Err` says why the event doesn't run.
+/// `Ok` means that the event may run, and contains the claims taken for it, if any. `Err` says why the event doesn't run.
 pub(super) type Admitted = Result<Option<Acquired>, NotRun>;
 
 impl<'a> Gate<'a> {
@@ -60,7 +60,7 @@ impl<'a> Gate<'a> {
         Self { config, event, head, writer, caller, is_done_by_other_path: false }
     }
 
-    /// Admits a sender's delivery. `rejection` is why it can't run, if that is known already.
+    /// Admits a sender's delivery. `rejection` is set if it is already known that the event can't run.
     pub(in crate::layer) async fn admit_sent(&mut self, rejection: Option<Rejection>) -> Admitted {
         let mut rejection = rejection.or_else(|| self.check_service());
         if rejection.is_none() && (self.event.task_id.is_some() || self.event.alias_job.is_some()) {
@@ -161,8 +161,8 @@ impl<'a> Gate<'a> {
             rejection => rejection.map_or(Ok(None), Err),
         };
         let error = deferral.as_ref().err().map(|why| self.config.error_to_store(why));
-        // The request must be stored before the claim in three cases. An at-most-once claim is irreversible. Uploading a
-        // large request could outlast the lease. And a claim may have to wait for an entity, which the `match` checks.
+        // Store the request before claiming in three cases: an at-most-once claim is irreversible, uploading a large request
+        // could outlast the lease, and a claim with an entity may have to wait (the `match` below checks for an entity).
         let is_concurrent = matches!(deferral, Ok(None))
             && self.config.settings.verb != Verb::AtMostOnce
             && self.writer.arrived(self.event).fits()?;
@@ -195,7 +195,7 @@ impl<'a> Gate<'a> {
         Box::pin(self.apply(found, rejection, deferral)).await
     }
 
-    /// Decides about the event after its first claim has stopped at `key`, a record that an earlier run has left.
+    /// Decides about the event when the first attempt to claim its key has found an existing record, `key`.
     async fn decide_about(&mut self, key: Stored) -> Admitted {
         let mut found = Snapshot::of(self.writer, self.event);
         self.observe(&mut found, key).await?;
@@ -239,8 +239,8 @@ impl<'a> Gate<'a> {
                 }
                 Decision::Done { by, current } => {
                     self.set_aside(current).await?;
-                    // A claim normally compares the payloads, but none is made here, so compare them now. A replay skips
-                    // this, because its response tells the operator which delivery did the work.
+                    // The claim normally compares payloads. A done event makes no claim, so compare them here. A replay
+                    // skips the comparison, because its response tells the operator which delivery did the work.
                     let by = by.filter(|key| !self.event.delivery.is_replay() && key.has_succeeded());
                     by.iter().for_each(|key| claim::warn_of_duplicate(self.config, self.event, &key.record));
                     let conflict = by.is_some_and(|key| arrival.conflicts_with(&key.record));
@@ -301,8 +301,9 @@ impl<'a> Gate<'a> {
                 None
             }
         });
-        // Before a sender's delivery may claim an existing record, `observe` must search for an earlier request. Until then,
-        // pass no approval, so that the claim stops at any existing record and returns it.
+        // If the key has a record, an earlier delivery may have stored a request, which `observe` must look for first.
+        // Without an `Approval`, the claim returns an existing record instead of taking it, and `apply` then calls
+        // `observe`.
         let is_loaded = seen.is_some() || self.writer.is_restored();
         let approval =
             is_loaded.then(|| Arc::new(Approval { seen: seen.clone().map(|key| (key, terms)), decide }));
@@ -318,8 +319,8 @@ impl<'a> Gate<'a> {
             claim::inspect(&acquired, self.writer, self.event);
             return Ok(Some(acquired));
         };
-        // A listing may have run after this delivery stored its request, but before it claimed the key. The key then still
-        // showed its previous success, so the listing deleted the request as done. Store the request again.
+        // An operator may list the inbox after this delivery stores its request, but before it claims the key. The listing
+        // sees the key's previous success, treats the request as done, and deletes it. So store the request again.
         let has_succeeded =
             previous.record.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Finished);
         if has_succeeded && self.config.stores_requests() && !self.writer.is_restored() {
@@ -345,7 +346,6 @@ impl<'a> Gate<'a> {
         Ok(is_reopened)
     }
 
-    /// Switches the event from the current rule's key to the key that the decision has chosen.
     async fn bind(
         &mut self,
         found: &mut Snapshot,
@@ -386,7 +386,8 @@ impl<'a> Gate<'a> {
         }
         self.event.has_derived_key = self.event.key() == Some(&key);
         self.event.job = Some(job_under(self.config, &self.event.delivery, key)?);
-        // For a sender's delivery, drop the record, so that the claim reads it again and `observe` loads the key's history.
+        // Only `observe` searches for requests of earlier deliveries. A sender's delivery forgets the record here, so that
+        // the claim finds it again and `apply` calls `observe`.
         found.keys = Keys::Bound(record.filter(|_| self.writer.is_restored()));
         found.request = load::own_request(self.writer);
         Ok(())
@@ -414,8 +415,8 @@ impl<'a> Gate<'a> {
         is_down.then_some(Rejection::ServiceDown)
     }
 
-    /// Checks that the event's `follow` task still wants the work. A redriven message may run under the key of an earlier
-    /// rule. In that case, this also claims the current rule's key.
+    /// Checks that the task tracked by `follow` still wants the work. If a redriven message runs under the key of an earlier
+    /// key rule, also claims the current rule's key, so that a success completes both.
     async fn check_task_and_alias(&mut self) -> Result<(), Rejection> {
         task_tracking::check_wanted(self.config, self.event).await?;
         if let Some(job) = self.event.alias_job.take() {
@@ -424,7 +425,7 @@ impl<'a> Gate<'a> {
         Ok(())
     }
 
-    /// Reopens the `follow` task of a replayed event. If the event is listed as incomplete, its task stays completed.
+    /// Reopens the `follow` task for a replay. An incomplete event was acked as a success, so its task stays completed.
     async fn resume_task(&mut self) -> Result<(), NotRun> {
         let is_incomplete = self.writer.open_record().is_some_and(|own| own.source == Source::Incomplete);
         if let Some(follow) =

@@ -1,4 +1,4 @@
-//! Reads what a decision needs: the event's request under each id that it may have, and the records of its keys.
+//! Reads what `decide` needs from the store: the event's stored request, and the records of its keys.
 
 use futures_util::future::try_join_all;
 
@@ -45,7 +45,8 @@ pub(super) async fn sent(
     let mut found = Snapshot::of(writer, event);
     match writer.open_record() {
         Some(own) if is_rejected || (is_deferred && own.is_pending()) => {
-            // Check whether the event was discarded under its second id. A deferred event with a unique id never has one.
+            // If two events have the same id, the later one is stored under a second id. Look there too for a discard. A
+            // deferred event with a unique id can skip that read.
             let may_collide = is_rejected || identity::may_share_id(writer.config(), event);
             if may_collide && writer.delete_if_discarded_copy(event).await? {
                 found.request = Request::Discarded;
@@ -58,7 +59,6 @@ pub(super) async fn sent(
     Ok(found)
 }
 
-/// Loads the request and the keys of a replay or a wake.
 pub(super) async fn restored(writer: &RequestWriter, event: &Event) -> Result<Snapshot, StoreError> {
     let mut found = Snapshot::of(writer, event);
     match writer.open_record() {
@@ -98,8 +98,7 @@ async fn both_keys(
     Ok(Keys::Unbound { stored, current })
 }
 
-/// Searches for what earlier deliveries have stored, and adds it to `found`. `key` is the existing record of the event's
-/// key.
+/// Looks for a request stored by an earlier delivery of the event, and adds it to `found`. `key` is the key's record.
 pub(super) async fn history(
     writer: &mut RequestWriter,
     event: &Event,
@@ -112,8 +111,9 @@ pub(super) async fn history(
         Status::Done { .. } if key.record.is_rejected() && !arrival.is_nacked_by(&key.record) => {
             found.has_rejected_value = !arrival.repeats_rejected(&key.record, false)
                 && has_rejected_value(writer, event, key).await?;
-            // Two copies of a dead letter can arrive at once. Copy A creates a request, and copy B updates it. That update
-            // makes A's deletion of the request fail, so B must find the dead letter and delete the request itself.
+            // A copy of a dead letter normally deletes the request that it has just stored. If copy B updates copy A's
+            // request first, A's deletion fails. So B, which didn't create the request, finds the dead letter and deletes
+            // the request.
             (is_stored && !writer.is_new())
                 || !arrival.repeats_rejected(&key.record, found.has_rejected_value)
         }

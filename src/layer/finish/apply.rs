@@ -1,4 +1,4 @@
-//! Applies a plan. This is the only place that writes after a delivery's key is settled.
+//! Makes the writes that `plan.rs` has chosen. No other code writes after the key is completed, released or rejected.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -31,7 +31,6 @@ use pushonce_core::time::within;
 const NEVER_RAN: &str = "a listed event is deleted without a run, because another with its key has succeeded. If it \
     should count, send it again under another key";
 
-/// A delivery whose result is known.
 pub(in crate::layer) struct Ended {
     pub(in crate::layer) ending: Ending,
     pub(in crate::layer) found: Snapshot,
@@ -39,7 +38,7 @@ pub(in crate::layer) struct Ended {
     pub(in crate::layer) event: Arc<Event>,
     /// The delivery's error, in the form that may be stored. `None` if there is no error to show to an operator.
     pub(in crate::layer) error: Option<String>,
-    /// The final result for the event's `follow` task, if any, and whether the key's record already reflects that result.
+    /// The result to report to the `follow` task, if any. The flag is true if the key's record already has the result.
     pub(in crate::layer) task_end: Option<(End, bool)>,
 }
 
@@ -60,12 +59,12 @@ pub(in crate::layer) async fn apply(
     };
     let (first, last) =
         if plan.updates_task_first { (update_task().await, None) } else { (Ok(()), Some(update_task)) };
-    // If the key has recorded the result but the task's update has failed, the wake is nacked and the timer retries it. That
-    // retry needs the stored request, so skip the inbox writes.
+    // If a wake fails to update its task after the key has recorded the result, the wake is nacked so that its timer retries
+    // the update. The retry needs the stored request, so skip the inbox writes, which could delete it.
     if plan.inbox.is_empty() || (first.is_err() && is_recorded) {
         drop(ended);
     } else {
-        // A replay or a wake waits longer, because it keeps no sender waiting and an operator expects to see the result.
+        // Keep the timeout short while a sender waits for its ack. A replay or a wake can afford to wait for the writes.
         let limit = if ended.writer.is_restored() { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
         let executor = Executor {
             ended,
@@ -110,7 +109,7 @@ impl Executor {
                 Ok(Next::Continue) => {}
                 Ok(Next::Stop) => return,
                 Ok(Next::PlanAgain(request)) => {
-                    // The first plan has already completed the alias and removed the signals, so don't repeat those writes.
+                    // `CompleteAlias` and `SweepSignals` come earlier in a plan and are done, so don't plan them again.
                     let found =
                         Snapshot { request, has_alias: false, has_signals: false, ..self.ended.found };
                     writes = plan(self.ended.ending, &found).inbox.into();
@@ -167,7 +166,7 @@ impl Executor {
                 }
             }
             (Write::FindAndDeleteMarker, Some(key), _) => {
-                // Release 0.1.1 stored dead letters under the marker's id. `sweep` deletes such a letter and the marker.
+                // Release 0.1.1 stored dead letters under the marker's id. If one exists, `sweep` deletes it and the marker.
                 let marker = Marker::of_key(key);
                 match Space::Letters.read(store, &marker.id).await? {
                     Some(older) if older.state != DeadLetterState::Discarded => drop(sweep(&older).await?),
@@ -191,7 +190,7 @@ async fn delete(own: &RequestRecord, ending: Ending) -> Result<bool, StoreError>
     if ending != Ending::Stale {
         return delete_done(own).await;
     }
-    // Mark the request as stale first. Its deletion may leave a tombstone, which would otherwise show as a success.
+    // Deleting a request may leave a tombstone, which shows as a success by default. Set `closed_as` to show it as stale.
     let mut stale = own.clone();
     stale.request.closed_as = Some(ClosedAs::Stale);
     delete_done(&stale).await
@@ -204,8 +203,8 @@ async fn delete_siblings(
 ) -> Result<(), StoreError> {
     for id in writer.siblings().iter().filter(|id| writer.record().is_none_or(|own| own.id != **id)) {
         let Some(sibling) = Space::Requests.read(&writer.config().store, id).await? else { continue };
-        // After this run completed the key, an operator may have reset it and the sibling may have arrived again. So trust
-        // `completed` only if the sibling last arrived before the completion. Otherwise `sweep` reads the key again.
+        // `completed` saves a read of the key, but may be outdated: an operator can reset the key, and the sibling can then
+        // arrive again. So use it only if the sibling last arrived before the completion. Otherwise `sweep` reads the key.
         let is_covered = completed.is_some_and(|key| {
             sibling.is_open()
                 && sibling.work_key().as_ref() == event.key()
@@ -219,14 +218,14 @@ async fn delete_siblings(
     Ok(())
 }
 
-/// Warns if the deleted event `closed` had a different payload from this one, because that payload may now be lost.
+/// Warns if the deleted request, `closed`, had a different payload from `event`, because its work may never have been done.
 fn compare_payloads(writer: &RequestWriter, event: &Event, closed: &StoredRequest) {
     let (Some(key), own) = (event.key(), writer.arrived(event)) else { return };
     let is_other =
         closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own);
     let is_silenced = writer.config().explicit.check && !writer.config().compares_payloads();
-    // `Source::Duplicate` means that `closed` never ran, because its key had another event's dead letter. That dead letter
-    // itself is deleted without a warning, because the event that has succeeded is often its correction.
+    // `Source::Duplicate` means that `closed` was waiting behind another event's dead letter and never ran, so warn.
+    // Deleting the dead letter itself needs no warning, because the successful event is often its corrected version.
     if is_other && closed.is_open() && closed.source == Source::Duplicate {
         let (id, closed_message_id) =
             (closed.id.as_str(), closed.source_message_id.as_deref().map(|id| hidden([key], id)));

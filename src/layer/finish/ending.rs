@@ -15,13 +15,13 @@ pub(in crate::layer) enum Ending {
     Succeeded,
     /// The key is done, but one of its steps is unfinished, and no replay can finish that step.
     Incomplete,
-    /// The run has failed, and has no new timer.
+    /// The run has failed, and has not set a timer to retry the event.
     Failed,
     /// The run has stored or published the event as a dead letter.
     DeadLettered,
     /// The run has stopped between two steps, and has published a message that continues the work (the next slice).
     Continued,
-    /// Nothing is left to write, because admission or the run has already made all writes, such as for a timer.
+    /// Admission or the run has already made every write that is needed, as when it has set a timer for the event.
     Settled,
     /// No run, because the key has succeeded before.
     Duplicate,
@@ -38,7 +38,7 @@ pub(in crate::layer) enum Ending {
 }
 
 impl Ending {
-    /// Derives the ending from `end`, the handler's result. An error of the lease itself, in `ran`, always gives `Failed`.
+    /// Derives the ending from the handler's result, `end`. Any other error, such as a store error, gives `Failed`.
     pub(in crate::layer) fn of_run(event: &Event, ran: &Ran<()>, end: Option<&RunEnd>) -> Self {
         let error = match &ran.result {
             Ok(()) => None,

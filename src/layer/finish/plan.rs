@@ -8,8 +8,8 @@ use super::snapshot::{KeyState, MarkerState, Replaces, Request, Snapshot, Trigge
 /// The writes that end a delivery. They are made in the order of these fields.
 #[derive(Debug, PartialEq)]
 pub(in crate::layer) struct Plan {
-    /// A wake updates its `follow` task before the inbox. If the update fails, the stored request must stay, or the timer's
-    /// retry would find nothing to do and never update the task.
+    /// True for a wake, which updates its `follow` task before the inbox writes delete its request. If the update fails, the
+    /// timer retries the wake, and the retry needs the request to update the task.
     pub(super) updates_task_first: bool,
     /// The writes to the inbox. If one fails, the remaining ones are skipped, except for `MarkIncomplete`.
     pub(super) inbox: Vec<Write>,
@@ -20,13 +20,14 @@ pub(in crate::layer) struct Plan {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Write {
-    /// Completes the current rule's key. This comes before the request is deleted, so that a late copy finds the success.
+    /// For an event that ran under an earlier rule's key, completes the current rule's key too. This comes before the
+    /// request is deleted, so that a late copy always finds either the request or the success.
     CompleteAlias,
     /// Removes the values of the key's signals. If this fails, the request stays, so that a listing can remove them later.
     SweepSignals,
-    /// Removes the signal values that an earlier, successful delivery has left. It takes the key from the stored request.
+    /// Like `SweepSignals`, but cleans up after an earlier delivery's success, under the key in the stored request.
     SweepLeftoverSignals,
-    /// Removes the values of the key's signals, and makes any further signal count as `late`.
+    /// Removes the values of the key's signals. Sending a signal to the key afterwards returns `late`.
     CloseSignals,
     /// Looks for a request that an earlier failure has stored, and plans again.
     FindRequest,
@@ -36,9 +37,9 @@ pub(super) enum Write {
     TryDeleteRequest,
     /// Reads the key's record, and deletes the request only if that record shows that the event is done.
     DeleteRequestIfDone,
-    /// Replaces a dead letter with a tombstone that acks its late copies.
+    /// Replaces a dead letter with a tombstone, so that late copies are acked without a run.
     DiscardRequest,
-    /// Notes in the request that no delivery is handling it, unless the previous write has deleted it.
+    /// Notes in the request that no delivery is handling it. Skipped if `DeleteRequestIfDone` has deleted the request.
     NoteIdle,
     /// Notes the error in the request, and creates the request if it isn't stored.
     NoteFailure {
@@ -52,7 +53,7 @@ pub(super) enum Write {
     DeleteKnownMarker,
     FindAndDeleteMarker,
     Mark,
-    /// Writes the marker, without which no listing would show the unfinished step. It does so even if a deletion has failed.
+    /// Writes the marker that makes listings show an unfinished step. It runs even if an earlier deletion has failed.
     MarkIncomplete,
 }
 
@@ -70,7 +71,7 @@ pub(in crate::layer) fn plan(ending: Ending, found: &Snapshot) -> Plan {
         ends_replaced: match found.replaces {
             Replaces::Nothing => false,
             Replaces::Older => found.supersedes,
-            // After a tie, a wake doesn't wake the other event, or two sleeping events would wake each other forever.
+            // Skip this for a wake. Otherwise two sleeping events with the same version would wake each other forever.
             Replaces::Tie => found.supersedes && !is_wake,
         },
         updates_task_last: found.has_task && !is_wake,
@@ -106,7 +107,7 @@ fn plan_inbox(ending: Ending, found: &Snapshot) -> Vec<Write> {
             vec![Write::Mark]
         }
         Ending::StaleReplay if can_note => vec![Write::NoteFailure { has_run: false }],
-        // Only a sender's delivery notes why it could not run. A replay or a wake would overwrite the last run's error.
+        // A sender's delivery notes why it could not run. A replay or a wake doesn't, to keep the last run's error visible.
         Ending::Blocked | Ending::Rejected if can_note && found.trigger == Trigger::Sender => {
             vec![Write::NoteFailure { has_run: false }]
         }
@@ -121,9 +122,9 @@ fn plan_success(ending: Ending, found: &Snapshot) -> Vec<Write> {
     writes.extend(match found.request {
         Request::NotStored if !has_key => return [writes, vec![Write::FindRequest]].concat(),
         Request::Open { .. } => Some(Write::DeleteRequest),
-        // The request doesn't name the key that has succeeded, so a listing would never see that it is done. Delete it now.
+        // A listing deletes a request once the key named in it is done. This one names a different key, so delete it now.
         Request::Changed { is_open: true, names_key: false, .. } => Some(Write::TryDeleteRequest),
-        // A copy may have arrived after an operator reset the key. Its request must stay, so check the key first.
+        // An operator may have reset the key, and a new copy may have arrived. The copy needs the request, so check the key.
         Request::Changed { .. } => Some(Write::DeleteRequestIfDone),
         Request::NotStored | Request::Absent | Request::Closed => None,
     });
@@ -165,7 +166,7 @@ fn plan_duplicate(ending: Ending, found: &Snapshot) -> Vec<Write> {
         Request::Open { is_new: true, .. } => &[Write::TryDeleteRequest],
         // The run that has succeeded may have crashed before it removed its signals.
         Request::Open { .. } if is_done => &[Write::SweepLeftoverSignals, Write::TryDeleteRequest],
-        // Check the key first, because a success doesn't cover a request that arrived more than a TTL before it.
+        // The key's success may not count for this request, as when it arrived over a TTL earlier. So check before deleting.
         Request::Open { .. } => &[Write::DeleteRequestIfDone, Write::NoteIdle],
         _ => &[],
     });

@@ -13,7 +13,6 @@ use crate::layer::read::key::Event;
 use crate::timer::hasten::hasten;
 use pushonce_core::key::Key;
 
-/// How long the response waits for `end_replaced`.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Users' log filters depend on this name.
 const TARGET: &str = "pushonce::layer::admit::entity";
@@ -21,8 +20,8 @@ const TARGET: &str = "pushonce::layer::admit::entity";
 /// Wakes or discards the stored event `id`. If that fails, the event's timer, retry or replay closes it later.
 pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_tie: bool) {
     let end = async {
-        // Check that the request at `id` has this consumer and this entity. Several consumers can share an entity through a
-        // scope, and an event of another entity may have reused the id.
+        // The request at `id` may be unrelated, so check its consumer and entity. Several consumers can share an entity
+        // through a scope, and an event for a different entity may have reused the id.
         let is_own = |found: &RequestRecord| {
             found.consumer.as_deref() == Some(config.consumer.as_str())
                 && found
@@ -39,13 +38,13 @@ pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_ti
         if let Some((parked, queue)) = parked.zip(config.queue()).filter(|_| request.is_pending()) {
             return hasten(&request, parked.timer, queue, |_| false, END_TIMEOUT).await;
         }
-        // Discard only an event that has failed. One that its handler has rejected needs an operator.
+        // Discard the replaced event only if it has failed. If its handler rejected it on purpose, leave it to an operator.
         let has_failed = match assess(key.as_ref(), Some(&request)).state {
             EventState::Failing => key.is_some_and(|key| key.may_run_for().is_none()),
             state => state == EventState::DeadLettered && request.source == Source::Failures,
         };
-        // Don't discard after a tie, because the failed event may be the newer one. Don't discard with `follow` either,
-        // because only a run can complete the event's task.
+        // With equal versions (a tie), the failed event may really be the newer one, so keep it. Also keep it if the route
+        // uses `follow`, because only a run can complete the event's task.
         if has_failed && !is_tie && config.follow.is_none() {
             let _ = discard_stale(&request).await?;
             tracing::info!(target: TARGET,

@@ -17,7 +17,7 @@ pub(in crate::layer) struct Snapshot {
     pub(super) has_signals: bool,
     /// Whether the key's record lists any stored requests. They may belong to other events with the same key.
     pub(super) has_siblings: bool,
-    /// Whether the event belongs to a task of `follow`.
+    /// Whether the event names a task whose status the route tracks with `follow`.
     pub(super) has_task: bool,
     pub(super) replaces: Replaces,
     pub(super) supersedes: bool,
@@ -45,7 +45,6 @@ pub(super) enum KeyState {
     Retried,
 }
 
-/// The event's stored request.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Request {
     /// This delivery has neither stored a request nor found one, but one may exist.
@@ -56,7 +55,7 @@ pub(super) enum Request {
     Closed,
     /// The request is pending or a dead letter. `is_new` is true if this delivery has created it.
     Open { is_dead_letter: bool, is_new: bool, has_awaited_signal: bool },
-    /// Deleting the request has failed, because another delivery or an operator had changed it. This is its new state.
+    /// The request's state when read again, after a change by another delivery or an operator made its deletion fail.
     Changed { is_open: bool, is_dead_letter: bool, names_key: bool },
 }
 

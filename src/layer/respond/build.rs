@@ -72,7 +72,6 @@ pub(in crate::layer) fn respond(
 }
 
 impl Report<'_> {
-    /// The `application/problem+json` body of an error response to an API client.
     fn problem(&self, config: &Config, status: StatusCode) -> Bytes {
         let (code, title) = match self.outcome {
             Outcome::InProgress => ("IDEMPOTENCY_IN_PROGRESS", "The first request is in progress"),
@@ -93,12 +92,11 @@ impl Report<'_> {
         serde_json::to_vec(&Problem::new(status, code, title, reason.trim_end())).unwrap_or_default().into()
     }
 
-    /// The one-line explanation in an error response. It never quotes a handler's or a store's error, which may hold
-    /// secrets.
+    /// The one-line explanation in an error response. It omits handler and store errors, which may hold secrets.
     fn reason(&self) -> String {
         use Outcome::{Conflict, InProgress, Refused, Unauthorized, Unavailable, Unkeyed};
         match (self.outcome, self.error) {
-            // Don't quote the error. It names the request that did the work, which may be another caller's.
+            // Don't quote the error: it names the request that completed the key, which a different client may have sent.
             (Conflict, Some(error)) if error.is::<Skip>() => match error.downcast_ref() {
                 Some(Skip::Duplicate { receipt: None, .. }) => {
                     "already begun with another payload\n".to_owned()

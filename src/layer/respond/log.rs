@@ -88,7 +88,6 @@ impl fmt::Display for Line<'_> {
     }
 }
 
-/// Seconds, rounded down to the millisecond.
 fn seconds(time: Duration) -> f64 {
     Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)).as_secs_f64()
 }

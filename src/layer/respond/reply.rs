@@ -23,13 +23,12 @@ use pushonce_core::verbs::{Ran, Uncertain};
 const MAX_RETRY_AFTER: u64 = 600;
 const FAILED: Verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR);
 
-/// The response to a push, and the reason for it.
 pub(in crate::layer) struct Reply {
     pub(in crate::layer) verdict: Verdict,
     pub(in crate::layer) response: Response<Bytes>,
     pub(in crate::layer) handler_status: Option<StatusCode>,
     pub(in crate::layer) error: Option<BoxError>,
-    /// The result to report to the message's task (see `follow`). `None` if there is none yet, as before a retry.
+    /// The result to report to the task that `follow` tracks. `None` if there is no final result yet, as before a retry.
     pub(in crate::layer) end: Option<End>,
     /// Whether the key's record has the result, so that a redelivery would not run the handler again.
     pub(in crate::layer) recorded: bool,
@@ -52,7 +51,8 @@ impl Reply {
     }
 
     pub(in crate::layer) fn rejected(config: &Config, why: Rejection) -> Self {
-        // Keep the 409. `IdempotencyKey` would turn it into 422, which wrongly tells the client that its payload differs.
+        // `IdempotencyKey` normally turns a conflict into 422, which tells the client that its payload differs. `Unowned`
+        // only means that the key may belong to another caller, so keep the 409.
         let has_own_status = matches!(why, Rejection::Unowned(_)) && config.mode == Mode::Api;
         Self { has_own_status, ..Self::new(why.verdict(), why) }
     }
@@ -62,7 +62,7 @@ impl Reply {
             NotRun::OtherPath(why) => Self::not_admitted(config, event, *why),
             NotRun::Acked(why) => {
                 let end = match why {
-                    // The run of an earlier wake may have crashed before it updated its task.
+                    // An earlier wake may have succeeded, then crashed before updating the `follow` task. Update it now.
                     Acked::Done { .. } | Acked::DoneElsewhere => {
                         event.is_wake().then_some(End::Completed(None))
                     }
@@ -71,8 +71,8 @@ impl Reply {
                 };
                 Self { end, ..Self::new(why.verdict(), why) }
             }
-            // A stale event completes its task. A replay without `supersede` is the exception, because the operator may
-            // still run the event with `--allow-stale`.
+            // A stale event will never run, so its `follow` task is completed. After a stale replay without `supersede`,
+            // leave the task unchanged, because the operator can still run the event with `--allow-stale`.
             NotRun::Rejected(why @ Rejection::Stale { .. })
                 if why.verdict().outcome == Outcome::Stale
                     && (config.supersedes || !event.delivery.is_replay()) =>
@@ -171,11 +171,11 @@ impl Reply {
             }
             Some(RunEnd::GivenUp | RunEnd::Stale) => match doubt {
                 None => listed(Outcome::DeadLettered, error),
-                // The dead letter exists, but the key's record doesn't say so yet. Ack anyway: a retry would duplicate it.
+                // The dead letter was written, but the key's record was not. Ack, or a retry would add a second dead letter.
                 Some(Uncertain::Unrecorded) => {
                     Self { recorded: false, ..listed(Outcome::DeadLettered, sent("not recorded yet")) }
                 }
-                // Another run took over the key before this one could reject it. Nack, and let the other run decide.
+                // Another run took over the key before this run could mark it as rejected. Nack, and let the new run decide.
                 Some(Uncertain::FencedOut) => {
                     reply(Outcome::DeadLettered, FAILED.status, sent("another run has the key now"))
                 }
@@ -218,9 +218,9 @@ impl Reply {
                 let status = if is_by_id { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::CONFLICT };
                 (Verdict::new(Outcome::Conflict, status), None)
             }
-            // The run that did the work may have crashed before it updated its task.
+            // The original run may have crashed before updating its `follow` task, so a duplicate reports the result again.
             Skip::Duplicate { receipt, .. } => match receipt.as_ref().map(|receipt| receipt.progress) {
-                // An earlier run marked the key and did not finish. `at_most_once` does not run it again.
+                // An `at_most_once` run began and never recorded a success. It must not run again, so the work is lost.
                 Some(Progress::Started) => {
                     (Verdict::new(Outcome::Lost, StatusCode::NO_CONTENT), Some(End::Lost))
                 }
@@ -267,9 +267,9 @@ impl Reply {
         }
     }
 
-    /// Adjusts the reply after the message's task could not be updated. If the key's record has the result, the reply
-    /// becomes a nack, so that the redelivery retries the update. Otherwise a redelivery would repeat the work, so the
-    /// response stays the same and the error is only logged.
+    /// Handles a failed update of the `follow` task. If the key's record has the run's result, nack: the redelivery skips
+    /// the handler and retries the update. If not, a redelivery would repeat the work, so keep the response and only log the
+    /// error.
     pub(in crate::layer) fn note_task_not_updated(&mut self, error: BoxError) {
         if self.recorded {
             let verdict = Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE);
