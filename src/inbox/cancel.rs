@@ -24,13 +24,13 @@ pub enum Cancelled {
     AlreadyDone,
 }
 
-/// Cancels the key. Text such as `acme | po-123` can mean a plain key or one joined from parts. If neither has a record yet,
-/// both are cancelled.
+/// Cancels the key. Text such as `acme | po-123` is ambiguous: it can be a plain key, or a key made of two parts. If neither
+/// key has a record yet, both are cancelled.
 pub(super) async fn cancel(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     let mut found = Vec::new();
     for key in resolve(store, key).await? {
-        // `--from-start` may have moved events to separate keys, which can only be found through the events' open requests.
-        // Cancelling `key` may close those requests, so cancel the separate keys first.
+        // `--from-start` may have moved some events of `key` to separate keys, which must be cancelled too. Only the events'
+        // stored requests lead to those keys, and cancelling `key` may close the requests. So cancel `key` last.
         for key in Restarts::own_keys(store, &key).await?.into_iter().chain([key]) {
             found.push(cancel_one(store, &key).await?);
             Mailbox::of(store, &key)?.sweep().await?;
@@ -44,11 +44,12 @@ async fn cancel_one(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     let (found, is_replaced) = Entry { store: store.clone(), key: key.clone() }.cancel().await?;
     let Some(found) = found else { return Ok(Cancelled::NotBegun) };
     let parked = found.record.parked().map(|parked| parked.waiter.request);
-    // This only finds requests that the key's record refers to. A later wake or listing deletes any others.
+    // The key's record may not list all of its requests. The unlisted ones are deleted by a later wake or listing.
     for id in KeyHistory::of(&found.record).into_requests().into_iter().chain(parked) {
         let Some(request) = Space::Requests.read(store, &id).await? else { continue };
         let state = assess(read_work_key(&request).await?.as_ref(), Some(&request)).state;
-        // The cancel dropped the key's steps. Leave a tombstone, or a late copy would repeat them if the key rule changed.
+        // A late copy is normally skipped, because its key is now done. But if the route's key rule changes, the copy gets a
+        // new key and would repeat the finished steps. A tombstone in place of the request prevents that.
         if is_replaced && request.is_open() && state == EventState::Done {
             erase_event(&request).await?;
         } else {

@@ -22,7 +22,6 @@ pub enum Discarded {
     Unknown,
 }
 
-/// The record of the key under which the event runs.
 pub(crate) async fn read_work_key(record: &RequestRecord) -> Result<Option<Stored>, StoreError> {
     match record.work_key() {
         Some(key) => read_key(&record.at.store, &key).await,
@@ -43,7 +42,7 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     delete_leftover(record).await.map(|_| true)
 }
 
-/// Deletes a request whose key has succeeded. Clears the key's signals first, because cleanup finds them via the request.
+/// Deletes a request whose key has succeeded. The key's signals go first: without the request, a retry couldn't find them.
 pub(crate) async fn delete_leftover(record: &RequestRecord) -> Result<bool, StoreError> {
     if let Some(key) = record.work_key() {
         Mailbox::of(&record.at.store, &key)?.sweep().await?;
@@ -60,7 +59,6 @@ pub(crate) async fn delete_done(record: &RequestRecord) -> Result<bool, StoreErr
     Ok(is_deleted)
 }
 
-/// Replaces the event with a tombstone.
 pub(crate) async fn discard(store: Store, id: String) -> Result<Discarded, StoreError> {
     let Some(found) = records::find(&store, &id).await? else { return Ok(Discarded::Unknown) };
     discard_as(&found, None, None).await
@@ -127,8 +125,8 @@ async fn discard_as(
     Ok(Discarded::Discarded(record.request.letter))
 }
 
-/// Replaces the request with a tombstone, so that a late copy is acked without a run even if the key rule has changed.
-/// Returns false, and leaves the record alone, if another event now has the request's id.
+/// Replaces the request with a tombstone. A late copy finds the tombstone by event id, and is acked without a run even if it
+/// now maps to a different key. Returns false, and writes nothing, if a different event has taken the request's id.
 pub(super) async fn erase_event(found: &RequestRecord) -> Result<bool, StoreError> {
     let is_cancelled =
         found.is_open() && read_work_key(found).await?.is_none_or(|key| key.record.is_cancelled());

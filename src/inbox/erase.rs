@@ -1,8 +1,8 @@
 //! Erases the data that is stored for a set of keys.
 //!
-//! An erase first scans for chunks, so that it can't mistake the chunks of events that arrive later for orphans. It then
-//! marks each key as done, which stops a running handler from writing to it. Finally, it removes the key's events. An
-//! interrupted erase can simply be repeated.
+//! An erase lists the chunks before the requests. In the reverse order, an event that arrived in between would seem to have
+//! chunks but no request, and would lose them. The erase then marks each key as done, so that a running handler can't write
+//! more data, and finally removes the key's events. An interrupted erase is safe to repeat.
 
 use std::time::Duration;
 
@@ -43,8 +43,8 @@ pub struct Erased {
     pub requests: usize,
     /// Whether the store still has a record that contains the key's text.
     pub has_record: bool,
-    /// Keys that an earlier key rule gave to this key's events, and under which those events are still stored. Unrelated
-    /// work may share those keys, so they are erased only if you pass them too.
+    /// The old keys under which some of this key's events are still stored, if the route has changed how it derives keys.
+    /// Unrelated work may share an old key, so it is erased only if you pass it to `erase` too.
     pub earlier_keys: Vec<Key>,
 }
 
@@ -53,15 +53,14 @@ struct Chunk {
     is_recent: bool,
 }
 
-/// Everything that is stored for one key.
 struct Holdings {
     key: Key,
     events: Vec<RequestRecord>,
     chunks: Vec<Key>,
     /// Chunks that no request refers to, for example because a delivery crashed before it wrote the request's record.
     orphans: Vec<Key>,
-    /// Whether an orphaned chunk is so recent that a delivery may still be storing its request. If so, the key is cancelled,
-    /// so that the delivery doesn't run with erased chunks.
+    /// Whether one of `orphans` is so recent that a delivery may still be storing its request. The erase deletes that chunk
+    /// too, so it must cancel the key to stop the delivery from running with an incomplete request.
     has_upload: bool,
 }
 
@@ -115,7 +114,8 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
         let (own, others): (Vec<_>, Vec<_>) =
             chunks.iter().partition(|chunk| prefixes.iter().any(|prefix| chunk.name.starts_with(prefix)));
         let infix = Blob::key_infix(&holdings.key);
-        // A chunk's name may contain this key although its request has since moved to another key. Keep such a chunk.
+        // A chunk's name contains a hash of the key it was written for. If its request has since moved to a different key,
+        // the chunk is still in use, and must not be erased as an orphan.
         let is_named = |chunk: &str| {
             events.iter().flat_map(|found| found.chunks.values()).any(|blob| blob.has_chunk(chunk))
         };
@@ -196,7 +196,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
         }
         () => Cancelled::AlreadyDone,
     };
-    // Keep the record while a run is in flight. Otherwise that run would create it again.
+    // `forget` keeps the key's record while a handler is running, because the handler would only recreate it.
     let mut has_record = found != Cancelled::NotBegun;
     if forgets && found != Cancelled::Running {
         has_record = false;
@@ -214,7 +214,8 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
 /// Erases the chunks of the key's stored response, and the copies of its result in the records of `pushonce-submit`.
 async fn erase_result(at: &Entry, found: &Stored) -> Result<(), StoreError> {
     let result = found.record.receipt.as_ref().and_then(|receipt| receipt.result.as_ref());
-    // A handler's own result may happen to look like a stored response, so a result that doesn't parse is left alone.
+    // A large stored response refers to its chunks in `blob`. A handler's result may have an unrelated field of that name,
+    // so ignore a `blob` that doesn't parse.
     let blob = result
         .map(|result| &result["blob"])
         .filter(|blob| blob["bytes"].as_u64() <= Some(VALUE_LIMIT as u64));
@@ -231,7 +232,6 @@ async fn erase_result(at: &Entry, found: &Stored) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A record of `pushonce-submit`.
 #[derive(Serialize, Deserialize)]
 struct Submitted(Map<String, Value>);
 

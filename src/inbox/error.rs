@@ -25,8 +25,8 @@ pub enum RedriveError {
         id: String,
     },
     /// The entry has no data to publish, because release 0.1.0 didn't store the data of large messages. Pull the message
-    /// from the dead-letter subscription, publish it by hand, then discard the entry. After that, the next delivery of the
-    /// original dead letter is acked.
+    /// from the dead-letter subscription, publish it by hand, then discard the entry. Once the entry is discarded, the
+    /// message is acked the next time that the dead-letter subscription delivers it.
     #[error(
         "dead letter `{id}` has {bytes} bytes of data, too many to keep here: pull its message from the dead-letter subscription, publish it by hand, then discard this entry"
     )]
@@ -51,9 +51,9 @@ pub enum RedriveError {
         /// The time until the lease ends.
         left: Duration,
     },
-    /// The key's record doesn't say which message was rejected: the last run crashed before recording that, or its push had
-    /// no message id. Nothing was published. If no handler is running under the key, reset the key with
-    /// [`Store::reset`](crate::Store::reset) or `pushonce reset`, then redrive again.
+    /// A redrive frees the key only if the key's record shows that this message was rejected. Here it doesn't: the last run
+    /// crashed before recording the rejection, or the push had no message id. Nothing was published. If no handler is
+    /// running under the key, reset it with [`Store::reset`](crate::Store::reset) or `pushonce reset`, then redrive again.
     #[error(
         "the record of `{key}` does not say that this message was rejected: if no handler is running under it, reset it with `pushonce reset`, then redrive again"
     )]

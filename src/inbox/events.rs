@@ -31,8 +31,8 @@ pub struct KeyEvents {
 }
 
 impl KeyEvents {
-    /// Whether more stored requests must be searched to determine the key's status. They needn't be if an open event has
-    /// been found, or if the key is done or cancelled and still within its TTL.
+    /// Whether the key's status is still unknown, so that the search must read more stored requests. An open event is enough
+    /// to decide the status. So is a done or cancelled key that is within its TTL.
     fn is_undecided(&self) -> bool {
         let is_closed = self
             .own
@@ -42,8 +42,8 @@ impl KeyEvents {
         !(self.events.iter().any(|event| event.is_open) || (is_closed && is_remembered))
     }
 
-    /// The summary to show for the key as a whole. This is its most urgent open event, if it has one. Otherwise it is the
-    /// closed event that resolved the key's failure, such as a discarded one. The fallback is the key's last run.
+    /// The summary to show for the key as a whole. The first choice is the most urgent open event. The second is a closed
+    /// event that explains how the key's failure ended, such as by a discard. The last choice is the key's last run.
     pub fn summary(&self) -> Option<&Summary> {
         let open = self.events.iter().filter(|event| event.is_open && event.status <= EventStatus::Stale);
         let closed = self.events.iter().filter(|event| !event.is_open).max_by_key(|event| event.last_at);
@@ -104,8 +104,8 @@ impl Inbox {
         }
     }
 
-    /// Whether the key has both a dead letter and a later event with different data, which may be a correction. Replaying
-    /// either one successfully closes the other, so the operator must choose between them.
+    /// Whether the key has both a dead letter and a later event with different data, such as a corrected order. A successful
+    /// replay of either event also closes the other one, so the operator must choose which to run.
     pub async fn has_correction(&self, key: &Key) -> Result<bool, StoreError> {
         let mut named = self.named_by(key, Vec::new()).await?;
         named.retain(|request| request.is_open());

@@ -43,7 +43,7 @@ pub struct OpenFailure {
     pub is_running: bool,
     /// Whether a replay must start over, because the key's record has expired or other work has since used the key.
     pub needs_from_start: bool,
-    /// Whether a request to a different URL path has used the same key. If so, this event may be its duplicate.
+    /// Whether a request to a different URL path has used this event's key. If so, this event may duplicate that request.
     #[doc(hidden)]
     pub is_of_other_route: bool,
     /// The event's stored request or dead letter, without its payload.
@@ -75,13 +75,13 @@ impl OpenFailure {
         let stored = stored.filter(|_| !matches!(assessed.rerun, Rerun::Fresh | Rerun::Superseded));
         let (record, status) = (stored.map(|stored| &stored.record), stored.map(Status::of));
         let is_parked = record.is_some_and(|record| record.parked().is_some());
-        // A key that waits for a timer is "parked". Its record looks claimed, but no run holds it.
+        // A parked key's record looks claimed, but the key only waits for a timer. No run holds it, so treat it as released.
         let status = status.map(|status| if is_parked { Status::Released } else { status });
         let is_open = matches!(status, Some(Status::Held { .. } | Status::Lapsed));
         let has_uncounted_run = is_open || matches!(state, EventState::Lost | EventState::Incomplete);
         let runs = record.map_or(0, |key| key.runs + u32::from(has_uncounted_run || key.is_rejected()));
-        // All events of a key share one list of attempts. If another event claimed the key last, the last attempt belongs to
-        // that event, so show the error that is saved in this event's request instead.
+        // The error normally comes from the key's last attempt. But several events can share a key, and that attempt may
+        // belong to a different event. In that case, show the error that is saved in this event's request.
         let own_error = event.and_then(|event| event.meta.error.clone());
         let claimed_by = record.and_then(|record| Some(KeyHistory::of(record).claimant()?.name.clone()));
         let is_of_another =

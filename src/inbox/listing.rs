@@ -41,12 +41,11 @@ struct Case {
     is_in_backlog: bool,
 }
 
-/// The options and state that are shared by all pages of one listing.
 #[derive(Default)]
 pub(super) struct Lister {
     /// Whether the listing also deletes the requests that are done. Errors of those deletions are ignored.
     sweeps: bool,
-    /// Collects the stored events that are not failures, if the caller wants those too.
+    /// Set if the caller also wants the events that haven't failed, such as waiting ones. They are collected here.
     others: Option<Arc<Collector>>,
     backlogs: Backlogs,
 }
@@ -85,7 +84,6 @@ pub(super) async fn failures(
     Ok(listed)
 }
 
-/// Examines one page, and leaves out the cases that can't affect the listing.
 async fn read_page(
     store: Store,
     Sources { requests, markers, running, unreadable, .. }: Sources,
@@ -104,8 +102,9 @@ async fn read_page(
     Ok(cases)
 }
 
-/// Examines one stored request or marker. The request is always read before its key. A copy that arrives between the two
-/// reads changes the request's version, so the deletion below can't remove a request that is in use again.
+/// Examines one stored request or marker, and may delete the request if its key is done. A new copy of the event could
+/// arrive meanwhile and need the request. To be safe, the request is read before the key, and deleted only if it is
+/// unchanged since that read. The copy's arrival changes the request, and so prevents the deletion.
 async fn read_case(
     store: &Store,
     source: Result<RequestRecord, Marker>,
@@ -158,11 +157,11 @@ async fn read_case(
     Ok((key, case))
 }
 
-/// Returns one failure for each failed event of the key. If the key's last run failed and belongs to none of those events,
-/// adds a failure for the key itself.
+/// Returns one failure for each failed event of the key. A run can also fail without a stored request. If the key's last run
+/// did, adds a failure for the key itself.
 fn failures_of_key(key: Key, mut cases: Vec<Case>) -> Vec<OpenFailure> {
     let mut failures: Vec<_> = cases.iter_mut().filter_map(|case| Some(*case.failure.take()?)).collect();
-    // A route may both store a dead letter and publish it to a topic, which can yield two entries. List only the route's.
+    // A message is found twice if its route stored it and a dead-letter topic received it too. List only the route's entry.
     let message = |failure: &OpenFailure| failure.request.as_ref()?.source_message_id.clone();
     let has_route =
         |failure: &OpenFailure| failure.request.as_ref().is_some_and(|request| request.route().is_some());

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use pushonce_core::store::{Store, StoreError};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Equals the time that a single SQLite statement waits for the database's write lock.
+/// How long writes may stay blocked before the operation fails. A single SQLite statement waits equally long for the lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 
 const LOCKED: &str = "another connection has locked the SQLite file: commit your transaction first, or try again if it is \
@@ -21,7 +21,7 @@ pub(crate) async fn unless_locked<T, E: From<StoreError>>(
 ) -> Result<T, E> {
     tokio::select! {
         biased;
-        // Polled first, so that the timeout starts before the operation's first write.
+        // Polled first, so that it reads the store's write counters before the operation's first write changes them.
         () = until_locked(store) => Err(StoreError::unanswered(LOCKED).into()),
         result = operation => result,
     }

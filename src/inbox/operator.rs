@@ -83,7 +83,7 @@ impl Inbox {
         self.list(Some(on_page), None).await
     }
 
-    /// Lists the failures. If `on_page` is given, scans every record. Otherwise reads only stored requests and markers.
+    /// Passing `on_page` selects a scan of every record. Without it, only stored requests and markers are read.
     pub(super) async fn list(
         &self,
         on_page: Option<impl FnMut(u64) + Send>,
@@ -133,8 +133,9 @@ impl Inbox {
         self.with_letters(keys, sources::find_requests(&self.store, is_wanted).await?).await
     }
 
-    /// Like [`requests_of`](Self::requests_of), but usually faster. It avoids reading every stored request if each key's
-    /// record either refers to an open request or shows a single success. It may then miss events that never claimed a key.
+    /// Like [`requests_of`](Self::requests_of), but usually faster, because it reads only the requests that each key's
+    /// record lists. It may therefore miss events that never claimed their key. If a key lists no open request, this falls
+    /// back to `requests_of`, unless that key's only work has succeeded.
     #[doc(hidden)]
     pub async fn current_requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
         let mut found = Vec::new();
@@ -176,8 +177,8 @@ impl Inbox {
     /// The status of the key's most urgent stored event. If the key has no stored event, this is the status of its last run.
     /// Returns `None` if the store has neither.
     ///
-    /// In general, this reads every stored request. It stops after the first 500 if the key is done or its record refers to
-    /// an open event. It may then miss an event that arrived before the key was reused.
+    /// This normally reads every stored request. If the key is done, or its record already lists an open event, it reads
+    /// only the first 500. It may then miss an older event, from before the key was reused for new work.
     pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
         Ok(self.events_of(key, Depth::Search).await?.summary().map(|event| event.status))
     }
@@ -326,8 +327,7 @@ impl Inbox {
         search(&self.store, id, pages).await
     }
 
-    /// Returns the page's entries, except those that are done or wait for a timer. Also deletes the stored requests of done
-    /// events.
+    /// Returns the page's entries, except those that are done or wait for a timer. Deletes the requests of done events.
     pub(crate) async fn sweep_page(
         &self,
         records: Vec<Result<RequestRecord, StoreError>>,

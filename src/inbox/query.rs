@@ -41,9 +41,9 @@ pub struct Events {
 /// Collects a listing's events from pages that arrive in any order, and keeps those that sort first, up to the limit.
 pub(super) struct Collector {
     query: Query,
-    /// The events collected so far, and their keys. The keys let a scan skip a key that is already listed.
+    /// The events collected so far, and the set of their keys, which keeps a scan from listing a key twice.
     state: Mutex<(Events, HashSet<Key>)>,
-    /// The running keys found by a scan. They are added last, so that a key is skipped if its stored request is listed.
+    /// Running keys that a scan has found. They are held back until the end, because a stored request may list the same run.
     running: Mutex<Vec<Summary>>,
 }
 
@@ -73,7 +73,7 @@ impl Collector {
         self.running.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
     }
 
-    /// Adds a row, unless it has no stored request and its key is already listed.
+    /// Adds a row without listing a key twice. A row with a stored request is always added, since events can share a key.
     pub(super) fn add_unlisted(&self, event: Summary) {
         let is_listed = |key| self.state.lock().unwrap_or_else(PoisonError::into_inner).1.contains(key);
         if event.id.is_some() || !event.key.as_ref().is_some_and(is_listed) {
@@ -113,7 +113,7 @@ fn keep_first(found: &mut Vec<Summary>, limit: usize) {
 }
 
 /// Where to look for a key's events. `Named` reads only the requests whose ids are in the key's record. It misses events
-/// that never claimed the key, and events from before the key was reused.
+/// that never claimed the key, and older events from before the key was reused for new work.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {

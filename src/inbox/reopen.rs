@@ -8,8 +8,8 @@ use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
 use pushonce_core::store::record::{Record, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
-/// A key's record holds only the 16 latest request ids. A rejected key stops accepting more at this count, so that the id of
-/// the rejected event is never evicted.
+/// A key's record lists the ids of its 16 latest requests. Events keep arriving after a key is rejected, and their ids would
+/// push out the id of the rejected event. So a rejected key accepts no more ids once it has this many.
 const MAX_NAMED_BEHIND: usize = 8;
 
 /// Frees the key for a replay. Returns the latest record, with `false` if the record has changed since `seen` was read.
@@ -30,8 +30,8 @@ pub(crate) async fn reopen_for_replay(
     amended.await.map(|amended| (amended.value, amended.latest))
 }
 
-/// Frees the key for a redrive, if the event can resume under it and `consents` accepts the key's record. Returns the
-/// event's `Rerun` and the key's record, both as they were before the change.
+/// Frees the key for a redrive. Does nothing unless the event can resume after its recorded steps and `consents` returns
+/// true for the key's record. Returns the event's `Rerun` and the key's record, both as they were before the change.
 pub(super) async fn reopen_for_redrive(
     key: &Entry,
     request: &StoredRequest,
@@ -53,7 +53,8 @@ pub(super) async fn reopen_for_redrive(
     Ok(amended.await?.value)
 }
 
-/// Adds the request's id to a rejected key, without restarting the TTL. This lets `show` and a later success find it.
+/// Lists a request in the record of a rejected key, so that `show` and a later success can find the request from the key.
+/// The key's TTL is not restarted.
 pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
     let amended = key.amend(First::Unread, |current, stamp| {
         let has_room = |key: &Record| KeyHistory::of(key).into_requests().len() < MAX_NAMED_BEHIND;
@@ -68,8 +69,8 @@ pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Resul
     amended.await.map(drop)
 }
 
-/// Reopens a key that has failed and is past its TTL, so that the run resumes after the recorded steps. This is called when
-/// a redriven message doesn't carry its original key, and the route has to derive the key again.
+/// Lets a redriven message resume after its recorded steps, even if its failed key is past its TTL. A redrive normally
+/// reopens the key itself. The route calls this for a message that doesn't carry its original key.
 pub(crate) async fn reopen_for_redriven(entry: &Entry) -> Result<(), StoreError> {
     let amended = entry.amend(First::Unread, |current, stamp| {
         let failed =

@@ -26,12 +26,13 @@ use pushonce_core::key::Key;
 use pushonce_core::outcome::HEADER;
 use pushonce_core::store::{BoxError, Store, StoreError, Stored};
 
-/// A replay is retried, because a concurrent run of the event may overwrite the grant, or the service may be busy.
+/// The most tries for one replay. A try can fail because the service is busy, or because a concurrent run of the event has
+/// overwritten the replay's grant (the one-time secret that authenticates it).
 const MAX_TRIES: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(400);
 const MAX_REASON_BYTES: usize = 500;
 
-/// The body of a rejection by `PushAuthLayer`.
+/// The response body with which `PushAuthLayer` rejects a token. A replay recognizes that layer by it.
 pub(crate) const PUSH_TOKEN_REFUSED: &str = "the push token was refused; the log says why";
 pub(crate) const HISTORY_GONE: &str = "its key's history is gone or belongs to other work, so finished steps would run again: \
     to accept that, use --from-start";
@@ -120,7 +121,7 @@ pub enum ReplayError {
          one of its callers. Or remove that layer from the route, and set PUSHONCE_PUSH_AUTH, which lets replays in"
     )]
     PushAuth,
-    /// The route doesn't recognize the replay's grant, usually because the service uses a different store.
+    /// The route doesn't recognize the replay's one-time secret, usually because the service uses a different store.
     #[error("the route rejects the replay: {0}")]
     Grant(String),
 }
@@ -136,8 +137,8 @@ impl Replay {
         Self { store, id, overrides: Overrides::default(), path: None, supplied: Supplied::default() }
     }
 
-    /// Allows the replay even if the key's record of this event is gone, or was replaced by other work. Steps that had
-    /// already finished then run again. Any step that is still recorded for this event is skipped.
+    /// Allows the replay even if the record of the event's steps has expired, or later work under the same key has replaced
+    /// it. Finished steps then run again, except for any that are still recorded for this event.
     pub fn from_start(self) -> Self {
         Self { overrides: Overrides { from_start: true, ..self.overrides }, ..self }
     }
@@ -321,7 +322,7 @@ impl Replay {
             },
             Some("stale") if self.read().await?.is_none_or(|(record, _)| !record.is_open()) => replaced(),
             Some("stale") => refused(STALE),
-            // We also get `duplicate` if a concurrent replay has just dead-lettered the event, so look for an error.
+            // `duplicate` usually means done. But a concurrent replay may have dead-lettered the event, so check for errors.
             Some("duplicate") => self
                 .last_error()
                 .await?
@@ -348,7 +349,7 @@ impl Replay {
         }))
     }
 
-    /// Whether the event would keep waiting after this replay: its wait isn't over, and neither `now` nor `path` was used.
+    /// Whether the event is still asleep, so that the replay would change nothing. Always false with `now` or `path`.
     fn sleeps_on(&self, record: &RequestRecord, stored: Option<&Stored>) -> bool {
         let is_asleep = pending_wait(stored, record)
             .is_some_and(|wait| wait.reason == WaitReason::Sleep && record.now_us() < wait.due_us);

@@ -34,7 +34,7 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
         requests.extend(page.requests.into_iter().filter(|request| has_id(request, id)));
         markers.extend(page.markers);
     }
-    // A marker without a key points to a record in `Space::Letters`, which the pages of requests don't include.
+    // Dead letters from topics are not among the stored requests. Read those that a marker without a key points to.
     let ids = markers.iter().filter(|marker| marker.key().is_none()).map(|marker| marker.id.clone());
     let ids: std::collections::BTreeSet<_> = ids.chain([id.to_owned()]).collect();
     let read = |id: String| async move { Space::Letters.read(store, &id).await };

@@ -133,8 +133,8 @@ impl Inbox {
         Ok(signalled)
     }
 
-    /// The keys to signal. There is usually one, but `resolve` returns two if the key's text is ambiguous and neither has a
-    /// record yet. Fails if the key has no record and its consumer is known not to exist.
+    /// The keys to signal. There is usually one, but text such as `acme | po-123` can be a plain key or a key of two parts.
+    /// If neither has a record yet, both are returned. Fails for a new key whose consumer is known not to exist.
     #[doc(hidden)]
     pub async fn find_addressees(&self, key: &Key) -> Result<Vec<Key>, SignalError> {
         let (store, mut keys) = (self.store(), resolve(self.store(), key).await?);
@@ -151,13 +151,13 @@ impl Inbox {
 
     /// Wakes the event that waits for this signal, if any. Returns false if this process can't reach that event's queue.
     ///
-    /// `signal` writes the mailbox and then reads the stored request, while a handler that starts to wait writes its request
-    /// and then reads the mailbox. If they race, at least one sees the other's write.
+    /// A handler may start to wait just as the signal is sent. `signal` stores the signal and then looks for a wait, while
+    /// the handler stores its wait and then looks for a signal. So at least one of them sees what the other has stored.
     async fn wake(&self, key: &Key, name: &str, mailbox: &Mailbox) -> Result<bool, SignalError> {
         let store = self.store();
         let Some(stored) = read_key(store, key).await? else { return Ok(true) };
         if stored.has_succeeded() {
-            // The run may have succeeded and cleared the mailbox just before `signal` wrote to it. Clear it again.
+            // A success deletes the key's signals, but this signal may have been stored just after that. Delete it too.
             mailbox.sweep().await?;
             return Ok(true);
         }
@@ -176,7 +176,7 @@ impl Inbox {
                 tracing::warn!(event = "signal-delayed", %key, signal = name, "the signal counts, but {DELAYED}");
                 return Ok(false);
             };
-            // Prefer the timer id in the key's record. Release 0.1.2 parks a key without updating the one in the request.
+            // Prefer the timer id in the key's record. An instance on release 0.1.2 leaves an outdated id in the request.
             let timer = parked.as_ref().map_or(awaited.timer, |parked| parked.timer);
             let ends = |wait: &Wait| wait.step.as_deref() == Some(name);
             hasten(&request, timer, &*queue, ends, CREATE_TIMEOUT).await.map_err(SignalError::NotWoken)?;

@@ -31,11 +31,10 @@ pub(super) struct Sources {
     /// Keys whose first run is in progress. Only a scan fills this in.
     pub(super) running: Vec<Summary>,
     pub(super) unreadable: Vec<StoreError>,
-    /// Whether this is the last page of its stream. Requests and markers are separate streams, except in a scan.
+    /// Whether this is the last page of its stream. `examine` then has no next page to fetch, and spawns no task.
     pub(super) is_last: bool,
 }
 
-/// Calls `call`, and retries transient store errors.
 pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, StoreError> {

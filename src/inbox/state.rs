@@ -26,7 +26,7 @@ pub enum EventState {
     DeadLettered,
     /// An at-most-once run of its key began, but recorded no success.
     Lost,
-    /// The event's key succeeded in the same deduplication window in which the event arrived.
+    /// The event's key has succeeded, and the event arrived within the period that this success deduplicates.
     Done,
     /// An operator has discarded or redriven the event. A failed event that has no stored request is also closed once its
     /// key is reset or the key's TTL ends.
@@ -73,7 +73,7 @@ pub(crate) enum Rerun {
     Lost,
     /// The event has run, but its key's record has expired or was deleted.
     Gone,
-    /// Other work has used the key since, so the event's own steps are gone or were never recorded.
+    /// Later work has reused the key, so the key's record holds none of this event's steps.
     Superseded,
     Done,
 }
@@ -97,15 +97,17 @@ pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord)
 fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assessment, Option<&'a Wait>) {
     let rerun = rerun(key, request);
     let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
-    // If earlier wakes are delaying this one, treat the key as still parked, even after its deadline has passed.
+    // A key normally stays parked only until a deadline. If the event's wake is merely queued behind older wakes, ignore the
+    // deadline, so that the event isn't reported as stuck.
     let parked = own.and_then(|own| if request.is_in_backlog { own.record.parked() } else { own.parked() });
     let (is_parked, mut pending) = (parked.is_some(), None);
     let is_own_run = |own: &Stored| {
         own.record.state == State::Claimed
             && KeyHistory::of(&own.record).is_claimed_by(request.name().as_deref())
     };
-    // A sleep records its wait, creates the timer, and then parks the key. So its wait counts only once the key is parked,
-    // because the timer may not exist before. A wait that never parks counts until the event runs or fails.
+    // A sleep writes its wait to the request, creates the timer, and then parks the key. After a crash in between, there may
+    // be a wait but no timer, so trust the wait only if the key is parked. Some waits, such as that of a deferred event,
+    // never park the key. Trust those until the event runs or fails.
     let wait = request.meta.wait.as_deref().filter(|wait| {
         let is_unrun = !wait.reason.parks() && request.meta.error.is_none() && !own.is_some_and(is_own_run);
         (request.now_us() < wait.overdue_us || request.is_in_backlog)
@@ -143,10 +145,10 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assess
     (Assessment { state, rerun }, pending)
 }
 
-/// What would happen if the event ran again under `key`. If the key rule has changed, the event may never have used `key`.
+/// What would happen if the event ran again under `key`. After a change to the route's key rule, `key` may be new to it.
 pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
-    // This event was skipped because a request to another path had used its key. It may be a true duplicate, so only
-    // `--from-start` may run it.
+    // This event was skipped because a request to a different URL path had used its key. The event may really be a duplicate
+    // of that request, so it runs only if an operator passes `--from-start`.
     if request.is_skipped && !request.has_run() && request.binding() != Binding::Restart {
         return match key {
             Some(key) if has_succeeded_itself(key, request) => Rerun::Done,
@@ -161,14 +163,14 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     let payloads = payload_digests(record, request);
     let subject = Subject {
         name: name.as_deref(),
-        // After a redrive, the key's record has the id of the republished message's request, so don't match by id.
+        // A redrive publishes a new message, and the key records that message's request id. This request's id can't match.
         id: request.redriven.is_none().then_some(&request.id),
         payloads: request.needs_own_payload().then_some(&payloads),
         canonical: request.by_value.as_ref().map(|value| value.digest.as_str()),
     };
     let Some(arrival) = request.arrivals().into_iter().find(|arrival| !history.covers(&subject, *arrival))
     else {
-        // A success on another path doesn't count for this event.
+        // The key has succeeded. But if it did so on a different URL path, this event's handler may never have run.
         let is_skipped = (request.is_pending() || request.is_skipped)
             && stored.has_succeeded()
             && record.is_done_by_other_route(request.route);
@@ -198,7 +200,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     }
 }
 
-/// Whether a skipped event was later redelivered and succeeded on its own path. A reset or an expired TTL allows that.
+/// Whether a skipped event was redelivered and succeeded, which can happen once its key is reset or its TTL has ended.
 fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
     key.has_succeeded()
         && key
@@ -210,19 +212,19 @@ fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
         && request.name().is_some_and(|name| KeyHistory::of(&key.record).has_run(&name))
 }
 
-/// The short digests that match this request's payload. One is the digest of the payload's bytes. The digest in the key's
-/// record also matches if its payload differs from this one only in formatting.
+/// The short digests that identify this request's payload. The first is the digest of its exact bytes. The digest in the
+/// key's record is added if the key's payload has the same value, such as the same JSON with different whitespace.
 fn payload_digests(key: &Record, request: &StoredRequest) -> Vec<String> {
     let is_equal = || request.by_value.as_ref().is_some_and(|value| has_payload_value(key, &value.digest));
     let equal = key.digest.as_ref().filter(|_| is_equal()).map(short_digest);
     request.meta.checked_digest.iter().cloned().chain(equal).collect()
 }
 
-/// Whether a late redelivery must be left to an operator. That is the case if other work has replaced the event's steps, or
-/// if its at-most-once run began without recording a success.
+/// Whether a late redelivery is unsafe to run without an operator's decision. It would repeat side effects if later work has
+/// replaced the event's recorded steps, or if an at-most-once run has already begun.
 pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64) -> bool {
     let since = request.arrivals()[0];
-    // A request to another path has completed the key, and so dropped any steps that this event had finished.
+    // A request to a different URL path has completed the key. That dropped this event's steps, so a run would repeat them.
     if request.is_pending()
         && request.has_run()
         && key.has_succeeded()
@@ -230,7 +232,7 @@ pub(crate) fn needs_operator(key: &Stored, request: &StoredRequest, arrival: u64
     {
         return true;
     }
-    // Without an id, a redelivery looks the same as new work with the same payload, so let it run.
+    // Only an event with an id from its sender is held back. Without one, this may be new work with the same payload.
     request.source_message_id.is_some()
         && Duration::from_micros(arrival.saturating_sub(since)) >= key.record.ttl
         && match rerun(Some(key), request) {

@@ -82,8 +82,8 @@ impl fmt::Display for EventStatus {
     }
 }
 
-/// The status of the event, or of the key's last run if there is no stored request. Returns `None` if that run handed its
-/// work on to another message, or if it failed and the key's TTL has ended since.
+/// The status of the event. Without a stored request, this is the status of the key's last run. A run has no status if it
+/// left the rest of its work to a follow-up message, or if it failed and the key's TTL has since ended.
 pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> Option<EventStatus> {
     let is_cancelled = key.is_some_and(|key| key.record.is_cancelled());
     if let Some(request) = request
@@ -116,7 +116,7 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
     })
 }
 
-/// Whether a discarded event was redelivered and succeeded. A key reset allows that, and may leave the tombstone in place.
+/// Whether a discarded event was redelivered after a reset of its key, and succeeded. Its tombstone may still exist then.
 fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
     key.record.receipt.as_ref().is_some_and(|receipt| {
         receipt.progress == Progress::Finished
@@ -126,8 +126,8 @@ fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
     })
 }
 
-/// Whether a newer event has made this one stale. Without `supersede`, an event that has already finished a step doesn't
-/// count as stale, because its next run makes it a dead letter.
+/// Whether a newer event has made this event stale. If this event has already finished a step, it is stale only under
+/// `supersede`. Otherwise its next run turns it into a dead letter, so it must still be listed as a failure.
 fn is_replaced(key: Option<&Stored>, request: Option<&RequestRecord>) -> bool {
     let Some(request) = request else { return key.is_some_and(|key| key.record.is_stale()) };
     let supersedes = request.version.as_ref().is_some_and(|version| version.supersedes);

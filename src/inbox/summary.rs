@@ -120,7 +120,7 @@ impl Summary {
     }
 }
 
-/// If the event is failing, checks whether it is stale under `newest`. That costs a read, and affects no other status.
+/// Checks whether a failing event is stale under `newest`. No other status can turn stale, so other events skip the read.
 pub(super) async fn check_if_failing(
     key: Option<&Stored>,
     request: &mut RequestRecord,

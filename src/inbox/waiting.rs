@@ -44,7 +44,7 @@ pub struct Waiting {
 }
 
 impl Summary {
-    /// Converts a waiting event to a row. The row never shows an error, even during a backoff, because `Waiting` has none.
+    /// Converts a waiting event to a row. `Waiting` carries no error, so a failing event's row shows only its wait.
     pub fn of_waiting(Waiting { key, due_at, reason, step, request }: Waiting, now: DateTime<Utc>) -> Self {
         Self {
             status: if reason == WaitReason::Backoff { EventStatus::Failing } else { EventStatus::Waiting },
@@ -63,7 +63,6 @@ impl Summary {
     }
 }
 
-/// Finds waiting events, of one consumer or of all.
 #[derive(Clone)]
 pub(super) struct Finder {
     store: Store,
@@ -101,8 +100,8 @@ impl Finder {
         Ok(found.into_iter().map(|(_, converted)| converted).collect())
     }
 
-    /// Finds the events that are due first from the records of in-process timers, which are sorted by time. Returns `None`
-    /// if the caller must read every request instead, for example because a request in `sample` uses Cloud Tasks.
+    /// Finds the events that are due first without reading every request, by using the timer records, which are sorted by
+    /// time. Returns `None` if that isn't possible. For example, events that wait on Cloud Tasks have no timer records.
     async fn next_by_timers(
         &self,
         sample: &Sources,
@@ -134,7 +133,7 @@ impl Finder {
         let (mut unread, mut found) = (BinaryHeap::new(), Vec::<Waiting>::new());
         loop {
             let listing = retry(|| self.store.list(&filter, &page)).await?;
-            // A page may run past this consumer's timers, so its last record may not be a timer.
+            // If more pages follow, their timers fire no earlier than this page's last timer. That time is the horizon.
             let last = listing.found.last().and_then(timer::named_time).filter(|_| listing.next.is_some());
             let horizon_us = last.unwrap_or(u64::MAX);
             for found in listing.found {
