@@ -1,7 +1,7 @@
 //! Tracks how far a consumer's wakes are behind schedule, so that an event that is merely queued isn't listed as stuck.
 //!
-//! Wakes run roughly in order of their due times. A wake that runs late saves its due time in the consumer's backlog record.
-//! While that record exists, a listing decides what is overdue by the oldest saved time, instead of the current time.
+//! Wakes run roughly in order of their due times, and a late wake saves its due time in the consumer's backlog record. While
+//! that record exists, a listing compares each event's deadline with the oldest saved time, not with the current time.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -17,11 +17,11 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 use pushonce_core::time::{duration_micros, micros};
 
-/// A wake counts as late after this many lease durations. Each window of a `Backlog` has the same length.
+/// A wake counts as late after this many lease durations. `Backlog` also groups late wakes into windows of this length.
 const LATE_LEASES: u32 = 3;
 
-/// The due time of the oldest late wake, in the current and in the previous window. Entities and instances lag by different
-/// amounts, so the most recent wake alone would understate the backlog.
+/// The oldest due time among the late wakes of the current window (`due_us`) and of the previous one (`earlier_due_us`).
+/// Some entities and instances lag more than others, so saving only the most recent wake would understate the backlog.
 #[derive(Debug, Serialize, Deserialize)]
 struct Backlog {
     window_us: u64,
@@ -33,12 +33,12 @@ impl Document for Backlog {
     const NAME: &str = "a backlog";
 }
 
-/// When this process last wrote the backlog of a route, and the due time that it wrote.
+/// Limits a route's writes to the backlog record, by remembering when this process last wrote and which due time it saved.
 #[derive(Debug, Default)]
 pub(crate) struct Reporter(Mutex<(u64, u64)>);
 
 impl Reporter {
-    /// Records the due time of a wake that is being handled, if it is late. If this fails, waiting events may show as stuck.
+    /// Saves the due time of a late wake. Store errors are ignored: at worst, a listing shows waiting events as stuck.
     pub(crate) async fn report(&self, store: &Store, consumer: &Consumer, lease: Duration, due_us: u64) {
         let (now, lease_us) = (micros(store.clock().wall()), duration_micros(lease));
         let window = lease_us.saturating_mul(LATE_LEASES.into());

@@ -2,7 +2,7 @@
 
 use crate::delivery::Field;
 
-/// A name is a credential if, without punctuation, it contains one of these.
+/// A header or parameter is a credential if its name, ignoring case and punctuation, contains one of these strings.
 const CREDENTIAL_WORDS: [&str; 19] = [
     "accesskey",
     "apikey",
@@ -27,7 +27,7 @@ const CREDENTIAL_WORDS: [&str; 19] = [
 /// A name is also a credential if it contains one of these as a whole word, as in `x-auth`.
 const CREDENTIAL_PARTS: [&str; 9] =
     ["assertion", "auth", "oidc", "otp", "pass", "pw", "pwd", "session", "sig"];
-/// A name that ends with `key` is a credential too, unless the word before that is one of these.
+/// A name that ends with `key`, such as `x-client-key`, is a credential too. These words before `key` make it harmless.
 const HARMLESS_KEYS: [&str; 5] = ["event", "idempotency", "ordering", "partition", "routing"];
 /// These headers can contain the request's URL, with any credentials in its query.
 const URL_HEADERS: [&str; 6] = [
@@ -42,7 +42,7 @@ const URL_HEADERS: [&str; 6] = [
 /// The fields that a route always stores or always omits, overriding `looks_like_credential`.
 #[derive(Debug, Default)]
 pub(crate) struct FieldPolicy {
-    /// The fields in `store_fields`, plus the fields that the key rule reads. The key already contains the latter's values.
+    /// The fields in `store_fields`, plus those that the key is derived from, whose values are stored in the key anyway.
     stored: Vec<Field>,
     omitted: Vec<Field>,
 }
@@ -65,8 +65,8 @@ impl FieldPolicy {
         Ok(Self { stored, omitted })
     }
 
-    /// Whether a wake could fail unexpectedly because this field was not stored. True for a path parameter, and for a query
-    /// parameter that the user didn't list in `omit_fields`. A missing header only causes a warning.
+    /// Whether a wake, which lacks the `omitted` field, could fail in a way that the user doesn't expect. True for any path
+    /// parameter. True for a query parameter too, unless it is in `omit_fields`. A missing header only causes a warning.
     pub(crate) fn is_lost_silently(&self, omitted: &str) -> bool {
         omitted.starts_with("path:") || (omitted.starts_with("query:") && !self.is_omitted(omitted))
     }
@@ -90,8 +90,8 @@ pub(super) fn looks_like_credential(field: &Field) -> bool {
     }
     let is_key =
         joined.strip_suffix("key").is_some_and(|rest| !HARMLESS_KEYS.iter().any(|kind| rest.ends_with(kind)));
-    // Exempt path parameters, where a name like `key` or `session` usually identifies a resource. `code` is checked because
-    // Azure Functions and OAuth put a secret in that query parameter.
+    // The remaining checks skip path parameters, where a name like `key` or `session` usually identifies a resource. The
+    // name `code` counts as a credential because Azure Functions and OAuth put a secret in that query parameter.
     !matches!(field, Field::Path(_))
         && (is_key
             || joined == "code"

@@ -11,10 +11,10 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
 use pushonce_core::store::{Store, StoreError};
 
-/// The prefix of a grant for an event in `Space::Requests`. Release 0.1.1 can't parse such a grant, so an instance that
-/// still runs that release rejects the replay instead of running it incorrectly.
+/// The prefix of a grant for an event in `Space::Requests`. An instance on release 0.1.1 would replay such an event
+/// incorrectly. The prefix prevents that: the old instance can't parse the grant, and rejects the replay.
 const REQUEST_PREFIX: &str = "inbox.";
-/// Long enough for a cold start.
+/// How long a grant is valid. The replay may have to wait for the service's cold start before the grant is checked.
 const GRANT_TTL: Duration = Duration::from_secs(5 * 60);
 /// An event can hold several grants, because several operators may replay it at once.
 const MAX_GRANTS: usize = 4;
@@ -41,13 +41,13 @@ pub(crate) async fn issue(
     Ok(issued.await?.map(|_| format!("{prefix}{}.{secret}", record.id)))
 }
 
-/// Issues a grant for the event with this id, and returns the header's value. `None` if the event is gone or closed.
+/// Issues a grant to replay the event `id`, and returns the grant header's value. `None` if the event is gone or closed.
 pub async fn issue_grant(store: &Store, id: &str, from_start: bool) -> Result<Option<String>, StoreError> {
     let Some(record) = records::find(store, id).await? else { return Ok(None) };
     issue(&record, Overrides { from_start, ..Overrides::default() }, None).await
 }
 
-/// Hashes a replay's body together with the secret, so that someone who reads the store can't brute-force the body's values.
+/// Hashes a replay's body, which may hold credentials. Mixing in the secret stops a reader of the store from guessing them.
 fn seal(secret: &str, body: &str) -> String {
     hash(&join(&[secret.to_owned(), body.to_owned()]))
 }

@@ -18,7 +18,7 @@ use crate::delivery::{Delivery, Field, Shape, path_params, unwrapped};
 use crate::sender::{Credentials, Sender, Signing, encode_parameter};
 use pushonce_core::key::hex;
 
-/// A request extension through which the proxy gets a webhook's original, signed body and its content type.
+/// A request extension that passes a webhook's body, exactly as it was signed, and its content type to the pushonce proxy.
 #[derive(Debug, Clone, Default)]
 pub struct OriginalBody(pub Arc<OnceLock<(Bytes, Option<HeaderValue>)>>);
 
@@ -54,9 +54,8 @@ pub(crate) struct HttpRequest {
     /// Values are Latin-1, so that any bytes fit into JSON.
     pub(super) headers: Vec<(String, String)>,
     pub(crate) format: Format,
-    /// The SHA-256 of the body.
     pub(crate) digest: String,
-    /// `None` if the body is the same as the event's data, which is stored anyway.
+    /// `None` if the body equals the event's data. `DeadLetterEntry::data` then holds the only copy.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
     pub(super) body: Option<Bytes>,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
@@ -72,10 +71,10 @@ pub(crate) struct HttpRequest {
     /// The names of the omitted headers that were also attributes of the message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted_attributes: Vec<String>,
-    /// The index of the webhook secret that signed the request, among the route's secrets.
+    /// A route can have several webhook secrets. This is the index of the one that signed the request, for signing a replay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secret: Option<u16>,
-    /// True if signing a replay fills in the omitted path parameters. That happens if the URL contains the secret.
+    /// True if the omitted path parameters hold the webhook's secret, which `sign` puts back into the URL of a replay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) signs_path: bool,
 }
@@ -126,7 +125,8 @@ impl HttpRequest {
             secret: credentials.secret,
             signs_path: false,
         };
-        // A replay gets a new signature, so don't report the fields that signing restores as omitted.
+        // A replay is signed again, which restores fields such as the signature. Do a trial signing to find those fields,
+        // and remove them from `omitted`.
         if let Some(sender) = sender.filter(|_| !omitted.is_empty()) {
             let (mut signed, ()) = http::Request::new(()).into_parts();
             signed.uri = Uri::try_from(request.target_path()).unwrap_or_default();
@@ -156,7 +156,6 @@ impl HttpRequest {
         self.path.replace('{', "%7B").replace('}', "%7D")
     }
 
-    /// The request's body: the stored one, or `data` if the two were equal and only the data was stored.
     pub(crate) fn body(&self, data: Option<&Bytes>) -> Bytes {
         self.body.as_ref().or(data).cloned().unwrap_or_default()
     }
@@ -193,7 +192,7 @@ impl HttpRequest {
         }
     }
 
-    /// Signs the request again, because the handler may check the signature too. This works only with a shared secret.
+    /// Gives a replay a fresh signature, in case the handler verifies it too. Only works for senders with a shared secret.
     pub(crate) fn sign(
         &self,
         sender: &dyn Sender,
@@ -209,8 +208,8 @@ impl HttpRequest {
 
 fn is_credential(field: &Field, head: &Parts, delivery: &Delivery) -> bool {
     let Field::Header(name) = field else { return looks_like_credential(field) };
-    // In an unwrapped push, custom headers are message attributes. The exception is a header with one of these prefixes,
-    // which a gateway has probably added.
+    // An unwrapped Pub/Sub push sends the message's attributes as headers, and those are stored whatever their names. A
+    // header with one of the prefixes below was probably added by a gateway, so it doesn't count as an attribute.
     let is_attribute = delivery.shape() == Shape::Unwrapped
         && !unwrapped::is_transport(name)
         && !["x-", "cf-", "ocp-"].iter().any(|prefix| name.starts_with(prefix));

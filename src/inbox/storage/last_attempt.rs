@@ -32,7 +32,7 @@ impl Document for LastAttempt {
 }
 
 impl LastAttempt {
-    /// Notes which request this delivery belongs to, if Pub/Sub may forward the message after this attempt.
+    /// Saves the link from the message to its stored request, once the message has had enough attempts to be forwarded.
     pub(crate) async fn write(
         store: &Store,
         copy: &DeadLetterEntry,
@@ -50,8 +50,9 @@ impl LastAttempt {
         written.await.map(drop)
     }
 
-    /// The id of a forwarded message's stored request. `None` if the recorded attempt is lower than the message's delivery
-    /// count, because the record may then belong to another message with the same content and publish time.
+    /// Returns the id of a forwarded message's stored request. Normally the message's last delivery wrote the link. A link
+    /// with a lower attempt number may belong to a different message with the same content and publish time, so it is
+    /// ignored.
     pub(crate) async fn find(
         store: &Store,
         forwarded: &DeadLetterEntry,

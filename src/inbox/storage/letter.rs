@@ -29,7 +29,7 @@ pub struct DeadLetterEntry {
     /// The consumer whose handler rejected the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<String>,
-    /// The message's idempotency key. Its record says `rejected` until a redrive resets it.
+    /// The message's idempotency key. The store marks the key as `rejected` until a redrive resets the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The message's original id. Pub/Sub doesn't report it for the messages that it forwards.
@@ -49,7 +49,7 @@ pub struct DeadLetterEntry {
     pub published_at: Option<DateTime<Utc>>,
     /// When the dead letter was stored.
     pub received_at: DateTime<Utc>,
-    /// The message's own attributes.
+    /// The attributes that the publisher set, without those that were added when the message became a dead letter.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
     /// The message's ordering key.
@@ -79,7 +79,7 @@ pub struct DeadLetterEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Part {
-    /// Everything except the other three parts. It moves to chunks only if the attributes, headers or key are large.
+    /// All fields except the three payloads below. They move to chunks only if the attributes, headers or key are large.
     Head,
     Data,
     Body,
@@ -99,7 +99,7 @@ pub enum DeadLetterState {
     Discarded,
 }
 
-/// Why a message is stored: the reason that it became a dead letter, or `Unfinished` if it has not.
+/// Why a message is stored. Every variant except `Unfinished` is a reason why the message became a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -115,9 +115,10 @@ pub enum Source {
     Unfinished,
     /// The event was acked without a run, because another event with the same key had been rejected.
     Duplicate,
-    /// It was acked as a success, although one of its steps had failed or was dropped.
+    /// The event was acked as a success, although one of its handler's steps had failed or was dropped before it finished.
     Incomplete,
-    /// Under [`newest`](crate::IdempotentLayer::newest), another event of its entity began before this one had finished.
+    /// The route uses [`newest`](crate::IdempotentLayer::newest), and a newer event for the same entity began while this
+    /// event was unfinished.
     Stale,
 }
 

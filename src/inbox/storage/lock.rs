@@ -1,4 +1,4 @@
-//! Ensures that only one call at a time works on a dead letter.
+//! A lock that keeps two commands, such as a redrive and a discard, from working on the same dead letter at once.
 
 use std::future::Future;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::{BoxError, Store, StoreError};
 use pushonce_core::verbs::mutex;
 
-/// The lease is renewed during the work. After a crash, the next call waits for half a minute at most.
+/// The lease is renewed while the work runs, so this only limits how long a crashed process keeps the dead letter locked.
 const LOCK_LEASE: Duration = Duration::from_secs(30);
 
 /// Why the work didn't run, or didn't finish.
@@ -24,7 +24,7 @@ pub enum LockError {
 
 /// Runs `work` while no other call works on the dead letter. `work` continues even if the caller drops this future.
 ///
-/// This uses `mutex`, because `lock` would remember a success and skip later calls on the same dead letter.
+/// This uses the execution mode `mutex`. The mode `lock` would remember a success, and skip later work on the dead letter.
 pub async fn with_lock<T: Send + 'static>(
     store: &Store,
     id: &str,

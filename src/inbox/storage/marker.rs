@@ -16,9 +16,9 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::record::{Record, State, Verb};
 use pushonce_core::store::{Page, Store, StoreError, Stored, Version};
 
-/// Added to a marker's TTL, so that a key that keeps failing needs its marker extended only once a day.
+/// Extra TTL for a marker. With a day to spare, a key that keeps failing needn't have its marker extended on every failure.
 const EXTENSION: Duration = Duration::from_secs(24 * 60 * 60);
-/// A marker omits a longer key, which might not fit in a record. Only a dead letter or a scan then reveals the failure.
+/// A longer key might not fit in the marker, so it is left out. Only its dead letter or a full scan then shows the failure.
 const MAX_KEY_BYTES: usize = 8 * 1024;
 const MAX_EVENTS: usize = 16;
 
@@ -105,7 +105,7 @@ impl Marker {
         }
     }
 
-    /// Like `delete`, but needs no read if the marker still has this version.
+    /// Like `delete`, but saves a read if the stored marker is still at `version`.
     pub(crate) async fn delete_version(&self, store: &Store, version: &Version) -> Result<(), StoreError> {
         let record =
             Record { state: State::Done, ..Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO) };
@@ -114,7 +114,7 @@ impl Marker {
         if at.delete(&seen).await? { Ok(()) } else { self.delete(store).await }
     }
 
-    /// Deletes a key's marker, unless a listing still needs it to find an open dead letter that release 0.1.1 stored.
+    /// Deletes a key's marker. If release 0.1.1 left an open dead letter for the key, the marker stays so listings find it.
     pub(crate) async fn delete_unless_kept(&self, store: &Store) -> Result<(), StoreError> {
         if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.is_open()) {
             self.delete(store).await

@@ -88,8 +88,8 @@ impl DeadLetterEntry {
         }
     }
 
-    /// Erases everything except the fields that identify the event. If the key was moved to a chunk, it is restored from
-    /// `whole`, which is the same entry with `Part::Head` loaded.
+    /// Erases everything except the fields that identify the event, such as the key. A long key is stored in the
+    /// `Part::Head` chunk and is missing from `self`, so it is copied from `whole`: the same entry with that chunk loaded.
     pub(crate) fn erase_head(&mut self, whole: &Self) {
         self.key = self.key.take().or_else(|| whole.key.clone());
         (self.reason, self.ordering_key) = (None, None);
@@ -97,7 +97,7 @@ impl DeadLetterEntry {
         self.strip_head();
     }
 
-    /// The entry with its `Part::Head` chunk loaded, or `None` if it has none. The result is too large to write back.
+    /// Returns the entry with its `Part::Head` chunk loaded, or `None` without that chunk. The result is too large to store.
     pub(super) async fn read_head(&self, owner: &Entry) -> Result<Option<Self>, StoreError> {
         let Some(blob) = self.chunks.get(&Part::Head) else { return Ok(None) };
         let head: Self = serde_json::from_slice(&self.read_part(*blob, owner).await?)
@@ -140,7 +140,7 @@ impl DeadLetterEntry {
         self
     }
 
-    /// Whether the store has the message's data, even if this copy of the entry doesn't.
+    /// Whether the message's data is stored, either in the entry itself or in chunks that may not have been loaded.
     #[doc(hidden)]
     pub fn has_data(&self) -> bool {
         self.data.is_some()

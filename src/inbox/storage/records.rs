@@ -1,7 +1,7 @@
 //! Reads, changes and deletes the records of stored requests.
 //!
-//! Requests that a route stores are in `Space::Requests`, which a store can list directly, so they need no marker. Dead
-//! letters from a topic or from release 0.1.1 are in `Space::Letters`, and a listing finds them through their markers.
+//! The records live in two namespaces. `Space::Requests` has the requests that routes store, and is listed directly.
+//! `Space::Letters` has dead letters from a topic or from release 0.1.1, which a listing finds through `marker.rs`.
 
 use std::time::Duration;
 
@@ -50,7 +50,6 @@ impl Space {
         }
     }
 
-    /// One page of events, and the cursor of the next page, which is `None` after the last.
     pub(crate) async fn list(
         self,
         store: &Store,
@@ -70,7 +69,7 @@ pub(crate) fn id_of(parts: &[String]) -> String {
     format!("{ID_PREFIX}{}", &hash(&join(parts))[..ID_DIGITS])
 }
 
-/// The id of a key's marker. Release 0.1.1 stored the key's dead letter under this id too, so lookups still try it.
+/// The id of a key's marker. Lookups of a dead letter try this id too, because release 0.1.1 stored dead letters under it.
 pub(crate) fn id_of_key(key: &Key) -> String {
     id_of(&["key".to_owned(), key.in_full()])
 }
@@ -87,7 +86,7 @@ pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<RequestRecord
 pub(crate) struct RequestRecord {
     pub(crate) at: Entry,
     pub(crate) stored: Stored,
-    /// May include data loaded from chunks, which makes it too large to write back. So `update` reads the record again.
+    /// With its chunks loaded, the request can be too large to write back. That is why `update` reads the record again.
     pub(crate) request: StoredRequest,
     /// Whether the event's wake is late only because older wakes are still running. `Backlogs::check` sets this.
     pub(crate) is_in_backlog: bool,
@@ -168,7 +167,7 @@ impl RequestRecord {
         *self.at.key.consumer() == space.consumer()
     }
 
-    /// Whether a route stored this record. Otherwise the receiver of a dead-letter topic did.
+    /// Whether the request was stored by the route that received it, rather than by the receiver of a dead-letter topic.
     pub(crate) fn is_from_route(&self) -> bool {
         self.is_in(Space::Requests) || self.request.route().is_some()
     }
@@ -178,8 +177,8 @@ impl RequestRecord {
         self.stored.record.written.saturating_add(duration_micros(self.stored.age))
     }
 
-    /// The time left before the delivery that is handling the request counts as stuck. `None` if no delivery is handling the
-    /// request, or if that time has passed.
+    /// A delivery has a limited time to handle the request, after which the event counts as stuck. Returns how much of that
+    /// time is left. `None` if the time is up, or if no delivery is handling the request.
     pub(crate) fn busy_for(&self) -> Option<Duration> {
         let until = Duration::from_millis(self.request.meta.busy_until_age_ms?);
         until.checked_sub(self.stored.full_age())
@@ -210,7 +209,7 @@ impl RequestRecord {
         if tombstone.erasing.is_empty() && !tombstone.needs_redirect() {
             return self.at.delete(&self.stored).await;
         }
-        // Keep a tombstone. A listing needs it to finish erasing the chunks, and a late redelivery to find the key.
+        // A tombstone must stay, to list the chunks until they are erased, or to tell a late redelivery which key to use.
         tombstone.strip_head();
         let written = self.at.amend(First::Is(self.stored.clone()), |current, stamp| {
             Ok(match current.filter(|current| current.version == self.stored.version) {

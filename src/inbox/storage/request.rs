@@ -20,13 +20,13 @@ pub(crate) struct StoredRequest {
     /// Empty in a dead letter that came from a topic, or that release 0.1.1 stored before this field existed.
     #[serde(default, rename = "progress", skip_serializing_if = "is_default")]
     pub(crate) meta: Metadata,
-    /// Not in `meta`, because an instance of release 0.1.2 drops unknown fields of `meta` when it rewrites the record.
+    /// This belongs in `meta`, but an instance of release 0.1.2 would drop it there when it rewrites the record.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) by_value: Option<ByValue>,
     /// A hash of the event's entity, if the route uses `serialize` and the event has waited for a timer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) entity: Option<String>,
-    /// A hash of the request's path. `None` if paths must not be compared, as with `shared_consumer`.
+    /// A hash of the request's path, to detect two paths that use one key. `None` if `shared_consumer`, say, allows that.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) route: Option<u32>,
     /// Whether the event was acked without a run, because a request to another path had already used the same key.
@@ -47,7 +47,7 @@ pub(crate) struct StoredRequest {
     pub(crate) erasing: Vec<Blob>,
 }
 
-/// The state of a stored request, judged only by the request's own record. The key's record is ignored.
+/// The state that a stored request's record shows. The record of its key, which may say that the work is done, is not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestState {
     /// The sender or a timer will run the event again.
@@ -56,7 +56,7 @@ pub(crate) enum RequestState {
     GivenUp,
     /// A redrive has published it again, and the new message runs in its place.
     Redriven,
-    /// A tombstone, without the payload.
+    /// Only a tombstone is left: a record that identifies the event, but has no payload.
     Closed(Closure),
 }
 
@@ -67,12 +67,12 @@ pub(crate) enum Closure {
     Withdrawn,
     /// The event was discarded, cancelled or erased for good. A redelivery is acked without a run.
     Discarded,
-    /// The event has succeeded. The tombstone remains only to tell a late redelivery which key the event ran under, or to
-    /// list chunks that still have to be erased.
+    /// The event has succeeded. Normally its record is then deleted. A tombstone remains only if it has to tell a late
+    /// redelivery which key the event ran under, or to list chunks that still have to be erased.
     Done,
 }
 
-/// Why a request was closed, if not by a discard. This decides the status that an operator sees.
+/// Marks a request that was closed by a newer event or a cancel, so that its status is `stale` or `cancelled`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClosedAs {
@@ -98,8 +98,8 @@ pub(crate) enum Binding {
     Named,
     /// The event was rejected before it had a key, so it must not run without one.
     Missing,
-    /// The event runs under the key from an earlier key rule. The current rule derives a different key, which other work is
-    /// using. This event's success must therefore not complete that second key.
+    /// The key rule has changed, and the event still runs under the key from the old rule. The new rule gives it a key that
+    /// unrelated work is using, so the event's success must not mark that new key as done.
     Earlier,
     /// Later work has reused the named key, so `--from-start` has moved the event to a separate key.
     Restart,
@@ -109,13 +109,12 @@ pub(crate) enum Binding {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Metadata {
-    /// A hash of the event's id, or of its payload if it has no id. The key's record refers to the event by this name.
+    /// A hash of the event's id, or of its payload if it has no id. The key's record uses this hash to refer to the event.
     pub(crate) name: Option<String>,
     /// A hash of its path and the bytes of its payload.
     pub(crate) fingerprint: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) url: UrlTag,
-    /// A hash of its key.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) key_tag: Option<String>,
     /// A hash of the key rule that derived the key. `None` if the rule was a closure.
@@ -130,14 +129,15 @@ pub(crate) struct Metadata {
     /// The digest of its payload's bytes, if the route compares payloads.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) checked_digest: Option<String>,
-    /// The arrival time of the delivery that began the last run, or of the first delivery if none has run. The event is done
-    /// only if its key has succeeded in the deduplication windows of both this time and `last_arrival_us`.
+    /// When the delivery that began the last run arrived. Before any run, when the first delivery arrived. Keys can be
+    /// reused after their TTL, so the key's success counts for this event only if it is within the TTL of both arrival times
+    /// (this field and `last_arrival_us`).
     pub(crate) since_us: Option<u64>,
     pub(crate) last_arrival_us: Option<u64>,
     /// The number of deliveries after the first.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) retries: u32,
-    /// A delivery counts as handling the request until the record reaches this age. After that, the event is stuck.
+    /// The deadline for the delivery that is handling the request, as an age of the record. After it, the event is stuck.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) busy_until_age_ms: Option<u64>,
     /// Why its last delivery failed.
@@ -186,7 +186,6 @@ pub(crate) struct ByValue {
     pub(crate) fingerprint: String,
 }
 
-/// The permission to replay an event once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Grant {
     /// The SHA-256 of its secret, so that read access to the store is not enough to use it.
@@ -205,9 +204,9 @@ pub(crate) struct Grant {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Overrides {
-    /// Run even if the key's history is gone or belongs to other work.
+    /// Run from the first step, even if the key's record has expired or later work has reused the key.
     pub(crate) from_start: bool,
-    /// Run on another path.
+    /// Accept the replay on a path that differs from the stored one, because the route has moved (`replay --path`).
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) has_moved: bool,
     /// Run even if a newer event of the same entity has begun.
@@ -324,20 +323,20 @@ impl StoredRequest {
         }
     }
 
-    /// Sets the binding. Every binding except `Earlier` moves the event to a new key, and so also resets `has_run`.
+    /// Sets the binding. With `Earlier`, the event keeps its key. Otherwise it gets a new key, so `has_run` becomes false.
     pub(crate) fn bind(&mut self, binding: Binding) {
         let flags = &mut self.meta.flags;
         (flags.has_own_key, flags.lacks_alias) = (binding == Binding::Restart, binding == Binding::Earlier);
         flags.is_unrun |= binding != Binding::Earlier;
     }
 
-    /// Whether a late redelivery would derive a different key than the event runs under. If so, a success leaves a
-    /// tombstone, which points the redelivery to the right key.
+    /// Whether the event runs under a different key than the route would derive for a redelivery. If so, the event's success
+    /// must leave a tombstone that names the key. Without it, a late redelivery would run again under the derived key.
     pub(crate) fn needs_redirect(&self) -> bool {
         matches!(self.binding(), Binding::Earlier | Binding::Restart)
     }
 
-    /// Whether a run of this event has been recorded. If not, a missing key record doesn't mean that steps were lost.
+    /// Whether a run of this event was recorded. If so, and its key has no record, finished steps may have been lost.
     pub(crate) fn has_run(&self) -> bool {
         !self.meta.flags.is_unrun
     }
@@ -350,7 +349,7 @@ impl StoredRequest {
         }
     }
 
-    /// Whether the event was replayed with `--from-start`. If so, some steps that had already run may no longer be recorded.
+    /// Whether the event was replayed with `--from-start`. If so, its key's record may lack steps of earlier runs.
     pub(crate) fn has_restarted(&self) -> bool {
         self.meta.flags.has_restarted
     }
@@ -359,7 +358,7 @@ impl StoredRequest {
         self.meta.flags.has_restarted = true;
     }
 
-    /// Whether the event stays open if its key succeeds with another payload.
+    /// Whether only a success with this event's payload makes it done. If false, any success under its key can do so.
     pub(crate) fn needs_own_payload(&self) -> bool {
         self.meta.flags.needs_own_payload
     }
@@ -385,13 +384,12 @@ impl StoredRequest {
             .is_some_and(|(own, other)| own.digest == other.digest)
     }
 
-    /// Whether both requests have the same path and payload.
     pub(crate) fn has_same_content(&self, other: &Self) -> bool {
         self.meta.fingerprint == other.meta.fingerprint
             || (self.by_value.is_some() && self.by_value == other.by_value)
     }
 
-    /// Whether `later`, a newer read of the same id, is still this event. Once an event is deleted, another can take its id.
+    /// Whether `later`, a newer read of the same id, is the same event. A deleted event's id can be reused.
     pub(crate) fn is_still(&self, later: &Self) -> bool {
         self.received_at == later.received_at || self.meta.key_tag == later.meta.key_tag
     }
@@ -411,7 +409,7 @@ impl StoredRequest {
         if self.awaited().is_some() { WaitReason::Signal } else { wait.reason }
     }
 
-    /// How a parked key's record identifies this request.
+    /// The value that a parked key's record stores to say that the key is reserved for this request.
     pub(crate) fn waiter(&self) -> Waiter {
         Waiter { request: self.id.clone(), received_us: self.received_at.timestamp_micros() }
     }
@@ -433,7 +431,7 @@ impl StoredRequest {
         }
     }
 
-    /// Copies the key from the tombstone that this request replaces. That key may hold the event's earlier steps.
+    /// Makes a redelivered event use the key named in its `tombstone`, so that it resumes after the steps saved there.
     pub(crate) fn resuming(mut self, tombstone: &Self) -> Self {
         let (own, earlier) = (&mut self.meta, &tombstone.meta);
         if (earlier.key_tag != own.key_tag || tombstone.binding() == Binding::Restart)

@@ -1,5 +1,5 @@
-//! If later work has reused an event's key, `--from-start` runs the event under a separate key. This record lists those
-//! events for each original key.
+//! A replay normally runs under the event's original key. If later work has reused that key, `--from-start` gives the event
+//! a separate key. `Restarts` lists such events by original key, so that cancelling the original key finds them too.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 
-/// This many ids fill about half of a record's size limit.
+/// Keeps the list within a record's size limit: 800 ids fill about half of a record.
 const MAX_REQUESTS: usize = 800;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -24,8 +24,8 @@ impl Document for Restarts {
 }
 
 impl Restarts {
-    /// Adds the request to its original key's list, and renews the list's TTL. Call this before each claim of the separate
-    /// key, so that the list outlives the request.
+    /// Adds the request to the list for its original key, and renews the list's TTL. Call this before every run under the
+    /// separate key. A run can extend the request's retention, and the list must not expire before the request does.
     pub(crate) async fn add(request: &RequestRecord) -> Result<(), StoreError> {
         let Some(at) = request.named_key().and_then(|key| entry(&request.at.store, &key)) else {
             return Ok(());

@@ -23,7 +23,7 @@ struct StoredTimer {
     timer: Id,
     method: String,
     path: String,
-    /// No wake is sent before this time. It starts as the time in the record's name. A claim or a nack postpones it.
+    /// No wake is sent before this time. It starts as the time in the record's name, and `claim` and `back_off` postpone it.
     not_before_us: u64,
     #[serde(default)]
     nacks: u32,
@@ -32,7 +32,7 @@ struct StoredTimer {
     place: Option<Place>,
 }
 
-/// The sort key of a wake in the queue for a `concurrency` slot. Times are microseconds since the Unix epoch.
+/// Decides the order in which wakes get a free `concurrency` slot. Times are microseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Place {
     /// When the event's wait ends. A long sleep uses a chain of timers, so this can be later than when this timer fires.
@@ -69,7 +69,7 @@ pub(crate) fn filter(consumer: &Consumer) -> Filter {
     Filter { prefix: format!("{}:{consumer}:", space()), state: None }
 }
 
-/// Deletes the timers of these requests for `erase`, because a timer stores the request's path, which may be personal data.
+/// Deletes the timers of these requests. `erase` needs this, because a timer stores a URL path, which may be personal data.
 pub(crate) async fn delete_for(
     store: &Store,
     consumer: &Consumer,
@@ -81,7 +81,7 @@ pub(crate) async fn delete_for(
         let listing = store.list(&filter, &page).await?;
         for timer in listing.found.into_iter().filter_map(|found| TimerRecord::listed(store, found)) {
             let Some(known) = requests.iter().find(|known| known.id == timer.request_id()) else { continue };
-            // Keep the timer if another tenant's event has taken the request's id since.
+            // If a new event has reused the request's id, the timer may belong to that event, so keep the timer.
             if RequestRecord::read(known.at.clone()).await?.is_none_or(|found| known.is_still(&found)) {
                 timer.delete().await?;
             }
@@ -91,7 +91,7 @@ pub(crate) async fn delete_for(
     }
 }
 
-/// Whether the event's key is now parked with a different timer than `timer`.
+/// Whether the event's key is now parked to wait for a newer timer of the same event, which makes `timer` obsolete.
 pub(crate) async fn is_replaced(request: &RequestRecord, timer: Id) -> Result<bool, StoreError> {
     let Some(key) = request.work_key() else { return Ok(false) };
     let parked = read_key(&request.at.store, &key).await?.and_then(|key| key.record.parked());
@@ -117,7 +117,7 @@ impl TimerRecord {
             Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? };
         let document =
             StoredTimer { request, timer, method, path, not_before_us: at_us, nacks: 0, place: Some(place) };
-        // The caller has just renewed the request, so the same TTL makes the timer and the request expire together.
+        // The caller has just renewed the request for `DEAD_LETTER_TTL`. Use that TTL too, so that both expire together.
         let created = at.amend(First::Nothing, |current, stamp| match current {
             Some(_) => Ok(Amend::Leave(())),
             None => Ok(Amend::Write(
@@ -155,7 +155,6 @@ impl TimerRecord {
         self.document.timer
     }
 
-    /// The method and the path of its wake.
     pub(crate) fn route(&self) -> (&str, &str) {
         (&self.document.method, &self.document.path)
     }
@@ -164,7 +163,6 @@ impl TimerRecord {
         Place { due_us: self.not_before_us(), ..self.document.place.clone().unwrap_or_default() }
     }
 
-    /// When the event's wait ends. `None` if the record has no `place`.
     pub(crate) fn due_us(&self) -> Option<u64> {
         self.document.place.as_ref().map(|place| place.due_us)
     }
@@ -172,8 +170,8 @@ impl TimerRecord {
     /// Whether this timer is obsolete: its event is gone, closed or a dead letter, or now waits for another timer.
     pub(crate) async fn has_ended(&self) -> Result<bool, StoreError> {
         match Space::Requests.read(&self.at.store, self.request_id()).await? {
-            // The paths differ if `replay --path` has moved the event, which creates a new timer. `is_replaced` would miss
-            // the new timer while its handler is running, because the key is not parked then.
+            // `replay --path` moves an event to a new path and creates a new timer, so a timer with the old path is
+            // obsolete. `is_replaced` isn't enough here: it needs a parked key, and a running handler's key isn't parked.
             Some(request)
                 if request.http.as_ref().is_some_and(|http| http.target_path() != self.document.path) =>
             {

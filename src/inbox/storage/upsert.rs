@@ -9,15 +9,14 @@ use pushonce_core::__private::DEAD_LETTER_TTL;
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{StoreError, Stored};
 
-/// Chunks expire this much later than their record.
+/// Chunks outlive the request's record by this much, so a redelivery within this time needn't extend their TTL.
 const CHUNK_MARGIN: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What to do if a request is already stored under the id.
 pub(crate) enum Merge {
     Leave,
-    /// Replaces the stored request with the incoming one.
     Replace,
-    /// Writes the given request. If the request is open, its retention restarts.
+    /// Writes the given request. If that request is open (pending or a dead letter), its 30-day retention starts again.
     Update(StoredRequest),
 }
 
@@ -41,7 +40,7 @@ pub(crate) async fn upsert(
     merge: impl Fn(StoredRequest) -> Merge + Send + Sync,
 ) -> Result<Upserted, StoreError> {
     let (mut is_ready, mut is_extended) = (arrived.fits()?, false);
-    // For a large request, read the record before writing, so that a duplicate doesn't upload chunks in vain.
+    // A small request is written without a read. For a large one, read first, so that a duplicate uploads no chunks.
     let mut first = if is_ready { First::Nothing } else { First::Unread };
     loop {
         let amended = at.amend(first, |current, stamp| {
@@ -51,8 +50,8 @@ pub(crate) async fn upsert(
             };
             let found = StoredRequest::find(current)?;
             let decision = match &found {
-                // The record already lists our chunks, so an earlier try of this write succeeded and its response was lost.
-                // Replacing the record would erase those chunks.
+                // The record already lists the chunks that this call uploaded: an earlier try of the write succeeded, but
+                // its response was lost. Leave the record, because replacing it would erase the chunks that it still needs.
                 Some((_, request)) if !arrived.chunks.is_empty() && request.chunks == arrived.chunks => {
                     Merge::Leave
                 }
@@ -94,7 +93,7 @@ pub(crate) async fn upsert(
             Step::MustExtend(request) => {
                 for blob in request.chunks.values() {
                     match blob.read(&at, DEAD_LETTER_TTL).await {
-                        // A missing chunk means that another call is deleting the request. The next iteration sees that.
+                        // `read` extends the chunk's TTL. A missing chunk means the request is being deleted, so retry.
                         Ok(_) | Err(StoreError::Corrupt { .. }) => is_extended = true,
                         Err(error) => return Err(error),
                     }
@@ -142,14 +141,14 @@ pub(crate) async fn renew(
     }
 }
 
-/// A grant expires at a certain age of the record. A renewal resets the age, so subtract the old age from each grant.
+/// Keeps each grant's deadline unchanged. A deadline is stored as an age of the record, and a renewal resets that age to 0.
 fn rebase_grants(request: &mut StoredRequest, stored: &Stored) {
     for grant in &mut request.grants {
         grant.until_age_seconds = grant.until_age_seconds.saturating_sub(stored.full_age().as_secs());
     }
 }
 
-/// Whether the chunks would expire before the renewed record.
+/// Whether the chunks need a longer TTL, because they would otherwise expire before the request's renewed record.
 fn must_extend(request: &StoredRequest, arrived: &StoredRequest) -> bool {
     let age = (arrived.received_at - request.received_at).to_std().unwrap_or_default();
     !request.chunks.is_empty() && age >= CHUNK_MARGIN

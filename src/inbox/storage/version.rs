@@ -1,4 +1,4 @@
-//! Checks whether a stored request is stale under `newest`, so that a listing or a dry run can say so without running it.
+//! With `newest`, a newer event makes a stored request stale. This file detects that for listings and dry runs.
 
 use super::records::RequestRecord;
 use super::request::StoredVersion;

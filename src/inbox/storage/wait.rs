@@ -15,7 +15,7 @@ pub(crate) const OVERDUE_LEASES: u32 = 10;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum WaitReason {
-    /// Its route acks first and runs the handler from a timer, and that first run has not begun.
+    /// The route acks each event at once and runs the handler later, from a timer. That first run has not begun.
     Deferred,
     /// Its handler sleeps.
     Sleep,
@@ -46,14 +46,14 @@ impl WaitReason {
         }
     }
 
-    /// Whether this kind of wait parks the key, which means that the key stays reserved for the event until the wait is due.
+    /// Whether this kind of wait parks the key, that is, reserves the key for the event until the wait ends.
     pub(crate) fn parks(self) -> bool {
         !matches!(self, Self::Deferred | Self::Duplicate)
     }
 }
 
-/// What an event waits for. It stays in the stored request after the wake, as a sign that retries now come from a timer
-/// instead of the sender. Times are microseconds since the Unix epoch.
+/// What an event waits for. Times are microseconds since the Unix epoch. The stored request keeps its `Wait` even after the
+/// wake, to show that the sender has been acked, and that any retry must come from a timer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) reason: WaitReason,
@@ -68,12 +68,12 @@ pub(crate) struct Wait {
     pub(crate) secrets: Vec<String>,
 }
 
-/// The details of a wait for a signal, which `Inbox::signal` needs to wake the event. They are separate because the [`Wait`]
-/// is stored as a plain sleep, which instances of release 0.1.2 can also read.
+/// What `Inbox::signal` needs to wake an event that waits for a signal. These fields are kept out of [`Wait`], which stores
+/// such a wait as a plain sleep so that instances of release 0.1.2 can read it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Awaited {
     pub(crate) name: String,
-    /// The id of the timer that the key is parked with.
+    /// The id of the timer that was created for this wait. The parked key's record holds the same id.
     pub(crate) timer: Id,
     /// Identifies the service that Cloud Tasks sends the wake to. `None` for the in-process timer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -85,10 +85,10 @@ impl Wait {
         self.secrets.contains(&hash(secret))
     }
 
-    /// Merges this wait with an `earlier` one, so that the timers of both are accepted.
+    /// Merges this wait with an `earlier` one. The result has the secrets of both, so a wake from either timer is accepted.
     pub(crate) fn after(&self, earlier: Option<Box<Self>>) -> Box<Self> {
         let mut wait = match earlier {
-            // A redelivery doesn't change what its event waits for.
+            // A route that defers events also defers redeliveries. If the event is already sleeping, say, keep that wait.
             Some(earlier) if self.reason == WaitReason::Deferred && earlier.reason.parks() => earlier,
             earlier => Box::new(Self {
                 secrets: earlier.map(|earlier| earlier.secrets).unwrap_or_default(),
@@ -105,8 +105,8 @@ impl Wait {
         wait
     }
 
-    /// Adds the hash of a timer's secret. If the list is full, this evicts the second entry. The first entry must stay,
-    /// because it belongs to the timer that parked the key.
+    /// Adds the hash of a timer's secret. If the list is full, the second entry is evicted rather than the first. The first
+    /// belongs to the timer that the parked key is waiting for, whose wake must still be accepted.
     pub(crate) fn add_secret(&mut self, hash: String) {
         if !self.secrets.contains(&hash) {
             self.secrets.push(hash);

@@ -39,9 +39,9 @@ pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry,
     })
 }
 
-/// Stores a dead letter, unless it was received before or its route has already stored the request. Returns the stored
-/// entry, and `true` if the dead letter is new. If a redriven message is dead-lettered again, it replaces its old entry.
-/// That case is recognized by `published` being later than the redrive.
+/// Stores a dead letter. If the event is already stored, by an earlier call or by its route, the existing entry is reused.
+/// Returns the entry, and `true` if the dead letter is new. `published` is when the dead letter was published. If that is
+/// after the entry's redrive, the redriven message has failed again, and the new dead letter replaces the entry.
 pub async fn receive(
     store: &Store,
     letter: DeadLetterEntry,
@@ -51,8 +51,8 @@ pub async fn receive(
         let is_new = request.is_open() && request.message_id.is_none();
         let marked =
             request.update(|event, _| mark_received(event, &letter)).await?.unwrap_or(request).request.letter;
-        // A forwarded message is matched to a request by content, which two messages can share. If the request is already
-        // matched to another message, store this one separately.
+        // A message that Pub/Sub forwards has lost its original id, so its request was found by content. Two messages can
+        // have the same content. If the request is already linked to a different message, store `letter` separately.
         let is_another = letter.source == Source::Attempts
             && marked.message_id.is_some()
             && marked.message_id != letter.message_id;
@@ -106,9 +106,9 @@ fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
 
 /// Returns who gave up on the message (the handler or Pub/Sub), and the id under which to store the dead letter.
 ///
-/// The id is derived from the original message, because a handler's dead letter may be published twice under two message
-/// ids. It includes the publish time, because a restarted Pub/Sub emulator repeats message ids. Pub/Sub doesn't report the
-/// original id of a message that it forwards, so each forwarded message is a separate dead letter.
+/// A handler's dead letter may be published twice, with two message ids. To store it once, its id is derived from the
+/// original message. The id also includes the publish time, because a restarted Pub/Sub emulator reuses message ids. For a
+/// message that Pub/Sub forwards, the original id is unknown, so each forwarded message becomes a separate dead letter.
 fn identify(delivery: &Delivery) -> Option<(Source, String)> {
     let text = |name| delivery.attribute(name).unwrap_or_default().to_owned();
     let is_given = |name| !text(name).trim().is_empty();
@@ -120,7 +120,7 @@ fn identify(delivery: &Delivery) -> Option<(Source, String)> {
     } else if is_given(SUBSCRIPTION) {
         (Source::Attempts, vec![text(SUBSCRIPTION_PROJECT), text(SUBSCRIPTION), message?, text(PUBLISH_TIME)])
     } else {
-        // Neither pushonce nor Pub/Sub's dead-letter forwarding published this message: it has the attributes of neither.
+        // The message has no dead-letter attributes, so someone must have published it directly to the dead-letter topic.
         let time = delivery.publish_time().map(|time| time.to_rfc3339()).unwrap_or_default();
         (Source::Attempts, vec![delivery.subscription().unwrap_or_default().to_owned(), message?, time])
     };

@@ -25,10 +25,10 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A prepared redrive. [`to`](Self::to) runs it.
 ///
-/// A redrive resets the rejected key (or the message would be skipped as a duplicate), sets the task to `processing`,
-/// publishes the message, and marks the dead letter as redriven. The message keeps its data, ordering key and attributes,
-/// and gets the attribute `pushonce-redriven-from`. Its run resumes after the finished steps. If a redrive fails or crashes,
-/// redrive again. Only one call at a time can work on a dead letter.
+/// A redrive first resets the rejected key, so that the message won't be skipped as a duplicate. It then sets the message's
+/// task to `processing` (with `follow`), publishes the message, and marks the dead letter as redriven. The message keeps its
+/// data, ordering key and attributes, and gains the attribute `pushonce-redriven-from`. The handler resumes after its
+/// finished steps. If a redrive fails or crashes, redrive again. Only one call at a time can work on a dead letter.
 #[derive(Debug)]
 #[must_use = "nothing happens before `to`"]
 #[doc(alias = "replay")]
@@ -67,15 +67,15 @@ impl Redrive {
         Self { store, id, follow: None, dry_run: false, from_start: false }
     }
 
-    /// Sets the message's task to `processing`. Pass `Submitter::tasks` of `pushonce-submit`.
+    /// Also sets the task that tracks this message back to `processing`. Pass `Submitter::tasks` from `pushonce-submit`.
     #[doc(alias = "track")]
     pub fn follow(mut self, follow: impl Follow) -> Self {
         self.follow = Some(Arc::new(follow));
         self
     }
 
-    /// Publishes the message even if its key's history is gone, in which case finished steps run again. Any step that is
-    /// still recorded is skipped.
+    /// Publishes the message even if the store no longer has the history of its key. Finished steps whose results were lost
+    /// then run again. Any step that is still recorded is skipped.
     pub fn from_start(mut self) -> Self {
         self.from_start = true;
         self
@@ -124,7 +124,6 @@ impl Redrive {
         self.mark_redriven(&record, message_id, topic).await
     }
 
-    /// Reads the dead letter with its payload. Fails if it is missing, discarded or stored without data.
     async fn read(&self) -> Result<RequestRecord, RedriveError> {
         let id = self.id.clone();
         match records::find(&self.store, &id).await?.filter(|found| !found.is_done()) {
@@ -135,16 +134,16 @@ impl Redrive {
         }
     }
 
-    /// Resets the key if it is rejected, except in a dry run. The first result is the key if it needed a reset. The second
-    /// is the key if the republished message can resume after its recorded steps.
+    /// Resets the key if it is rejected. A dry run only checks. Returns `(reset, resumed)`, each either the key or `None`:
+    /// `reset` is set if the key needed a reset, and `resumed` if the new message can resume after the key's recorded steps.
     async fn reopen_key(&self, record: &RequestRecord) -> Result<(Option<Key>, Option<Key>), RedriveError> {
         let (event, Some(key)) = (&record.request, record.named_key()) else { return Ok((None, None)) };
         let rejected =
             |stored: &Stored| stored.record.receipt.as_ref().and_then(|receipt| receipt.message.clone());
-        // A dead letter from a topic gets its key from message attributes, which any publisher can forge. So check that the
-        // key's record says that this very message was rejected.
+        // A dead letter from a topic names its key in message attributes, so a publisher could forge them to reset any key.
+        // To prevent that, check that the key's record names this message as the one that was rejected.
         let is_confirmed = |stored: &Stored| match Status::of(stored) {
-            // The lease has expired, but its holder may still be running and record a rejection.
+            // The lease has expired, but the handler may still be running, and could yet reject the key.
             Status::Lapsed => false,
             _ if record.is_in(Space::Requests) || !stored.record.is_rejected() => true,
             _ => rejected(stored).is_some_and(|id| Some(&*id) == event.source_message_id.as_deref()),
@@ -203,7 +202,7 @@ impl Redrive {
         let marked = record.update(|event, _| {
             (event.state, event.redriven) = (DeadLetterState::Redriven, Some(republished.clone()));
             if is_request {
-                // Set the arrival time to now, so that this event counts as done when the republished message succeeds.
+                // A success only counts for events that arrived within the key's TTL, so treat the redrive as a new arrival.
                 (event.meta.since_us, event.meta.last_arrival_us) = (Some(now), Some(now));
             }
         });
@@ -224,7 +223,7 @@ async fn publish(
     published.unwrap_or_else(|| Err(PublishError::Unanswered { what: what(), source: None }))
 }
 
-/// Marks the task as failed again, because its message was not published.
+/// Called when publishing fails. The redrive has already set the task to `processing`, so this sets it back to failed.
 async fn fail_task_again(task: Option<(&dyn Follow, &str)>, publish: PublishError) -> RedriveError {
     let Some((follow, task)) = task else { return RedriveError::NotPublished(publish) };
     match follow.ended(task, End::DeadLettered).await {
