@@ -16,8 +16,8 @@ use pushonce_core::store::record::{Record, State, Verb};
 
 /// The marker at the start of every key that is prefixed with a caller or tenant.
 const OWNED: &str = "owner";
-/// The minimum time between renewals of a tenant's reservation of a key. Stores keep a record for a day past its TTL, so
-/// skipping a renewal for this long is safe.
+/// The minimum time between renewals of a tenant's reservation of a key. The reservation can't expire in between, because
+/// stores keep a record for a day past its TTL.
 const REFRESH_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// How far Pub/Sub's clock may be ahead of an instance's.
@@ -33,8 +33,7 @@ fn tenant(delivery: &Delivery) -> Option<String> {
     in_scope().or_else(|| delivery.attribute(TENANT).map(str::to_owned))
 }
 
-/// Returns the key to claim. This is `key`, changed if it could collide with that of another caller, tenant or scheduled
-/// run.
+/// Returns the key to claim: `key` itself, or a variant if another caller, tenant or scheduled run could derive `key` too.
 pub(super) async fn isolate(
     config: &Config,
     delivery: &Delivery,
@@ -48,7 +47,7 @@ pub(super) async fn isolate(
     match (delivery.origin(), tenant(delivery).as_deref()) {
         (Some(Origin::Client { caller, former_id }), _) => {
             // `former` is the key that earlier releases gave this request. If it has a record, running under the new key
-            // could repeat the work. Those releases had no `guard_methods`, so skip keys that include an added method.
+            // could repeat the work. Those releases didn't guard the `guard_methods`, so ignore `former_id` for them.
             let is_added = |parts: Vec<&str>| config.methods.iter().any(|method| method == parts[0]);
             let former_text = match former_id {
                 Some(id) if !split(key.text()).is_some_and(is_added) => {
@@ -92,7 +91,7 @@ pub(super) async fn isolate(
 /// Whether the record under the request's former key shows work or steps that a run under the new key would repeat.
 fn blocks(former: Option<Inspected>, digest: [u8; 32]) -> bool {
     former.is_some_and(|Inspected { record, status, .. }| {
-        // A failed run leaves its holder in the record, whereas an operator's reset removes the holder.
+        // `holder` tells a failed run from an operator's reset: a failure leaves it in the record, and a reset removes it.
         let has_failed = record.holder.is_some() && record.runs > 0 && record.digest == Some(digest);
         status != Status::Released || has_failed || !record.data.is_empty()
     })
@@ -107,8 +106,9 @@ async fn may_use(config: &Config, delivery: &Delivery, key: &Key, tenant: &str) 
     }
 }
 
-/// Checks whether a tenant's message may use a key whose record names no tenant. Normally it may: the record could be this
-/// tenant's own work, which a new key would repeat. It may not if it would inherit another message's result or steps.
+/// Checks whether a tenant's message may use a key that is in use but not reserved for any tenant. Normally it may, because
+/// the record could be this tenant's work, which a prefixed key would repeat. Returns an error if the message would inherit
+/// another message's result or steps.
 fn check_unowned(delivery: &Delivery, key: &Key, found: &Inspected) -> Result<(), Rejection> {
     let Inspected { record, status, .. } = found;
     let is_foreign = match (status, &record.receipt) {
@@ -132,8 +132,8 @@ fn check_unowned(delivery: &Delivery, key: &Key, found: &Inspected) -> Result<()
     Ok(())
 }
 
-/// Reserves an unused key for `tenant`. `Some(true)` if this tenant has the reservation, `Some(false)` if another has, and
-/// `None` if the key is already in use without a reservation.
+/// Reserves an unused key for `tenant`. Returns whether the reservation is this tenant's, or `None` if the key is already in
+/// use without a reservation.
 async fn reserve(
     config: &Config,
     key: &Key,
@@ -153,8 +153,8 @@ async fn reserve(
         if current.is_some_and(|stored| stored.age < REFRESH_AFTER && stored.record.ttl >= ttl) {
             return Ok(Amend::Leave(is_ours));
         }
-        // Any tenant renews the reservation. If it expired, another tenant could take the unprefixed key and repeat its
-        // work.
+        // Renew the reservation even if it is another tenant's. If it expired, this tenant could take the unprefixed key,
+        // and repeat the work that it has already done under its prefixed key.
         let record =
             Record { state: State::Done, digest: owner, ..Record::blank(Verb::Lock, Duration::ZERO, ttl) };
         Ok(Amend::Write(Box::new(record.stamped(stamp)), is_ours))
@@ -166,7 +166,6 @@ fn fingerprint(tenant: &str) -> [u8; 32] {
     Sha256::digest(tenant).into()
 }
 
-/// The key's record, or `None` if its TTL has ended.
 async fn inspect(config: &Config, key: &Key) -> Result<Option<Inspected>, Rejection> {
     let found = config.store.inspect(key).await.map_err(RunError::Store)?;
     Ok(found.filter(|found| {

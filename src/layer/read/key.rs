@@ -30,7 +30,7 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) delivery: Delivery,
     /// The event's key, with the settings for claiming it. `None` for an event without a key.
     pub(in crate::layer) job: Option<Job>,
-    /// Set if a redriven message runs under the original message's key. This job also claims the key from the current rule.
+    /// Set if a redriven message runs under the original message's key. This job claims the current rule's key as well.
     pub(in crate::layer) alias_job: Option<Box<Job>>,
     /// The job that locks the entity of `serialize`, for an event that has an entity but no key.
     pub(in crate::layer) keyless_job: Option<Box<Job>>,
@@ -39,13 +39,12 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) overrides: Overrides,
     /// The id of the message's task, if the layer has a [`Follow`](crate::layer::Follow).
     pub(in crate::layer) task_id: Option<String>,
-    /// True if the event has already passed the store's load shedding, so that its claim skips that check.
+    /// True if `store.admit()` (load shedding) has already let the event through, so that the claim needn't call it again.
     pub(in crate::layer) is_admitted: bool,
     /// Whether the event has no key, and may run without one.
     pub(in crate::layer) is_unguarded: bool,
     pub(in crate::layer) is_undecoded: bool,
-    /// True if the event's key is the one that the current rule derives. An earlier rule or `--from-start` can give it
-    /// another.
+    /// False if the event doesn't run under the key that the current rule derives, as after a rule change or `--from-start`.
     pub(in crate::layer) has_derived_key: bool,
 }
 
@@ -80,10 +79,10 @@ impl Event {
         job.map(|job| &job.entry.key)
     }
 
-    /// Whether the key was used with another payload, and this event must not be acked as its duplicate.
+    /// Whether to nack the event, instead of acking it as a duplicate, because its key was used with a different payload.
     pub(in crate::layer) fn is_nacked_conflict(&self, config: &Config, skip: &Skip) -> bool {
-        // Nack if the run with the other payload is unfinished (no receipt), or if the check is `Refuse`. Also nack if the
-        // key is the message id, because another payload then means that two different messages have the same id.
+        // A conflict is acked by default, with three exceptions. The other payload's run is unfinished (no receipt). The
+        // check is `Refuse`. Or the key is the message id, so two different messages must have the same id.
         matches!(skip, Skip::Duplicate { conflict: true, receipt }
             if receipt.is_none() || config.check == PayloadCheck::Refuse || config.is_keyed_by_id(self.task_id.as_deref()))
     }
@@ -101,8 +100,8 @@ impl Event {
             .copied()
     }
 
-    /// Prepares a replay or a wake to run under its stored key. If the current rules failed on the event, `underived` is
-    /// their error. That error is returned only if the stored key isn't enough to run the event.
+    /// Prepares a replay or a wake to run under the key in its stored request. `underived` is the error from `derive_keys`,
+    /// if any. It is returned only if the stored key isn't enough to run the event.
     pub(in crate::layer) fn fit_to_request(
         &mut self,
         config: &Config,
@@ -112,8 +111,8 @@ impl Event {
         let lacks_part = request.binding() == Binding::Missing
             || (config.newest.is_some() && self.version.is_none())
             || (request.key.is_none() && config.serialize.is_some() && self.entity().is_none());
-        // The stored key may have a caller's or a tenant's prefix, which a replay can't derive. So if the key rule is
-        // unchanged but the derived key differs from the stored one, drop the derived key.
+        // The stored key may have a caller's or a tenant's prefix, which a replay can't derive. So under an unchanged key
+        // rule, a derived key that differs from the stored key is wrong. Drop it.
         let is_same_rule = match &request.meta.rule {
             Some(rule) => config.rule_tag().as_ref() == Some(rule),
             None => (request.key.as_deref().and_then(split).zip(self.key()))
@@ -125,7 +124,6 @@ impl Event {
         underived.filter(|why| lacks_part || matches!(why, Rejection::Run(RunError::Store(_))))
     }
 
-    /// Derives the keys and the version by the current rules.
     pub(in crate::layer) async fn derive_keys(
         &mut self,
         config: &Config,
@@ -266,8 +264,8 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
 }
 
-/// Returns the key under which this route handled the original of a redriven message. `None` if the redriven message should
-/// instead run under `own`, the key from the current rule.
+/// Returns the key under which this route handled the original of a redriven message. `None` means that the redriven message
+/// should run under `own`, the key that the current rule derives for it.
 async fn find_original_key(
     config: &Config,
     delivery: &Delivery,
@@ -287,7 +285,7 @@ async fn find_original_key(
         Some(key) if read(&key).await?.is_some_and(|found| found.record.is_redriven()) => Some(key),
         _ => None,
     };
-    // If the redriven message has already run under `own`, keep that key, so that its result and its steps still count.
+    // If the redriven message has already run under the derived key (`own`), stay there to keep its result and its steps.
     let own = read(own).await?.map(|found| found.record);
     if own.as_ref().is_some_and(|record| record.state == State::Done) {
         return Ok(None);
@@ -296,8 +294,8 @@ async fn find_original_key(
     if let Some(key) = confirmed.as_ref().filter(|key| *key.consumer() == config.consumer) {
         return Ok((!has_own_steps).then(|| key.clone()));
     }
-    // The dead letter may come from another subscription of the same topic. In that case this route also received the
-    // original message, so look for a record under the original's message id.
+    // A redrive publishes to the topic, so the dead letter may be another subscription's. This route may then have handled
+    // the original message already. Look for a record under the original's message id.
     let ids = confirmed.as_ref().map(Key::text).into_iter().chain(delivery.attribute(REDRIVEN_FROM));
     for key in
         ids.filter(|_| config.key.is_message_id()).filter_map(|id| key_of(config.consumer.as_str(), id))
@@ -319,7 +317,7 @@ fn text_of<'a>(config: &Config, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(config.consumer.as_str())?.strip_prefix(':').filter(|text| !text.is_empty())
 }
 
-/// Under `slices`, returns the key under which the work resumes. The previous slice put it in this message's attributes.
+/// Under `slices`, returns the key that has the finished steps. The previous slice put it in this message's attributes.
 fn continued_key<'a>(config: &Config, delivery: &'a Delivery) -> Option<&'a str> {
     config.next_slices.as_ref()?;
     text_of(config, delivery.attribute(CONTINUED_KEY)?)

@@ -17,8 +17,7 @@ use pushonce_core::store::BoxError;
 pub(in crate::layer) struct Arrived {
     pub(in crate::layer) head: Parts,
     pub(in crate::layer) delivery: Delivery,
-    /// The error, if the body couldn't be decoded on a route that keeps requests. The event is still stored, with its raw
-    /// body.
+    /// The error from decoding the body. Only set on a route that keeps requests, which then stores the raw body.
     pub(in crate::layer) undecoded: Option<Rejection>,
     /// Counts the body against the process's memory budget until the response is known.
     pub(in crate::layer) buffered: Buffered,

@@ -1,4 +1,5 @@
-//! While an event runs under an earlier rule's key, holds the current rule's key too, so that late copies are duplicates.
+//! After a change of the key rule, an event may still run under its old key, while a late copy derives the new key. So the
+//! run also claims the new key (the *alias*), and the copy is skipped as a duplicate.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ pub(super) struct Alias {
 impl Alias {
     /// Claims the key, so that no other event runs under it meanwhile. `None` if the key is done or rejected already.
     pub(super) async fn hold(current: &Job, options: ClaimOptions) -> Result<Option<Self>, RunError> {
-        // This claim is held while the event waits for its stored key and while it runs, so it needs a longer time limit.
+        // The alias is held while the event waits for its old key, and then during the run. One time limit can't cover both.
         let time_limit = current.settings.time_limit.saturating_mul(3);
         let settings = Settings { wait: Duration::ZERO, verb: Verb::Lock, time_limit, ..current.settings };
         let job = Job {
@@ -39,7 +40,7 @@ impl Alias {
         .await;
         let acquired = match acquired.map_err(RunError::from) {
             Ok(acquired) => acquired,
-            // Another run has just succeeded under this key. A retry of this delivery will find that, and be a duplicate.
+            // Another run has just succeeded under the alias key. Nack, so that the retry sees the success and is skipped.
             Err(RunError::Skipped(Skip::Duplicate { receipt: Some(receipt), conflict: false }))
                 if receipt.progress == Progress::Finished =>
             {
@@ -50,7 +51,7 @@ impl Alias {
         };
         let ((succeeded, result), (recorded, is_recorded)) = (oneshot::channel(), oneshot::channel());
         let hold = async move {
-            // If the alias is dropped, `Continued` releases the key without counting a failed run.
+            // If the `Alias` is dropped, return `Continued`, which releases the key without counting a failure.
             let ran = acquired
                 .run(&job, Box::new(|_| Box::pin(async { result.await.map_err(|_| Continued.into()) })))
                 .await;

@@ -71,8 +71,8 @@ pub(in crate::layer) async fn defer(
     Ok(false)
 }
 
-/// Takes a `concurrency` slot for an event that got no timer. Returns true if the event can run now, and false if it must
-/// wait for a slot. If the sender is known to retry, this may instead return an error, which nacks the event.
+/// Takes a `concurrency` slot for a deferred event that got no timer. Returns true if the event can run now, and false if it
+/// must wait for a slot. If the sender is known to retry, this may instead return an error, which nacks the event.
 fn take_slot(writer: &mut RequestWriter, event: &Event, why: &str) -> Result<bool, Rejection> {
     let (config, key) = (writer.config.clone(), event.key().map(ToString::to_string));
     let Some(timers) = config.route_timers() else { return Ok(true) };

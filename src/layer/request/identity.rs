@@ -1,8 +1,9 @@
 //! Builds the stored request of an event, and decides what counts as the same event.
 //!
-//! An event's id doesn't depend on the key rule, so that a retry still finds its request after the rule has changed. If two
-//! different events have the same id, such as those of two tenants, the later one takes a second id. Some ids include a hash
-//! of the payload. That hash ignores formatting if the sender gives the event an id or the route checks payloads.
+//! An event's id doesn't depend on the key rule, so a retry still finds its request after the rule has changed. Two
+//! different events, such as those of two tenants, can get the same *first id*. The later event is then stored under a
+//! *second id*, which also hashes its key and payload. The payload's hash ignores formatting, such as JSON whitespace, if
+//! the sender gives an id or the route checks payloads.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -85,7 +86,8 @@ pub(super) fn tag(delivery: &Delivery, url: UrlTag) -> EventTag {
 
 /// Hashes the URL path, without credentials, with FNV-1a. The result is stored, so the algorithm must never change.
 pub(super) fn route_of(config: &Config, event: &Event, head: &Parts, has_parameters: bool) -> Option<u32> {
-    // No hash is needed if paths share keys on purpose, or with `Idempotency-Key`, where the key includes the path.
+    // The hash detects two paths that share a key by mistake. `shared_consumer` shares keys on purpose, and with
+    // `Idempotency-Key` the key already includes the path.
     if config.shares_consumer || config.mode == Mode::Api {
         return None;
     }
@@ -112,7 +114,6 @@ pub(in crate::layer) fn may_share_id(config: &Config, event: &Event) -> bool {
     !config.is_keyed_by_id(event.task_id.as_deref()) || config.check != PayloadCheck::Off
 }
 
-/// Builds the event's stored request, with the first of its two possible ids.
 pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -> StoredRequest {
     let (delivery, parts) = (&event.delivery, head.parts());
     let mut request = HttpRequest::capture(&parts, delivery, &config.field_policy, config.sender.as_deref());
@@ -198,13 +199,13 @@ fn first_id(delivery: &Delivery, request: &StoredRequest, name: Option<&str>, he
 }
 
 fn second_id(first: &String, request: &StoredRequest, fingerprint: Option<&String>) -> String {
-    // The query may change between copies, so it is a part of the id only if the sender gives the event no id.
+    // If the sender gives an id, leave the query out: it may change between copies of the event.
     let query = request.meta.url.query.as_ref().filter(|_| request.source_message_id.is_none());
     let parts = [Some(first), request.meta.key_tag.as_ref(), fingerprint, query];
     id_of(&parts.into_iter().flatten().cloned().collect::<Vec<_>>())
 }
 
-/// The request's first id, and the second id that it takes if a different event is stored under the first.
+/// The two ids under which the request can be stored. The second is used if a different event already has the first.
 pub(super) fn ids(request: &StoredRequest) -> [String; 2] {
     let fingerprint = id_value(request).map(|value| &value.fingerprint).or(request.meta.fingerprint.as_ref());
     [request.id.clone(), second_id(&request.id, request, fingerprint)]
@@ -247,7 +248,7 @@ fn key_input_names(config: &Config) -> Vec<String> {
         .collect()
 }
 
-/// A hash of the value of the header, attribute or query parameter `name`. `None` for a tombstone, which stores no values.
+/// Hashes the value of the header, attribute or query parameter `name`. `None` for a tombstone, which stores no values.
 fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     let request = letter.http.as_ref()?;
     let value = match name.strip_prefix('?') {
@@ -257,12 +258,13 @@ fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
     Some(event_name(value.unwrap_or_default()))
 }
 
-/// Whether the stored request `found` belongs to the same event as `arrived`. Within the TTL, a different payload can still
-/// be a retry. After the TTL, it means that the sender has reused the id.
+/// Whether the stored request `found` belongs to the same event as `arrived`. A retry may change the payload, so within the
+/// TTL a different payload can be the same event. After the TTL, it means that the sender has reused the id.
 pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Duration) -> bool {
     let (theirs, own) = (&found.meta, &arrived.meta);
     if theirs.fingerprint.is_none() {
-        // Only a request left by release 0.1.1 has no fingerprint. Its id depends on the key alone, so compare the events.
+        // Only requests from release 0.1.1 lack a fingerprint. Their id depends on the key alone, so compare the message
+        // ids, or the payloads if the sender gives no id.
         let digest = |event: &StoredRequest| event.http.as_ref().map(|http| http.digest.clone());
         return found.source_message_id == arrived.source_message_id
             && (arrived.source_message_id.is_some() || digest(found) == digest(arrived));
@@ -279,24 +281,26 @@ pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Durat
     if theirs.key_tag.is_some() && theirs.key_tag == own.key_tag {
         return has_same_content || (!is_refused && !is_late);
     }
-    // The keys differ. This can still be one event if the requests agree on every field that their key rules have read.
+    // The keys differ, perhaps only because the key rule has changed. Compare the fields that each request's rule read.
     let agrees = |one: &StoredRequest, other: &StoredRequest| {
         one.meta.key_inputs.iter().all(|(name, value)| {
-            // The sender may have added a field for the new rule, so ignore one that the other request lacks.
+            // The sender may have added this field for the new rule. So allow it to be missing from a request whose rule
+            // didn't read the field.
             let was_read = other.meta.key_inputs.iter().any(|(read, _)| read == name);
             key_input(other, name).map_or(has_same_query || !name.starts_with('?'), |given| {
                 given == *value || (!was_read && given == event_name(""))
             })
         })
     };
-    // Two copies of a redriven message can have different keys under one rule, as one may use the original message's key.
+    // Under one rule, different keys normally mean different events. A redriven message is the exception: one copy may run
+    // under the original message's key, and another under the key that the rule derives.
     let original = arrived.attributes.get(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
     let has_original_key = original.is_some_and(|(_, text)| found.key.as_deref() == Some(text));
     let may_have_moved =
         arrived.attributes.contains_key(REDRIVEN_FROM) && (has_original_key || found.is_discarded());
     let has_same_rule =
         theirs.rule == own.rule && theirs.key_tag.is_some() && own.key_tag.is_some() && !may_have_moved;
-    // A key rule that is a closure may read anything in the query, so then the queries must be equal.
+    // If a key rule is a closure, we can't tell which query parameters it reads, so the whole queries must be equal.
     let is_comparable = has_same_query || (theirs.rule.is_some() && own.rule.is_some());
     has_same_content && is_comparable && !has_same_rule && agrees(found, arrived) && agrees(arrived, found)
 }
@@ -308,7 +312,7 @@ pub(super) fn discard_stands(
     key: Option<&Stored>,
     ttl: Duration,
 ) -> bool {
-    // With the same message id and payload, the event is certainly a copy. Otherwise it counts as new work after the TTL.
+    // The same message id and payload prove that the event is a copy. Otherwise, the discard applies only within the TTL.
     let is_certain = tombstone.source_message_id.is_some()
         && (tombstone.meta.fingerprint.is_none() || tombstone.has_same_content(arrived));
     let age = (arrived.received_at - tombstone.received_at).to_std().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Searches for an event's stored request under the other ids that the event may have.
+//! Finds a request that an earlier delivery of the same event stored under a different id (see `identity.rs`).
 
 use futures_util::future::try_join_all;
 
@@ -13,9 +13,8 @@ use pushonce_core::lease::Status;
 use pushonce_core::store::record::State;
 use pushonce_core::store::{StoreError, Stored};
 
-/// What earlier deliveries of an event have left.
 pub(in crate::layer) enum Earlier {
-    /// No discard or success was found. The writer has the event's request, if there is one.
+    /// The event is neither discarded nor done. If it has a stored request, the `RequestWriter` now holds that request.
     Current,
     Discarded,
     /// The event has succeeded under the key of an earlier rule.
@@ -23,20 +22,20 @@ pub(in crate::layer) enum Earlier {
 }
 
 impl RequestWriter {
-    /// Searches for a request that an earlier delivery has stored under another id. If there is one, the writer switches to
-    /// it and deletes the request that this delivery has stored. `key` is the key's record, if that was read.
+    /// Checks whether an earlier delivery stored this event under a different id. If so, the writer continues with the
+    /// earlier request, and deletes the one that this delivery stored. `key` is the key's record, if the caller has read it.
     pub(in crate::layer) async fn find_earlier(
         &mut self,
         event: &Event,
         key: Option<&Stored>,
     ) -> Result<Earlier, StoreError> {
-        // Skip the search for a replay, a wake, or an event that has run before. The delivery that created the request has
-        // already searched.
+        // The delivery that created the request has already searched. So skip the search for a replay, a wake, or an event
+        // that has run before.
         if self.record().is_some_and(|own| !self.is_new && (own.has_run() || self.is_restored)) {
             return Ok(Earlier::Current);
         }
         let (arrived, named) = (self.arrived(event), key.and_then(named_requests));
-        // Older releases used other ids. To save reads, skip those that are missing from the key's list of request ids.
+        // Older releases stored requests under different ids. To save reads, skip those that the key's record doesn't list.
         let is_named = |id: &String| named.as_ref().is_none_or(|named| named.contains(id));
         let may_be_bytewise = identity::may_have_bytewise_id(arrived, &self.id(event));
         let older = self.bytewise_ids(event).into_iter().filter(|id| may_be_bytewise || is_named(id));
@@ -46,7 +45,7 @@ impl RequestWriter {
 
         let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
             Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),
-            // Look for an earlier success only if this delivery has stored no request. Storing one already checks for that.
+            // Storing a request already checks for an earlier success, so check here only if this delivery stored nothing.
             _ if self.record.is_none()
                 && key.is_some_and(|key| Status::of(key).is_free())
                 && is_done_elsewhere(&others).await? =>
@@ -67,7 +66,7 @@ impl RequestWriter {
         Ok(if is_open { Earlier::Current } else { Earlier::Discarded })
     }
 
-    /// If the event was discarded under another id, deletes the request of this late copy and returns true.
+    /// Returns true if the event was discarded under a different id. If so, deletes the request that this copy stored.
     pub(in crate::layer) async fn delete_if_discarded_copy(&self, event: &Event) -> Result<bool, StoreError> {
         let Some(own) = self.open_record().filter(|own| !own.has_run()) else { return Ok(false) };
         let ids = identity::ids(own).into_iter().chain(self.bytewise_ids(event));
@@ -83,7 +82,7 @@ impl RequestWriter {
         identity::bytewise_ids(&event.delivery, &self.head, self.arrived(event))
     }
 
-    /// Reads the requests at `places`, except the writer's own, and returns those of the same event as `request`.
+    /// Returns the requests at `places` that belong to the same event as `request`. Skips the one that the writer holds.
     async fn read_same_event(
         &self,
         request: &StoredRequest,

@@ -15,7 +15,7 @@ use pushonce_core::store::StoreError;
 use pushonce_core::task;
 use pushonce_core::time::within;
 
-/// How long a response waits for a write to the inbox. Cloud Run may throttle the CPU after the response.
+/// How long the response waits for a write to the inbox. It waits because Cloud Run may throttle the CPU afterwards.
 pub(in crate::layer) const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Writes the marker of a failed run before its key is released, so that the key's record can store the marker's version. A

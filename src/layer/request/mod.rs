@@ -1,6 +1,6 @@
 //! The stored request of one delivery: its id, its writes, its alias and its timer.
 //!
-//! Only this folder changes a [`RequestWriter`]. Admission, the run and the end of a delivery call its methods.
+//! Only the code in this folder changes the fields of a [`RequestWriter`]. The rest of the layer calls its methods.
 
 pub(super) mod alias;
 pub(super) mod defer;
@@ -55,14 +55,14 @@ pub(super) struct RequestWriter {
     record: Option<Box<RequestRecord>>,
     /// Whether this delivery has created `record`.
     is_new: bool,
-    /// Whether a replay or a timer has started this delivery, and not the event's sender.
+    /// True for a replay or a wake, and false for a delivery from the event's sender.
     is_restored: bool,
     wake: Option<Box<Token>>,
-    /// The `concurrency` slot of a deferred event that could not get a timer, and therefore runs before its response.
+    /// The `concurrency` slot of a deferred event that could not get a timer. Such an event runs before the sender is acked.
     slot: Option<Box<Slot>>,
     /// The route's new path after `replay --path`. Later timers of the event must call that path.
     moved_to: Option<Box<str>>,
-    /// The ids of the stored requests that the key's record names.
+    /// The ids of the stored requests that share this event's key, as listed in the key's record.
     siblings: Vec<String>,
     marker: KnownMarker,
     /// A hash of the request's URL path. `None` if paths must not be compared, as with `shared_consumer`.
@@ -90,18 +90,19 @@ impl RequestWriter {
         }
     }
 
-    /// Continues with the stored request that a replay or a wake has loaded.
     pub(super) async fn restore(&mut self, restored: Restored, head: &Parts) -> Result<(), StoreError> {
         let Restored { record, overrides, wake } = restored;
         self.wake = wake.map(Box::new);
         if overrides.has_moved {
-            // The key's other events used the old path. Clear the path's hash, so that a success counts for them too.
+            // After `replay --path`, the key's other events still have the old path. A success only counts for events on the
+            // same path, so clear the path's hash to turn that comparison off.
             (self.moved_to, self.route) = (Some(full_uri(head).path().into()), None);
         }
         if self.is_wake() && !overrides.skips_wait {
             timer::wait_out_skew(self, &record).await;
         }
-        // Replays of an event without a key run one at a time. An earlier one may have finished the event, so read it again.
+        // Replays of an event without a key run one at a time. The previous replay may have finished the event while this
+        // replay was waiting, so read the request again.
         let record = match record.key.is_none() && !self.is_wake() {
             true => RequestRecord::read(record.at).await?,
             false => Some(record),
@@ -124,13 +125,13 @@ impl RequestWriter {
         self.marker = KnownMarker::None;
     }
 
-    /// Claims `current`, the current rule's key, for an event that runs under the key of an earlier rule.
+    /// For an event that runs under an earlier key rule's key, also claims `current`, the key that today's rule derives.
     pub(super) async fn hold_alias(&mut self, current: &Job, options: ClaimOptions) -> Result<(), RunError> {
         self.alias = Alias::hold(current, options).await?.map(Box::new);
         Ok(())
     }
 
-    /// Completes the alias key, if there is one. Returns false if the store has not confirmed that.
+    /// Marks the key that `hold_alias` claimed as done, if any. Returns false if the store has not confirmed the write.
     pub(super) async fn complete_alias(&mut self) -> bool {
         let Some(alias) = self.alias.take() else { return true };
         alias.complete().await
@@ -188,7 +189,7 @@ impl RequestWriter {
         if self.arrival == 0 { self.now_us() } else { self.arrival }
     }
 
-    /// The request as this delivery would first store it.
+    /// The request as it arrived in this delivery, without any updates from the store.
     pub(super) fn arrived(&self, event: &Event) -> &StoredRequest {
         self.arrived.get_or_init(|| {
             let request = identity::build(&self.config, event, &self.head, self.arrival());
@@ -196,12 +197,12 @@ impl RequestWriter {
         })
     }
 
-    /// The id of the event's stored request. If none is stored yet, this is the first of the event's two possible ids.
+    /// The id of the event's stored request. If none is stored yet, returns the id that `write` tries first.
     pub(super) fn id(&self, event: &Event) -> String {
         self.record().map_or_else(|| self.arrived(event).id.clone(), |record| record.id.clone())
     }
 
-    /// The tag that identifies this event in its key's record. A replay uses the URL of its stored request, not its own.
+    /// Identifies this event in its key's record. For a replay or a wake, the tag has the URL of the original request.
     pub(super) fn tag(&self, event: &Event) -> EventTag {
         let url = match self.record().filter(|_| self.is_restored) {
             Some(record) => record.meta.url.clone(),
@@ -209,7 +210,8 @@ impl RequestWriter {
             None => UrlTag::default(),
         };
         let tag = identity::tag(&event.delivery, url);
-        // An event without an id is named after its payload. Prefer the stored request's name, which can ignore formatting.
+        // If the sender gave no id, the event's name is a hash of its payload. Prefer the hash in the stored request, which
+        // can ignore formatting such as JSON whitespace.
         let name = match self.record() {
             _ if event.delivery.note().message.is_some() => None,
             Some(record) => record.name(),

@@ -15,8 +15,8 @@ const SKIPPED: &str = "acked without a run, because a request to another path ha
     share their keys on purpose, set `shared_consumer` (`shared-consumer` in the proxy). Then discard it";
 
 impl RequestWriter {
-    /// Lists a skipped event that came from its sender. An event's id includes the path only if the path has parameters.
-    /// Without parameters, the other path's event may have the same id, so the skipped event gets a separate one.
+    /// Lists a skipped delivery from the sender. If the path has no parameters, it is not part of the event's id. The event
+    /// that ran on the other path may then have the same id, so the skipped event is stored under `skipped_id` instead.
     pub(in crate::layer) async fn list_skipped(&mut self, event: &Event) -> Result<(), StoreError> {
         let id = self.skipped_id(event);
         let Some(at) =

@@ -18,16 +18,15 @@ use pushonce_core::random::{self, Id};
 use pushonce_core::store::StoreError;
 use pushonce_core::time::duration_micros;
 
-/// The longest delay of one timer; a longer wait uses several. Cloud Tasks keeps a task for at most 31 days, and the stored
-/// request would expire unless a wake renews it.
+/// The longest delay of one timer. A longer wait uses several timers in a row, because Cloud Tasks keeps a task for at most
+/// 31 days, and because each wake renews the stored request before it expires.
 const MAX_TIMER: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// The queue's clock may be ahead of ours. A wake that is early by less than this sleeps instead of setting a new timer.
+/// A wake comes early if the queue's clock is ahead of ours. Up to this limit, it sleeps instead of setting a new timer.
 const MAX_SKEW: Duration = Duration::from_secs(1);
 
 const NO_TIMERS: &str = "`retry_after` needs a route with timers: add `.timers()` to its layer, or \
     `timers` in the proxy. `at_most_once`, `Idempotency-Key` and `PUSHONCE_DISABLED` rule that out";
 
-/// What an event is about to wait for.
 #[derive(Debug, Clone)]
 pub(in crate::layer) struct NextWake {
     pub(in crate::layer) reason: WaitReason,
@@ -86,7 +85,7 @@ pub(super) fn warn_of_omitted_headers(writer: &RequestWriter, event: &Event) {
     }
 }
 
-/// Sets a timer for an event whose key is parked by another event. It fires soon after that other event's timer.
+/// Sets a timer for an event whose key is parked by another event. The timer fires soon after the parked event's wake.
 pub(in crate::layer) async fn wait_behind(
     writer: &mut RequestWriter,
     event: &Event,
@@ -138,8 +137,8 @@ pub(in crate::layer) async fn schedule(
         }
     };
     writer.write_after_run(event, &change).await?;
-    // A signal may have arrived after the handler checked for it, but before the wait was written above. The signal's sender
-    // then found no wait to wake, so check for the signal again.
+    // Whoever sends a signal looks for the wait in the stored request, and wakes the event. A signal sent after the handler
+    // checked for it, but before the wait was written above, woke nothing. So check for the signal again.
     if let Some((awaited, lease)) = awaited.zip(lease)
         && lease.is_signalled(&awaited.name).await?
     {
@@ -161,7 +160,7 @@ pub(super) fn prepare(writer: &RequestWriter, NextWake { reason, step, due_us }:
     let margin = duration_micros(writer.config.settings.lease.saturating_mul(OVERDUE_LEASES));
     let secret = match &writer.wake {
         _ if writer.config.queue().is_none_or(|queue| !queue.needs_secret()) => String::new(),
-        // Reuse this wake's secret. A request keeps only a few, so a new one could evict one that a timer still needs.
+        // Reuse this wake's secret. A request stores only a few secrets, so adding one could evict that of a pending timer.
         Some(token) if !token.secret.is_empty() => token.secret.clone(),
         _ => random::id().to_string(),
     };

@@ -22,7 +22,7 @@ const BY_RESET: &str = "reset the key, then send it again or redrive it";
 
 type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);
 
-/// How long a request counts as in progress while Pub/Sub delivers the rest of its work. This is Pub/Sub's longest backoff.
+/// How long a request counts as in progress while it waits for its next slice. This is Pub/Sub's longest backoff.
 const NEXT_SLICE_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl RequestWriter {
@@ -50,7 +50,8 @@ impl RequestWriter {
         self.write(event, &arrive, |found| if found.is_discarded() { Merge::Leave } else { Merge::Replace })
             .await?;
         match &self.record {
-            // Pub/Sub may dead-letter this message, so link it to this request. If that fails, it is merely listed twice.
+            // If Pub/Sub dead-letters the message, `LastAttempt` links that dead letter to this request. Ignore a failed
+            // write: the event is then merely listed twice.
             Some(own) if own.is_open() => {
                 drop(LastAttempt::write(&self.config.store, self.arrived(event), own).await);
             }
@@ -96,13 +97,12 @@ impl RequestWriter {
         .await
     }
 
-    /// Notes that no delivery is handling the request.
     pub(in crate::layer) async fn note_idle(&self) -> Result<(), StoreError> {
         let Some(own) = self.open_record() else { return Ok(()) };
         own.update(|stored, _| stored.meta.busy_until_age_ms = None).await.map(drop)
     }
 
-    /// Notes that the run has published the rest of its work, so that the request isn't listed as stuck until that arrives.
+    /// Notes that the run has published its next slice. The request then isn't listed as stuck until the slice is overdue.
     pub(in crate::layer) async fn note_slice(&self) -> Result<(), StoreError> {
         let Some(own) = self.open_record() else { return Ok(()) };
         let noted = own.update(|stored, age| {
@@ -113,7 +113,6 @@ impl RequestWriter {
         noted.await.map(drop)
     }
 
-    /// Stores the request as a dead letter.
     pub(in crate::layer) async fn give_up(
         &mut self,
         event: &Event,
@@ -122,7 +121,7 @@ impl RequestWriter {
     ) -> Result<(), StoreError> {
         let arrival = (!self.is_restored).then(|| self.arrival());
         self.write_after_run(event, &|stored| {
-            // An incomplete event keeps that label, so that `replay --all` still leaves it out.
+            // `replay --all` skips events that succeeded with an unfinished step. Keep `Incomplete`, so that stays true.
             let source = if stored.source == Source::Incomplete { stored.source } else { source };
             (stored.source, stored.reason) = (source, Some(reason.to_owned()));
             (stored.meta.busy_until_age_ms, stored.meta.error) = (None, None);
@@ -163,8 +162,8 @@ impl RequestWriter {
     pub(in crate::layer) async fn drop_new_request(&mut self, event: &Event) -> Result<(), StoreError> {
         match self.record.take().filter(|_| self.is_new) {
             Some(own) if own.work_key() == self.arrived(event).work_key() => own.delete().await.map(drop),
-            // The new request has overwritten a tombstone, which pointed to the key of an earlier rule. Restore the
-            // tombstone, so that the next copy finds that key.
+            // The new request has overwritten a tombstone that pointed to an earlier rule's key. The next copy of the event
+            // needs to find that key too, so turn the request back into a tombstone.
             Some(own) => discard_unchanged(&own).await.map(drop),
             None => Ok(()),
         }
@@ -196,7 +195,7 @@ impl RequestWriter {
         let was_discarded = self.record.as_ref().is_some_and(|record| record.is_discarded());
         self.write(event, change, |found| {
             let closed_at = found.discarded_at.or(found.redriven.as_ref().map(|redriven| redriven.at));
-            // For an event with a key, `find_earlier` has already established that an earlier discard no longer applies.
+            // If the event has a key, `find_earlier` checked for a discard before the run, and found none that applies.
             let is_overridden = !found.is_discarded() || (event.key().is_some() && !was_discarded);
             if !was_stored && closed_at < Some(arrival) && is_overridden {
                 Merge::Replace
@@ -209,8 +208,7 @@ impl RequestWriter {
         .await
     }
 
-    /// Applies `change` to the request, and creates it if needed. If a tombstone is in its place, `closed` decides the
-    /// write.
+    /// Applies `change` to the request, and creates it if needed. If a tombstone is there, `closed` decides what to write.
     pub(super) async fn write(
         &mut self,
         event: &Event,
@@ -250,11 +248,10 @@ impl RequestWriter {
         Ok(())
     }
 
-    /// Stores which key the event is about to run under.
     pub(in crate::layer) async fn rebind(&mut self, key: &Key, binding: Binding) -> Result<(), StoreError> {
         let rule = self.config.rule_tag();
         self.update_open(&|stored| {
-            // A key above this limit may not fit in the record, so it isn't stored, and the next run derives it again.
+            // A longer key may not fit in the record. Leave it out, and the next run will derive it again.
             if key.text().len() <= MAX_FIELD_BYTES && stored.key.as_deref() != Some(key.text()) {
                 (stored.key, stored.meta.key_tag) =
                     (Some(key.text().to_owned()), Some(identity::key_tag(key)));
@@ -263,8 +260,8 @@ impl RequestWriter {
             stored.bind(binding);
         })
         .await?;
-        // The event may run only if its request names the key. Otherwise a change of the key rule would lose the run's
-        // steps.
+        // Steps are saved under the key. After a change of the key rule, a retry can only find them through the key in the
+        // stored request. So don't run unless the request has that key.
         let is_bound = self.open_record().is_some_and(|own| {
             own.binding() == binding
                 && (key.text().len() > MAX_FIELD_BYTES || own.key.as_deref() == Some(key.text()))

@@ -14,7 +14,7 @@ use pushonce_core::outcome::{Outcome, outcome_of};
 /// How much of a failed response's body is stored if the handler gave no error.
 const MAX_EXCERPT_BYTES: usize = 200;
 
-/// The error that the proxy reports for a 5xx response. `diagnose` prefers the failed step's error or the response's body.
+/// The proxy's generic error for a 5xx response. `diagnose` replaces it with a step's error or the response's body, if any.
 #[derive(Debug, thiserror::Error)]
 #[error("the service failed, and its own log says why")]
 pub struct ServiceFailed;
@@ -35,7 +35,7 @@ pub(super) fn diagnose(lease: Option<&Lease>, unsuccessful: &Unsuccessful) -> Di
         Some(failed) => std::error::Error::source(failed).map(without_step).map(chain),
         None => Some(chain(without_step(error))),
     };
-    // The handler may have tolerated the step's error, and failed for another reason.
+    // The handler may have ignored a step's error and then failed for a different reason. If so, don't blame the step.
     let is_unrelated =
         cause.as_ref().zip(step_error.as_ref()).is_some_and(|(cause, step)| !cause.contains(step));
     let error = (DeadLetter::find(error).map(|letter| letter.reason))

@@ -34,7 +34,7 @@ pub(in crate::layer) enum RunEnd {
     Continued,
 }
 
-/// Details of a run that are needed for the response. They are kept here, as the run can only return `Ok(())` or an error.
+/// Details of a run that the response needs. The run's closure can only return `Ok(())` or an error, so it writes them here.
 #[derive(Default)]
 pub(in crate::layer) struct RunNotes {
     /// `None` after a panic or a timeout, or if the wrapped service has returned an error instead of a response.

@@ -30,7 +30,7 @@ pub(super) async fn check_success(
 ) -> Result<Option<UnfinishedStep>, BoxError> {
     // A message without a key has no lease, so the proxy reports its unfinished step in the response's extensions.
     let unfinished = lease.and_then(Lease::unfinished_step).or_else(|| response.extensions().get().cloned());
-    // If the handler's transaction has already completed the key, failing the run would not make it run again.
+    // Strict mode fails a run so that it is retried. That is pointless once the handler's transaction has completed the key.
     let may_fail = config.is_strict && !lease.is_some_and(Lease::is_handed_over);
     if let Some(step) = unfinished.as_ref().filter(|_| may_fail) {
         return Err(step.clone().into());
@@ -75,7 +75,7 @@ fn is_html_page(response: &Response<Bytes>, is_truncated: bool) -> bool {
     is_truncated || has(b"<!doctype html") || has(b"<html")
 }
 
-/// What is needed to recognize a response that comes from the router, without any handler having run.
+/// Facts about a request that show later whether its response came from the router instead of a handler.
 pub(super) struct Routing {
     /// Whether no route has matched. The layer still sees the request, because `Router::layer` also wraps the fallback.
     is_fallback: bool,

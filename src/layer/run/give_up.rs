@@ -20,7 +20,8 @@ use pushonce_core::key::hidden;
 use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
 use pushonce_core::store::BoxError;
 
-/// Fails if `max_failures` is reached and the last run crashed. This run then creates the dead letter in its place.
+/// A run that crashes can't create a dead letter. So if the last run crashed and `max_failures` is reached, this returns an
+/// error, and the current run creates the dead letter without calling the handler.
 pub(super) async fn check_failures(max: u32, event: &Event, lease: &Lease) -> Result<(), Unsuccessful> {
     let is_due = matches!(lease.history(), History::Unknown { .. }) && !event.delivery.is_replay();
     if is_due && lease.failed_runs().await >= max { Err(Unsuccessful::TooManyFailures) } else { Ok(()) }
@@ -67,7 +68,7 @@ pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -
     let is_replayable =
         config.allows_replay && config.stores_dead_letters() && !lease.is_some_and(Lease::is_handed_over);
     let reason = config.text_to_store(&step.to_string());
-    // Don't warn of a step that began after the handler's transaction committed. The delivery's log line already reports it.
+    // If a step began after the handler's transaction committed, the delivery's log line reports it. Don't warn twice.
     if let Some(lease) = lease.filter(|lease| !is_replayable && lease.late_step().is_some()) {
         lease.mark_incomplete(step);
         return Ok(false);
@@ -118,7 +119,7 @@ pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> 
     publish(&**publisher, topic, dead_letter(config, event, reason), limit).await
 }
 
-/// Copies the message, adding the attributes that Pub/Sub sets on a dead letter, and pushonce's own.
+/// Copies the message, and adds both Pub/Sub's and pushonce's dead-letter attributes.
 fn dead_letter(config: &Config, event: &Event, reason: &str) -> Result<Message, InvalidMessage> {
     let delivery = &event.delivery;
     let note = delivery.note();
@@ -141,12 +142,10 @@ fn dead_letter(config: &Config, event: &Event, reason: &str) -> Result<Message, 
     )
 }
 
-/// Splits the full name of a subscription into its project and its short name.
 fn split_subscription(full: &str) -> Option<(&str, &str)> {
     full.strip_prefix("projects/")?.split_once("/subscriptions/")
 }
 
-/// Cuts a reason to the length that an attribute can have.
 fn truncate_reason(reason: &str) -> &str {
     let boundary = |end: &usize| reason.is_char_boundary(*end);
     let end = (0..=MAX_VALUE_BYTES.min(reason.len())).rev().find(boundary);

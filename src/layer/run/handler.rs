@@ -26,7 +26,7 @@ use pushonce_core::lease::{Cause, Continued, Lease, RetryAfter, StepError};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
-/// The message for a handler that fails because a `lock` inside it was already done, and `?` has returned that error.
+/// The error message for a handler that calls `lock` on a key that is already done, and returns that error with `?`.
 const DONE_INSIDE: &str = "a `lock` inside the handler was done before: wrap it in `unless_done` to go on";
 
 /// Prefixes of the error messages of axum's extractors. Only the prefix is logged, because the rest may quote the request.
@@ -45,7 +45,6 @@ const AXUM_REJECTIONS: [&str; 9] = [
 /// The default size limit of a handler's response body. Pub/Sub ignores that body anyway.
 const RESPONSE_LIMIT: usize = 1024 * 1024;
 
-/// The wrapped service, for requests with the body `B`.
 pub(in crate::layer) trait Handler<B>:
     Service<Request<B>, Response = Response<<Self as Handler<B>>::Body>, Error: Into<BoxError>, Future: Send>
     + Send
@@ -107,7 +106,7 @@ pub(super) async fn call<B>(
         return Err(Unsuccessful::NotReached);
     }
     let status = response.status();
-    // A `Failure` can have the status 204, if a `lock` inside the handler has found a duplicate. It is still a failure.
+    // The status alone isn't enough: a `Failure` has the status 204 if a `lock` inside the handler has found a duplicate.
     let is_retryable = response.extensions().get::<Verdict>().is_some()
         || response.extensions().get::<Retryable>().is_some()
         || (!status.is_success() && lease.as_ref().and_then(Lease::rejection).is_some())
@@ -144,8 +143,8 @@ pub(super) async fn call<B>(
     Ok(response)
 }
 
-/// Recovers a `DeadLetter` or `RetryAfter` that was lost when the handler converted it to its own error type. `is_opaque` is
-/// true if the response carries no error at all.
+/// A handler that converts a `DeadLetter` or `RetryAfter` to its own error type hides it from the layer. This recovers the
+/// original. `is_opaque` is true if the response carries no error at all.
 fn find_hidden_cause(
     lease: Option<&Lease>,
     created: Option<Box<Intent>>,
@@ -180,7 +179,6 @@ async fn read_to_end<R: Body<Error: Into<BoxError>>>(
     }
 }
 
-/// Why a run has not succeeded.
 pub(super) enum Unsuccessful {
     Responded(Box<HandlerFailed>),
     /// The service or its response's body has failed.
@@ -270,7 +268,7 @@ fn describe(response: &Response<Bytes>) -> Option<String> {
 }
 
 /// Translates the verdict of an error inside the handler, such as from a nested `lock`, into the layer's verdict. A
-/// duplicate or a store outage there is not about the layer's own key, so it counts as a failure of the handler.
+/// duplicate or a store outage there says nothing about the event's key, so it counts as a failure of the handler.
 pub(in crate::layer) fn inner_verdict(found: Verdict, status: StatusCode) -> Verdict {
     match found.outcome {
         Outcome::InProgress | Outcome::Misuse => found,

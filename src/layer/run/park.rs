@@ -41,8 +41,7 @@ impl Retry {
         }
     }
 
-    /// Decides who retries. If the handler asks for a delay but no timer is possible, `failed` becomes a configuration
-    /// error.
+    /// Decides who retries. If the handler asks for a delay that no timer can provide, `failed` becomes a `Misuse` error.
     pub(super) fn of(run: &Run<'_>, failed: &mut Unsuccessful) -> Self {
         // Several steps may have asked for a delay, but the handler returns only one error. Use the longest delay.
         let of_steps =
@@ -64,7 +63,7 @@ fn misuse(why: String) -> Unsuccessful {
     Unsuccessful::Error(Misuse::Setting(why).into())
 }
 
-/// Enables sleeps on the lease. If the wake has come too early, returns the remaining wait, and the handler must not run.
+/// Lets the handler sleep in this run. If the wake is early, returns the wait to resume, and the handler must not run.
 pub(super) fn begin(run @ Run { event, writer, .. }: &Run<'_>, lease: &Lease) -> Option<NextWake> {
     let wait =
         writer.open_record().and_then(|own| own.meta.wait.as_deref()).filter(|wait| wait.reason.parks());
@@ -73,16 +72,16 @@ pub(super) fn begin(run @ Run { event, writer, .. }: &Run<'_>, lease: &Lease) ->
     wait.filter(|wait| is_early(wait.due_us)).and_then(|_| current_wait(run))
 }
 
-/// The wait that is stored in the request, so that a wake which doesn't run the handler can set another timer for it.
+/// The wait in the stored request. A wake that doesn't run the handler uses it to set the next timer.
 pub(super) fn current_wait(run: &Run<'_>) -> Option<NextWake> {
     let own = run.writer.open_record()?;
     let wait = own.meta.wait.as_deref()?;
     Some(NextWake { reason: own.reason_of(wait), step: wait.step.clone(), due_us: wait.due_us })
 }
 
-/// Returns the sleep or wait that the handler has reached, even if the handler returned afterwards. The result is
-/// `Some(Err)` if the event can't wait. It is `None` if there is no sleep, or if the handler's own error is reported
-/// instead.
+/// Returns the sleep or the wait for a signal that the handler has reached, even if the handler returned afterwards.
+/// `Some(Err)` means that the event can't wait. `None` means that there is no sleep, or that a step is unfinished and the
+/// handler has failed. The handler's error is then reported instead.
 pub(super) fn reached_sleep(
     run: &Run<'_>,
     lease: &Lease,
@@ -143,8 +142,8 @@ pub(super) async fn retry_later(
     }
 }
 
-/// Renews the lease to confirm that the run still holds its key, and then creates the timer. The key is parked once the run
-/// has ended. Even if parking fails, the event can be acked, because its timer exists.
+/// Renews the lease to confirm that the run still holds its key, and then creates the timer. The key is parked later, when
+/// the run ends. If that write fails, the event can still be acked, because the timer will run it.
 async fn park(
     run: &mut Run<'_>,
     lease: &Lease,

@@ -36,7 +36,7 @@ pub(super) async fn publish(
     }))
 }
 
-/// The topic or the store did not confirm the message. The delivery is nacked, as after any failure.
+/// Publishing or storing the message has failed or timed out. The delivery is nacked, as after any failure.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}: {why}")]
 pub(super) struct RepublishError {

@@ -45,10 +45,11 @@ pub(super) async fn publish_next_slice(
     }
 }
 
-/// Copies the message, and adds an attribute that tells the next delivery under which key its steps are. The attribute omits
-/// the key if the key rule can derive it again, because a key can be too long for an attribute.
+/// Copies the message, and adds an attribute with the key under which the next delivery finds the finished steps. A key can
+/// be too long for an attribute, so only the consumer is written if the key rule can derive the key again.
 fn next_slice(config: &Config, event: &Event) -> Result<Message, InvalidMessage> {
-    // Name the key if republishing would change it, or if a replay runs under a key that the current rule doesn't derive.
+    // The next delivery can't derive the key if it changes with each publish (a message id), or if the current rule didn't
+    // produce it (a replay under an old key).
     let key = event.key().filter(|_| config.key.is_of_delivery() || !event.has_derived_key);
     let text = key.map(pushonce_core::key::Key::text).unwrap_or_default();
     copy_message(config, &event.delivery, [(CONTINUED_KEY.to_owned(), format!("{}:{text}", config.consumer))])

@@ -38,7 +38,7 @@ pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, b
     }
 }
 
-/// Makes the event a dead letter if another event took over its entity during this run. `None` if not, or if unknown.
+/// Makes the event a dead letter if another event took over its entity during this run. Otherwise, or if unsure, `None`.
 pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxError)> {
     let lease = run.lease?;
     let key = lease.key();
@@ -59,7 +59,8 @@ pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxE
         }
     }
     let listed = list(run, OVERTAKEN).await;
-    // `give_up` fails if the run has lost its key too. Store the dead letter anyway, or a retry would be acked as stale.
+    // If the run has lost its key as well as its entity, `list` stores nothing. A retry would then be acked as stale, and
+    // nobody would learn that newer state may be overwritten. So store the dead letter without holding the key.
     if matches!(listed.0, RunEnd::NotGivenUp) && run.config.stores_dead_letters() {
         let _ = run.writer.give_up(run.event, Source::Stale, OVERTAKEN).await;
     }

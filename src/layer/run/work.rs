@@ -91,7 +91,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
                     if is_stored { Err(Rejected { source: error }.into()) } else { Ok(()) }
                 }
             },
-            // No handler matched, so this must not count as a failure. Reuse `Continued`, which only releases the key.
+            // No route matched, which must not count as a failed run. The `Continued` error only releases the key.
             Err(Unsuccessful::NotRouted(response, why)) => {
                 Err(notes.stop((RunEnd::NotRouted(*response, why), Continued.into())))
             }
@@ -102,7 +102,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
         (Some(acquired), Some(job)) => {
             acquired.run(job, config.legacy.wrap(Box::new(|lease| box_in_place(|| work(Some(lease)))))).await
         }
-        // An event without a key. This is boxed, because it is rare and would make every delivery's future larger.
+        // The event has no key. Box this rare case, because otherwise it would make every delivery's future larger.
         (entity, _) => {
             let ran = Box::pin(async {
                 let work = Box::pin(work(None));
