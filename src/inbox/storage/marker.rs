@@ -49,7 +49,7 @@ impl Marker {
         Self { id: id.to_owned(), key: None, events: Vec::new() }
     }
 
-    /// Adds the event's id to the marker, so that a search for that id finds the key.
+    /// Sets the marker's event id, so that a search for that id finds the key.
     pub(crate) fn for_event(self, id: Option<&str>) -> Self {
         Self { events: id.map(event_name).into_iter().collect(), ..self }
     }

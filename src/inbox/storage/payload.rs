@@ -15,7 +15,8 @@ use pushonce_core::store::record::DATA_LIMIT;
 
 /// Leaves room in the record for fields that are added later, such as an error or a grant.
 const MAX_INLINE_BYTES: usize = DATA_LIMIT - 12 * 1024;
-/// When `Part::Head` moves to chunks, the record keeps only the strings that are at most this long.
+/// If an entry is too large for its record even without its payloads, its other fields move to chunks too. A text field,
+/// such as the key or the reason, also stays in the record if it is at most this long.
 pub(crate) const MAX_FIELD_BYTES: usize = 1024;
 
 impl Document for DeadLetterEntry {
