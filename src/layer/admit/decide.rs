@@ -42,6 +42,8 @@ pub(super) struct Arrival {
     pub(super) digests: [Option<[u8; 32]>; 2],
     /// Whether the route nacks this event if its key has already succeeded with a different payload.
     pub(super) needs_own_payload: bool,
+    /// Whether an operator's redrive has published this message.
+    pub(super) is_redriven: bool,
     /// Whether the route is deferred, so that the event is acked first and a timer runs it.
     pub(super) is_deferred: bool,
     /// Whether a timer could run the event later.
@@ -423,15 +425,16 @@ impl Arrival {
     /// Whether the arriving event is the one that was rejected under the key, either redelivered or published again.
     pub(super) fn repeats_rejected(&self, key: &Record, has_same_value: bool) -> bool {
         let (history, own) = (KeyHistory::of(key), &self.tag);
-        // A matching message id identifies a redelivery, unless the URL path differs (it may be another tenant's). Otherwise
-        // the payload, URL and attributes must all match: an event with new attributes may be a correction.
+        // A matching message id identifies a redelivery. With another URL path, it may be another tenant's event.
         if self.message.is_some()
             && key.receipt.as_ref().is_some_and(|receipt| receipt.message == self.message)
         {
             return own.url.path.is_none()
                 || history.claimant().is_none_or(|rejected| rejected.url.path == own.url.path);
         }
-        history.claimant().is_some_and(|rejected| {
+        // Under a new id, the payload, URL and attributes must all match, because any difference may be a correction. A
+        // redriven message never counts as a copy: the redrive has closed its dead letter, so dropping it loses the event.
+        history.claimant().filter(|_| !self.is_redriven).is_some_and(|rejected| {
             (rejected.payload == own.payload || has_same_value)
                 && (&rejected.url, &rejected.attributes) == (&own.url, &own.attributes)
         })

@@ -22,6 +22,7 @@ use crate::layer::request::lookup::named_requests;
 use crate::layer::request::timer::{self, PreparedTimer};
 use crate::layer::request::{RequestWriter, defer, identity};
 use crate::layer::task_tracking;
+use crate::pubsub::dead_letter::REDRIVEN_FROM;
 use pushonce_core::__private::{Acquired, Approval, ClaimOptions, NotAcquired, Terms, acquire};
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::record::{Progress, Verb};
@@ -477,6 +478,7 @@ impl<'a> Gate<'a> {
             tag: self.writer.tag(event),
             digests: [digest, event.canonical_digest(&self.head.headers)],
             needs_own_payload: identity::needs_own_payload(self.config, event),
+            is_redriven: event.delivery.attribute(REDRIVEN_FROM).is_some(),
             is_deferred,
             can_wait: self.config.queue().is_some() && timer::check_can_wait(self.writer, event).is_ok(),
         }

@@ -81,6 +81,19 @@ async fn a_correction_on_a_default_route_runs_after_a_redrive() {
 }
 
 #[tokio::test]
+async fn a_redriven_message_is_listed_if_its_key_is_rejected_again() {
+    let (world, topic) = (World::new(), FakeTopic::new());
+    let app = orders(world.layer(), &Runs::default());
+    message(&app, &with_data("m1", WRONG)).await;
+    world.inbox().redrive(world.letter().await.id).to(&topic.publisher(), TOPIC).await.unwrap();
+    assert_eq!(message(&app, &with_data("m2", WRONG)).await.result(), (200, "dead-lettered"));
+
+    let mut copy = with_data("m3", WRONG);
+    copy["attributes"] = serde_json::json!(topic.take_messages().remove(0).attributes);
+    assert_eq!((message(&app, &copy).await.result(), world.listed().await), ((204, "duplicate"), 2));
+}
+
+#[tokio::test]
 async fn a_correction_on_a_route_with_replays_runs_by_a_replay() {
     for options in [IdempotentLayer::allow_replay, IdempotentLayer::keep_requests] {
         let (world, runs) = (World::new(), Runs::default());

@@ -115,9 +115,9 @@ impl World {
             // It stays acked behind that dead letter after an operator has discarded that.
             let has_settled_twin = copies().any(|other| other.event.number != event && other.was_discarded);
             let is_shared = twins().count() > 1;
-            let own = &book.accounts[event];
-            let has_lost_race =
-                own.has_raced_original && own.keys.iter().any(|key| book.rejected.contains(key));
+            let current = book.route.key(&book.accounts[event].event);
+            let has_lost_steps = (book.accounts[event].resumable.values())
+                .any(|(key, _)| book.may_lose_key(event, key) && current.as_ref() != Some(key));
             let account = &mut book.accounts[event];
             account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
             let was_stored = std::mem::replace(&mut account.was_stored, is_stored);
@@ -126,6 +126,7 @@ impl World {
                 if account.discarded_at.is_none() {
                     account.last_stored = now;
                 }
+                account.resumable.retain(|_, _| !has_lost_steps);
                 // The next copy finds the discard that an unchecked one has missed.
                 account.was_discarded &= account.may_have_unchecked_copy;
             }
@@ -135,7 +136,7 @@ impl World {
             let is_discarded = account.discarded_at.is_some() && !account.may_have_unchecked_copy;
             if is_open && !has_stored_twin && was_stored {
                 book.violate(Invariant::Untouched, event, "has lost its stored request");
-            } else if is_open && !has_stored_twin && !has_settled_twin && !has_lost_race {
+            } else if is_open && !has_stored_twin && !has_settled_twin {
                 book.violate(Invariant::Accounted, event, "is neither done nor stored");
             }
             if is_discarded && is_stored {

@@ -97,9 +97,6 @@ pub(super) struct Account {
     pub(super) may_have_orphans: bool,
     /// A copy was cut short, and may not have looked under the second id, which an event has if another had its first.
     pub(super) may_have_unchecked_copy: bool,
-    /// It is a redriven copy, and its original was delivered, replayed or woken during the redrive. If that run rejects the
-    /// key again, the copy is acked and nothing lists it. `docs/limits.md` names this.
-    pub(super) has_raced_original: bool,
     /// When a wake last gave it another timer.
     pub(super) renewed_at: Option<Duration>,
     pub(super) waits: Waits,
@@ -223,7 +220,6 @@ impl Book {
             was_discarded: false,
             may_have_orphans: false,
             may_have_unchecked_copy: false,
-            has_raced_original: false,
             renewed_at: None,
             waits: Waits::default(),
         });
@@ -235,14 +231,6 @@ impl Book {
 
     pub(super) fn task(&self, (event, index): Target) -> Option<Task> {
         self.tasks.iter().filter(|task| task.event == event).nth(index).cloned()
-    }
-
-    /// Whether the current round delivers, replays or wakes an event with this payload.
-    pub(super) fn is_running_payload(&self, payload: usize) -> bool {
-        let Some(Entry::Round { acts, .. }) = self.entries.last() else { return false };
-        acts.iter()
-            .filter_map(|act| act.action.event())
-            .any(|event| self.accounts[event].event.payload == payload)
     }
 
     pub(super) fn note_deploy(&mut self, rule: Rule, changes_query: bool) {
@@ -470,12 +458,15 @@ impl Book {
         }
         let is_retained = at + SLACK > last_stored && self.now() + SLACK < last_stored + RETENTION;
         let is_still_stored = was_stored && !was_discarded && is_retained && is_own;
-        // A discard or a cancel that races with a run may leave no tombstone that leads to the key under a new rule.
-        let is_closed = self.rejected.contains(&key) || self.cancelled.contains(&key);
-        let has_lost_key = was_discarded && is_closed && run.key.as_ref() != Some(&key);
+        let has_lost_key = self.may_lose_key(run.event, &key) && run.key.as_ref() != Some(&key);
         if !process.is_replay && (is_within_ttl || is_still_stored) && !has_lost_key {
             self.violate(Invariant::NotRepeated, run.event, &format!("repeats its step `{step}` in a retry"));
         }
+    }
+
+    /// A discard or a cancel that races with a run may leave no tombstone that leads to `key` under a new rule.
+    pub(super) fn may_lose_key(&self, event: usize, key: &str) -> bool {
+        self.accounts[event].was_discarded && (self.rejected.contains(key) || self.cancelled.contains(key))
     }
 
     pub(super) fn note_recorded(&mut self, run: &Run, step: &'static str) {

@@ -273,8 +273,6 @@ impl World {
             let keys = original.keys.clone();
             book.open_account(copy);
             book.accounts[number].keys = keys;
-            book.accounts[number].has_raced_original =
-                book.is_running_payload(book.accounts[number].event.payload);
             number
         };
         self.deliver(copy, Bug::None, false, self.process(None, latency)).await;

@@ -38,6 +38,7 @@ impl Case {
             tag: KeyHistory::of(&claimed.record).claimant().unwrap().clone(),
             digests: [claimed.record.digest, None],
             needs_own_payload: scene.check == PayloadCheck::Refuse,
+            is_redriven: false,
             is_deferred: false,
             can_wait: !scene.is_at_most_once,
         };
