@@ -112,8 +112,10 @@ impl World {
             let copies = || twins().filter(|other| other.event.region == region);
             let has_stored_twin =
                 copies().any(|other| requests.iter().any(|request| request.event == other.event.number));
-            // It stays acked behind that dead letter after an operator has discarded that.
-            let has_settled_twin = copies().any(|other| other.event.number != event && other.was_discarded);
+            // It stays acked behind that dead letter after an operator has discarded that, or that has succeeded.
+            let has_settled_twin = copies().filter(|other| other.event.number != event).any(|other| {
+                other.was_discarded || other.succeeded_at > book.accounts[event].owed.last().copied()
+            });
             let is_shared = twins().count() > 1;
             let current = book.route.key(&book.accounts[event].event);
             let has_lost_steps = (book.accounts[event].resumable.values())

@@ -78,6 +78,8 @@ pub(super) struct Account {
     pub(super) last_stored: Duration,
     /// When a run of it recorded its success.
     pub(super) done_at: Option<Duration>,
+    /// The same, even if it has become new work since.
+    pub(super) succeeded_at: Option<Duration>,
     /// The same with the rule of that time, until a reset. A copy within the ttl must not run.
     pub(super) deduplicated: Option<(Duration, Rule)>,
     /// The steps that a replay must skip.
@@ -210,6 +212,7 @@ impl Book {
             was_stored: false,
             last_stored: Duration::ZERO,
             done_at: None,
+            succeeded_at: None,
             deduplicated: None,
             recorded: BTreeSet::new(),
             recorded_at: Duration::ZERO,
@@ -540,7 +543,7 @@ impl Book {
         if let Some(event) = self.finished.remove(&(key.text().to_owned(), record.fence)) {
             self.log(format!("    event {event} is done"));
             self.signals.note_success(key.text(), now, self.accounts[event].was_discarded);
-            self.accounts[event].done_at = Some(now);
+            (self.accounts[event].done_at, self.accounts[event].succeeded_at) = (Some(now), Some(now));
             self.accounts[event].last_key = Some(key.text().to_owned());
             self.accounts[event].deduplicated = Some((now, self.route.rule));
         }
