@@ -82,8 +82,8 @@ locals {
     }
     misuse = {
       severity = "ERROR"
-      what     = "The service or a producer has a bug: a message has no key, is no Pub/Sub push, or has another payload than before, a key is used by two verbs, two routes have one consumer name, or an event was acked without one of its steps."
-      filter   = "jsonPayload.event = (\"misuse\" OR \"shared-consumer\" OR \"incomplete\" OR \"conflict\" OR \"unkeyed\" OR \"refused\")"
+      what     = "The service or a producer has a bug: a message has no key, is no Pub/Sub push, or has another payload than before, a key is used by two verbs, two routes have one consumer name, an event was acked without one of its steps, or a run may have repeated or missed work."
+      filter   = "jsonPayload.event = (\"misuse\" OR \"shared-consumer\" OR \"incomplete\" OR \"finding\" OR \"conflict\" OR \"unkeyed\" OR \"refused\")"
     }
     dead-lettered-by-handler = {
       severity = "ERROR"

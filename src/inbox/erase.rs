@@ -156,6 +156,7 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
             records.push(found);
         }
         Mailbox::of(store, &at.key)?.erase().await?;
+        Marker::of_findings(&at.key).delete(store).await?;
     }
     // The key's record may refer to requests that the listing missed: newer ones, or ones stored under another key.
     let mut earlier_keys = Vec::new();

@@ -80,7 +80,12 @@ impl Inbox {
                 .filter_map(|found| self.unlisted(found))
                 .for_each(|event| collector.add_unlisted(event));
         }
-        Ok(Events { has_unread_keys, unreadable: failures.unreadable, ..collector.take() })
+        Ok(Events {
+            has_unread_keys,
+            findings: failures.findings,
+            unreadable: failures.unreadable,
+            ..collector.take()
+        })
     }
 
     /// Summarizes a record that the listing of failures leaves out: either a key that hasn't failed, or a dead letter from a

@@ -103,7 +103,12 @@ impl OpenFailure {
             .or(last.as_ref().filter(|_| !is_behind).and_then(|last| last.error.clone()))
             .or(own_error.filter(|_| status != Some(Status::Lapsed)))
             .or(event.filter(|_| is_listed).and_then(|event| event.reason.clone()))
-            .unwrap_or_else(|| describe_unknown(state, status, outcome, source).to_owned());
+            .unwrap_or_else(|| {
+                let is_crash = status == Some(Status::Lapsed) || outcome == Some(AttemptOutcome::Crashed);
+                let step = record.filter(|_| is_crash).and_then(|record| record.last_finished_step());
+                let after = step.map(|step| format!(" after the step `{step}`")).unwrap_or_default();
+                format!("{}{after}", describe_unknown(state, status, outcome, source))
+            });
         let error = if event_status == EventStatus::Stale { format!("{STALE}: {error}") } else { error };
         let received = event.map(|event| event.received_at);
         let first_attempt = record.and_then(|record| record.failing_since()).map(time);

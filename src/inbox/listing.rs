@@ -12,6 +12,7 @@ use super::query::Collector;
 use super::sources::{self, CONCURRENT_READS, Sources, is_unreadable};
 use super::state::{EventState, assess};
 use super::storage::backlog::Backlogs;
+use super::storage::finding::Finding;
 use super::storage::letter::DeadLetterState;
 use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
@@ -26,6 +27,8 @@ use pushonce_core::store::{Store, StoreError, Stored};
 pub struct Failures {
     /// The open failures, newest first.
     pub found: Vec<OpenFailure>,
+    /// The audit's findings, newest first. Their keys have not failed, so they are not in `found`.
+    pub findings: Vec<Finding>,
     /// An error for each record that can't be read. Such a record doesn't stop the rest from being listed.
     pub unreadable: Vec<StoreError>,
 }
@@ -62,6 +65,8 @@ pub(super) async fn failures(
     lister: Lister,
 ) -> Result<Failures, StoreError> {
     let lister = Arc::new(lister);
+    let mut findings = Vec::new();
+    let pages = pages.inspect_ok(|page| findings.extend(page.markers.iter().flat_map(Marker::findings)));
     let mut pages = sources::examine(pages, |page| read_page(store.clone(), page, lister.clone()));
     let (mut listed, mut by_key) = (Failures::default(), BTreeMap::<Key, Vec<Case>>::new());
     while let Some(cases) = pages.try_next().await? {
@@ -76,6 +81,9 @@ pub(super) async fn failures(
             }
         }
     }
+    drop(pages);
+    findings.sort_by(|one, other| (other.found_at, &one.key).cmp(&(one.found_at, &other.key)));
+    listed.findings = findings;
     listed.found.extend(by_key.into_iter().flat_map(|(key, cases)| failures_of_key(key, cases)));
     // Pages are examined concurrently, so sort the result to make its order stable.
     listed.found.sort_by(|one, other| {

@@ -59,6 +59,7 @@ pub use self::signal::{SignalError, Signalled};
 #[doc(hidden)]
 pub use self::state::EventState;
 pub use self::status::EventStatus;
+pub use self::storage::finding::Finding;
 pub use self::storage::letter::{DeadLetterEntry, DeadLetterState, Republished, Source};
 pub use self::storage::wait::WaitReason;
 #[doc(hidden)]

@@ -22,6 +22,7 @@ use super::sources::{self, Sources};
 use super::state::{EventState, assess};
 use super::status::EventStatus;
 use super::storage::backlog::Backlogs;
+use super::storage::finding::{self, Finding};
 use super::storage::letter::DeadLetterEntry;
 use super::storage::lock::with_lock;
 use super::storage::marker::Marker;
@@ -206,6 +207,16 @@ impl Inbox {
         Ok(found.map(|found| DeadLetterEntry { chunks: Default::default(), ..found.request.letter }))
     }
 
+    /// The audit's findings about one key, oldest first. [`failures`](Self::failures) has those of all keys.
+    pub async fn findings_of(&self, key: &Key) -> Result<Vec<Finding>, StoreError> {
+        finding::read(&self.store, key).await
+    }
+
+    /// Removes a finding. Its key and its events stay as they are.
+    pub async fn dismiss(&self, finding: &Finding) -> Result<(), StoreError> {
+        finding::remove(&self.store, finding).await
+    }
+
     /// Prepares a replay, which runs a stored request through its route again.
     pub fn replay(&self, id: impl Into<String>) -> Replay {
         Replay::new(self.store.clone(), id.into())
@@ -296,7 +307,7 @@ impl Inbox {
         unless_locked(&self.store, Box::pin(cancel(&self.store, key))).await
     }
 
-    /// Removes the attempts, steps, signals, results, stored responses, stored requests and dead letters of these keys.
+    /// Removes the attempts, steps, findings, signals, results, stored responses, stored requests and dead letters of these keys.
     ///
     /// The keys and their event ids are kept, so that a late copy is still skipped as a duplicate. An unfinished key is
     /// [cancelled](Self::cancel). This reads every record of the store, so pass all keys in one call.

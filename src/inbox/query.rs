@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use chrono::{DateTime, Utc};
 
 use super::status::EventStatus;
+use super::storage::finding::Finding;
 use super::summary::Summary;
 use pushonce_core::key::Key;
 use pushonce_core::store::StoreError;
@@ -35,6 +36,8 @@ pub struct Events {
     pub counts: BTreeMap<(Option<String>, EventStatus), usize>,
     /// Whether the listing stopped before the store's last record, so that some keys may be missing.
     pub has_unread_keys: bool,
+    /// All findings, whatever the query.
+    pub findings: Vec<Finding>,
     pub unreadable: Vec<StoreError>,
 }
 

@@ -8,9 +8,10 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use tokio::sync::oneshot;
 
 use super::state::{EventState, assess};
-use super::storage::marker::Marker;
+use super::storage::marker::{self, Marker};
 use super::storage::records::{RequestRecord, Space};
 use super::summary::Summary;
+use crate::document::Document as _;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Filter, Found, Page, Store, StoreError};
 use pushonce_core::task;
@@ -169,6 +170,12 @@ impl Sources {
                 if let Some(record) = record.and_then(Result::transpose) {
                     self.add(record).await?;
                 }
+            }
+            (Ok(stored), _) if consumer == marker::space().as_str() => {
+                let found = Marker::unexpired(Some(&stored)).ok().flatten();
+                markers.extend(
+                    found.filter(|found| !found.findings().is_empty()).map(|found| (found.id.clone(), found)),
+                );
             }
             _ if consumer == Space::Letters.consumer().as_str() => {
                 markers.entry(text.to_owned()).or_insert_with(|| Marker::of_letter(text));

@@ -79,7 +79,7 @@ run "each_log_alert_looks_for_its_event" {
       dead-lettered-by-handler = "jsonPayload.event = \"dead-lettered\""
       uncertain                = "jsonPayload.event = \"uncertain\""
       lost                     = "jsonPayload.event = \"lost\""
-      misuse                   = "jsonPayload.event = (\"misuse\" OR \"shared-consumer\" OR \"incomplete\" OR \"conflict\" OR \"unkeyed\" OR \"refused\")"
+      misuse                   = "jsonPayload.event = (\"misuse\" OR \"shared-consumer\" OR \"incomplete\" OR \"finding\" OR \"conflict\" OR \"unkeyed\" OR \"refused\")"
       mixed-tokens             = "jsonPayload.event = \"mixed-tokens\""
       unauthorized             = "jsonPayload.event = \"unauthorized\""
       unavailable              = "jsonPayload.event = \"unavailable\" AND severity >= ERROR"

@@ -65,9 +65,9 @@ pub mod __private {
     pub use crate::lease::machine::{has_other_payload, has_payload_value};
     pub use crate::lease::{
         Approval, Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, Intent, InvalidVersion, LossyStep,
-        MAX_SIGNALS, MAX_WAIT, Mailbox, OutgoingEvent, Parked, PayloadHint, Posted, Repair, Retain,
-        SIGNALS_LIMIT, Sleeper, Stale, Terms, Tracking, UnfinishedStep, VALUE_LIMIT, Versioned, WaitEnd,
-        Waiter, crash_of, is_step_or_item,
+        MAX_SIGNALS, MAX_WAIT, Mailbox, NamedError, OutgoingEvent, Parked, PayloadHint, Point, Posted, Probe,
+        Remark, Repair, Retain, SIGNALS_LIMIT, Sleeper, Stale, StepEnd, StepLine, Story, Terms, Tracking,
+        UnfinishedStep, VALUE_LIMIT, Versioned, WaitEnd, Waiter, crash_of, is_step_or_item, signal_name,
     };
     pub use crate::measure::CONSUMERS as MAX_CONSUMERS;
     pub use crate::operator::reopen::{dismissed, reopened};

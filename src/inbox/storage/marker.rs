@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::finding::Findings;
 use super::records::{self, Space};
 use crate::document::{Document, read_key};
 use crate::listed::Listed;
@@ -33,6 +34,9 @@ pub struct Marker {
     /// Short hashes of the ids of the last events that failed under the key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     events: Vec<String>,
+    /// Set in a marker that points to nothing, and holds the audit's findings about a key instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) findings: Option<Box<Findings>>,
 }
 
 impl Document for Marker {
@@ -42,11 +46,11 @@ impl Document for Marker {
 #[doc(hidden)]
 impl Marker {
     pub fn of_key(key: &Key) -> Self {
-        Self { id: records::id_of_key(key), key: Some(key.in_full()), events: Vec::new() }
+        Self { id: records::id_of_key(key), key: Some(key.in_full()), events: Vec::new(), findings: None }
     }
 
     pub fn of_letter(id: &str) -> Self {
-        Self { id: id.to_owned(), key: None, events: Vec::new() }
+        Self { id: id.to_owned(), key: None, events: Vec::new(), findings: None }
     }
 
     /// Sets the marker's event id, so that a search for that id finds the key.
@@ -59,8 +63,7 @@ impl Marker {
     }
 
     pub fn key(&self) -> Option<Key> {
-        let (consumer, text) = self.key.as_ref()?.split_once(':')?;
-        Key::new(Consumer::new(consumer).ok()?, text).ok()
+        parse_key(self.key.as_ref()?)
     }
 
     /// Reads one page of markers.
@@ -123,12 +126,17 @@ impl Marker {
         }
     }
 
-    fn entry(&self, store: &Store) -> Result<Entry, StoreError> {
+    pub(super) fn entry(&self, store: &Store) -> Result<Entry, StoreError> {
         let key = Key::new(space(), &self.id).map_err(|error| StoreError::refused(error.to_string()))?;
         Ok(Entry { store: store.clone(), key })
     }
 }
 
-fn space() -> Consumer {
+pub(super) fn parse_key(full: &str) -> Option<Key> {
+    let (consumer, text) = full.split_once(':')?;
+    Key::new(Consumer::new(consumer).ok()?, text).ok()
+}
+
+pub(in crate::inbox) fn space() -> Consumer {
     Consumer::reserved("failures")
 }

@@ -3,6 +3,7 @@
 pub(crate) mod backlog;
 mod base64_bytes;
 pub(crate) mod credentials;
+pub(crate) mod finding;
 pub(crate) mod grant;
 pub(crate) mod http;
 pub(crate) mod last_attempt;

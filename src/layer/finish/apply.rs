@@ -18,7 +18,7 @@ use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records::{RequestRecord, Space};
 use crate::inbox::storage::request::{ClosedAs, StoredRequest};
 use crate::layer::read::key::Event;
-use crate::layer::request::marker::{UPDATE_TIMEOUT, marker_of, warn_outdated};
+use crate::layer::request::marker::{UPDATE_TIMEOUT, marker_of, report_remarks, warn_outdated};
 use crate::layer::request::{KnownMarker, RequestWriter};
 use crate::layer::task_tracking;
 use pushonce_core::__private::{DEAD_LETTER_TTL, Mailbox, PayloadHint};
@@ -68,6 +68,7 @@ pub(in crate::layer) async fn apply(
         let limit = if ended.writer.is_restored() { UPDATE_TIMEOUT * 30 } else { UPDATE_TIMEOUT };
         let executor = Executor {
             ended,
+            lease: lease.cloned(),
             completed: lease.and_then(Lease::take_completed),
             latest: None,
             is_deleted: false,
@@ -87,6 +88,7 @@ pub(in crate::layer) async fn apply(
 
 struct Executor {
     ended: Ended,
+    lease: Option<Lease>,
     /// The record that this run wrote to complete the key. `None` if the run didn't complete it, or the record is unknown.
     completed: Option<Box<Stored>>,
     /// The stored request, read again after a concurrent change has made its deletion fail.
@@ -130,7 +132,10 @@ impl Executor {
         match (write, event.key(), self.latest.as_ref().or(writer.record())) {
             (Write::CompleteAlias, ..) => return Ok(proceed_if(writer.complete_alias().await)),
             (Write::SweepSignals, Some(key), _) => {
-                return Mailbox::of(store, key)?.sweep().await.map(proceed_if);
+                let Some(signals) = Mailbox::of(store, key)?.sweep().await? else { return Ok(Next::Stop) };
+                if let Some(lease) = &self.lease {
+                    report_remarks(store, key, lease.audit_signals(&signals)).await;
+                }
             }
             (Write::SweepLeftoverSignals, _, Some(own)) => {
                 if let Some(key) = own.work_key() {

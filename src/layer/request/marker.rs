@@ -1,4 +1,4 @@
-//! Writes the marker, which makes a failed key appear in listings even though it has no stored request.
+//! Makes a key appear in listings without a stored request: by a marker if it has failed, or by a finding of the audit.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -6,12 +6,14 @@ use std::time::Duration;
 use tracing::Instrument as _;
 
 use super::{KnownMarker, RequestWriter};
+use crate::inbox::storage::finding;
 use crate::inbox::storage::marker::Marker;
 use crate::layer::read::key::Event;
-use pushonce_core::chain::chain;
+use pushonce_core::__private::Remark;
+use pushonce_core::chain::{OneLine, chain};
 use pushonce_core::key::{Key, hidden};
 use pushonce_core::lease::Lease;
-use pushonce_core::store::StoreError;
+use pushonce_core::store::{Store, StoreError};
 use pushonce_core::task;
 use pushonce_core::time::within;
 
@@ -35,6 +37,25 @@ pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &E
         match written.await {
             Ok(version) => lease.note_marker(version),
             Err(error) => warn_outdated(Some(lease.key()), &error),
+        }
+    };
+    drop(within(UPDATE_TIMEOUT, pin!(task::spawn(write.in_current_span()))).await);
+}
+
+/// Logs what the audit has noticed, and stores the findings among it.
+pub(in crate::layer) async fn report_remarks(store: &Store, key: &Key, mut remarks: Vec<Remark>) {
+    for Remark { event, step, text } in &remarks {
+        let (step, text) = (hidden([key], step), hidden([key], text));
+        tracing::warn!(target: "pushonce::layer::handler", event, %key, step, "{}", OneLine(&text));
+    }
+    remarks.retain(Remark::is_listed);
+    if remarks.is_empty() {
+        return;
+    }
+    let (store, key) = (store.clone(), key.clone());
+    let write = async move {
+        if let Err(error) = finding::add(&store, &key, &remarks).await {
+            tracing::warn!(%key, error = hidden([&key], &chain(&error)), "a finding is only in the log, and not listed");
         }
     };
     drop(within(UPDATE_TIMEOUT, pin!(task::spawn(write.in_current_span()))).await);

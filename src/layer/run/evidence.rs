@@ -8,7 +8,7 @@ use http::{Request, Response, StatusCode, Uri};
 use crate::form::media_type;
 use crate::layer::config::{Config, Mode};
 use pushonce_core::__private::UnfinishedStep;
-use pushonce_core::lease::{History, Lease};
+use pushonce_core::lease::Lease;
 use pushonce_core::store::BoxError;
 
 /// A compressed body can't be searched for HTML tags. Up to this size, it is assumed to be a short reply such as `OK`.
@@ -22,7 +22,7 @@ const MAX_COMPRESSED_WORD_BYTES: usize = 100;
 struct HtmlPage;
 
 /// Returns the step that the handler has left unfinished, if any. On a strict route, that is an error instead.
-pub(super) async fn check_success(
+pub(super) fn check_success(
     config: &Config,
     lease: Option<&Lease>,
     response: &Response<Bytes>,
@@ -44,18 +44,6 @@ pub(super) async fn check_success(
             event = "html-page",
             key = lease.map(|lease| lease.key().to_string()),
             "acked, but {HtmlPage}. Then reset the key and send the message again. `strict` makes this a failure"
-        );
-    }
-    if let Some(lease) = lease.filter(|lease| lease.history() != History::Fresh)
-        && let Some(step) = Box::pin(lease.abandoned_step()).await
-    {
-        tracing::warn!(
-            target: "pushonce::layer::handler",
-            event = "abandoned-step",
-            key = %lease.key(),
-            step,
-            "acked, but this run never reached the step in which the last one failed. If it is still needed, do it by \
-             hand, and check for an outer step or a condition that skips it"
         );
     }
     Ok(unfinished)

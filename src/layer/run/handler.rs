@@ -20,7 +20,7 @@ use crate::layer::config::{Config, Mode};
 use crate::layer::rejection::ServiceDown;
 use crate::layer::span;
 use crate::layer::stored_response::{self, Retryable};
-use pushonce_core::__private::{FailedStep, Intent};
+use pushonce_core::__private::{FailedStep, Intent, Probe};
 use pushonce_core::chain::chain;
 use pushonce_core::lease::{Cause, Continued, Lease, RetryAfter, StepError};
 use pushonce_core::outcome::{Outcome, Verdict};
@@ -77,6 +77,9 @@ pub(super) async fn call<B>(
         if let Some(traceparent) = span::traceparent(request.headers(), request.extensions().get()) {
             lease.set_traceparent(traceparent);
         }
+        if let Some(probe) = request.extensions().get::<Probe>() {
+            lease.set_probe(probe.clone());
+        }
         request.extensions_mut().insert(lease.clone());
     }
     let routing = Routing::of(config, &request);
@@ -112,7 +115,7 @@ pub(super) async fn call<B>(
         || (!status.is_success() && lease.as_ref().and_then(Lease::rejection).is_some())
         || (status.is_server_error() && lease.as_ref().is_some_and(Lease::has_failed_step));
     if !is_retryable && (status.is_success() || (replays_responses && status.is_redirection())) {
-        match check_success(config, lease.as_ref(), &response, is_truncated).await {
+        match check_success(config, lease.as_ref(), &response, is_truncated) {
             Ok(None) => {}
             Ok(Some(unfinished)) => drop(response.extensions_mut().insert(unfinished)),
             Err(doubt) => return Err(Unsuccessful::Error(doubt)),

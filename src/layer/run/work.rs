@@ -13,8 +13,8 @@ use super::stale::{list_if_overtaken, list_stale};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::request::RequestWriter;
-use crate::layer::request::marker::mark_failure;
-use pushonce_core::__private::{Acquired, UnfinishedStep};
+use crate::layer::request::marker::{mark_failure, report_remarks};
+use pushonce_core::__private::{Acquired, Point, UnfinishedStep};
 use pushonce_core::lease::{Continued, Lease, Rejected};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::BoxError;
@@ -71,12 +71,17 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             let has_failed = !matches!(result, Ok(_) | Err(Unsuccessful::SliceEnded));
             match park::reached_sleep(run, lease, has_failed) {
                 Some(Ok(next)) => {
+                    Box::pin(audit(config, lease)).await;
                     Box::pin(lease.forget_failures()).await;
                     return Err(notes.stop(Box::pin(park::pause(run, lease, next)).await));
                 }
                 Some(Err(failed)) => result = Err(failed),
                 None => {}
             }
+        }
+        if let Some(lease) = lease.filter(|lease| lease.may_have_steps() && result.is_ok()) {
+            lease.pass(Point::End);
+            Box::pin(audit(config, lease)).await;
         }
         match result {
             Ok(mut response) => match response.extensions_mut().remove::<UnfinishedStep>() {
@@ -121,6 +126,11 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             }
         }
     }
+}
+
+/// This comes before the key is completed or parked, so that after a crash the next run finds the same.
+async fn audit(config: &Config, lease: &Lease) {
+    report_remarks(&config.store, lease.key(), lease.audit().await).await;
 }
 
 /// Writes the dead letter, timer or marker of an unsuccessful run. The returned error releases or rejects the key.

@@ -4,6 +4,7 @@ use pushonce_testing::own::alone as process;
 
 mod alone;
 mod at_most_once;
+mod audit;
 mod bodies;
 mod callers;
 mod dead_letters;

@@ -25,6 +25,9 @@ pub struct Attempt {
     /// The step that failed or was interrupted, limited to 200 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
+    /// After a crash, the last step that had finished, limited to 200 bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after_step: Option<String>,
     /// The error, limited to 500 bytes. `None` if the route doesn't store errors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -66,6 +66,7 @@ impl Claim {
             failure: None,
             dead_letter: None,
             parked: None,
+            steps: None,
             forgets_failures: false,
         });
     }

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::machine::{Decision, HolderWrite, Note, Op};
-use super::steps::{Checkpoint, Doubt, Running};
+use super::steps::{Checkpoint, Doubt, Point, Running};
 use super::{Claim, Claims, CommitError, Lease, MAX_ATTEMPTS, Misuse};
 use crate::store::record::Verb;
 use crate::store::{Backend, BoxError, Commits, Completes, StoreError, Version};
@@ -63,6 +63,7 @@ impl Lease {
     /// Gives the claim to a transaction of the work, and ends its renewals. With `renew`, the lease is renewed a last
     /// time. `None` under `PUSHONCE_DISABLED`.
     async fn hand_over<B: Backend>(&self, renew: bool) -> Result<Option<TransactionClaim>, CommitError> {
+        self.pass(Point::End);
         let Some(mut held) = self.claims().await else { return Ok(None) };
         let misuse = |why| CommitError::Misuse(Misuse::Transaction { key: self.key().clone(), why });
         let Some(Claims { key, commit, .. }) = held.as_deref_mut() else {
@@ -90,6 +91,7 @@ impl Lease {
             }
             Ok(()) => Ok(()),
         };
+        self.note_end(key);
         // Unknown until the commit has ended. After `completion` only the record knows.
         *commit = Some(begun.clone().and(Err(CommitError::Unknown { source: None })));
         begun.map(|()| Some(TransactionClaim { claim: key.twin(), note: self.note(), lease: self.clone() }))

@@ -160,14 +160,17 @@ impl Mailbox {
         Ok(slots.filter(|(_, slot)| !slot.is_timeout()).map(|(name, slot)| (name, slot.at_us)).collect())
     }
 
-    /// Removes the values if the key is done. Returns false if there are some, and it is not.
-    pub async fn sweep(&self) -> Result<bool, StoreError> {
+    /// Removes the values if the key is done, and returns the name and the time of each of those signals. `None` if the key
+    /// has a mailbox and is not done.
+    pub async fn sweep(&self) -> Result<Option<Vec<(String, u64)>>, StoreError> {
         if read(&self.at).await?.is_none() {
-            return Ok(true);
+            return Ok(Some(Vec::new()));
         }
         let swept = self.change(|slots, key| {
             let is_done = key.is_some_and(is_done);
-            Ok((without_values(slots, key).filter(|_| is_done), is_done))
+            let signals = slots.iter().filter(|(_, slot)| matches!(slot.end, Some(WaitEnd::Signal(_))));
+            let signals = is_done.then(|| signals.map(|(name, slot)| (name.clone(), slot.at_us)).collect());
+            Ok((without_values(slots, key).filter(|_| is_done), signals))
         });
         swept.await
     }
@@ -285,7 +288,7 @@ fn without_values(mut slots: Slots, key: Option<&Stored>) -> Option<(Slots, Dura
     Some((slots, key.map_or(DEFAULT_TTL, |key| key.record.ttl)))
 }
 
-fn slot_name(name: &str) -> String {
+pub(super) fn slot_name(name: &str) -> String {
     let is_plain =
         name.len() <= MAX_NAME_BYTES && !name.contains(|c: char| c.is_control() || "\"\\".contains(c));
     if is_plain { name.to_owned() } else { format!("#{}", event_name(name)) }

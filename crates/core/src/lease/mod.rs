@@ -62,7 +62,8 @@ pub use self::status::{Status, is_started};
 pub use self::steps::{Destination, PermanentFailure, Step, StepError, WorkError};
 #[doc(hidden)]
 pub use self::steps::{
-    FailedStep, LossyStep, MAX_WAIT, OutgoingEvent, Repair, Sleeper, UnfinishedStep, is_step_or_item,
+    FailedStep, LossyStep, MAX_WAIT, NamedError, OutgoingEvent, Point, Probe, Remark, Repair, Sleeper,
+    StepEnd, StepLine, Story, UnfinishedStep, is_step_or_item, signal_name,
 };
 pub(crate) use self::steps::{erase_steps, inline_steps, repair};
 #[doc(hidden)]

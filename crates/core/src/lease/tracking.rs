@@ -7,6 +7,7 @@ use super::attempts::{Attempt, AttemptLog, AttemptOutcome};
 use super::machine::{Ask, Note, Op, Stamp};
 use super::payload_hint::PayloadHint;
 use super::status::Status;
+use super::steps::RunRecord;
 use super::{Amend, Claim, Continued, First, Lease, Panicked, Parked, Rejected, RunError, TimedOut};
 use crate::chain::chain;
 use crate::history::{EventTag, KeyHistory, TrackedEvent};
@@ -55,6 +56,8 @@ pub(crate) struct OpenAttempt {
     pub(super) dead_letter: Option<Box<(String, EventTag)>>,
     /// What the key waits for after the run.
     pub(super) parked: Option<Box<Parked>>,
+    /// Set once a run with steps has ended.
+    pub(super) steps: Option<Box<RunRecord>>,
     /// Whether the count of failed runs starts again.
     pub(super) forgets_failures: bool,
 }
@@ -115,6 +118,10 @@ impl Tracking {
                 AttemptLog::clear(next);
             }
         }
+        next.remove(Member::Story);
+        if next.data.is_empty() {
+            next.remove(Member::Trail);
+        }
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
             history.note_claim(next, self.event.as_deref(), arrival);
         }
@@ -133,6 +140,7 @@ pub fn crash_of(record: &Record) -> Attempt {
         duration_ms: None,
         outcome: AttemptOutcome::Crashed,
         step: None,
+        after_step: record.last_finished_step().map(|step| truncate(step, MAX_STEP_BYTES)),
         error: None,
         trace_id: None,
         is_replay: false,
@@ -162,6 +170,7 @@ impl OpenAttempt {
             KeyHistory::note_dead_letter(next, id, event.clone());
             *next = next.clone().stamped(stamp);
         }
+        self.steps.iter().for_each(|steps| steps.write(next, op));
         if self.forgets_failures {
             AttemptLog::reset_failures(next);
         }
@@ -214,6 +223,7 @@ impl OpenAttempt {
                 duration_ms: Some(stamp.now.saturating_sub(self.began) / 1000),
                 outcome,
                 step: failure.and_then(|failure| failure.step.clone()),
+                after_step: None,
                 error: failure.filter(|_| self.tracking.stores_errors).map(|failure| failure.error.clone()),
                 trace_id: self.tracking.trace_id.map(|id| hex(&id)),
                 is_replay: self.tracking.is_replay,

@@ -45,6 +45,7 @@ pub(super) fn cancelled(current: Option<&Stored>, stamp: Stamp) -> Record {
     let cancel = |mut found: Record| {
         found.end_retention();
         found.remove(Member::Parked);
+        found.remove(Member::Trail);
         found.set(Member::Cancelled, stamp.now);
         Record {
             state: State::Done,

@@ -28,7 +28,14 @@ impl Entry {
                 }
                 _ => cancelled(current, stamp),
             };
-            for member in [Member::Attempts, Member::Incomplete, Member::PayloadHint, Member::StepsVersion] {
+            for member in [
+                Member::Attempts,
+                Member::Incomplete,
+                Member::PayloadHint,
+                Member::StepsVersion,
+                Member::Story,
+                Member::Trail,
+            ] {
                 next.remove(member);
             }
             next.set(Member::Erased, next.token);

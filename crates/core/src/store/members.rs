@@ -38,6 +38,10 @@ pub(crate) enum Member {
     Stale,
     /// The version of the event that has recorded a key's first step.
     StepsVersion,
+    /// The names, times and endings of a done key's steps: a `Story`.
+    Story,
+    /// Where the last run stopped, for the audit of the next: a `Trail`.
+    Trail,
     /// Whether a handler of this work may have continued after its run.
     Unobserved,
     /// What decides whether a stored request is done: a `KeyHistory`.
@@ -62,6 +66,8 @@ impl Member {
             Self::Retained => "retained",
             Self::Stale => "stale",
             Self::StepsVersion => "steps_version",
+            Self::Story => "story",
+            Self::Trail => "trail",
             Self::Unobserved => "unobserved",
             Self::Windows => "windows",
         }

@@ -28,6 +28,7 @@ pub(super) async fn settle<T>(
     let Some(mut claims) = lease.end(|| background().pending.insert(job.entry.id())).await else {
         return (result, None);
     };
+    lease.note_end(&mut claims.key);
     if let Some(attempt) = &mut claims.key.attempt {
         attempt.failure =
             lease.describe_incomplete().or_else(|| lease.describe_failure(result.as_ref().err()?));

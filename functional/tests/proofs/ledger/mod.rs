@@ -6,6 +6,7 @@
 
 mod audit;
 mod book;
+mod deploys;
 mod erasure;
 mod generator;
 mod history;
@@ -14,6 +15,7 @@ mod permutations;
 mod plant;
 mod process;
 mod route;
+mod script;
 mod signals;
 mod status;
 mod timers;

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use pushonce::{Lease, StepError};
+use pushonce_core::__private::NamedError;
 use tokio::sync::oneshot;
 
 use super::value::StepValue;
@@ -12,7 +13,7 @@ use crate::BoxError;
 pub(super) enum Report {
     Done(StepValue),
     /// It has failed for good.
-    Failed(String),
+    Failed(NamedError),
     /// It has failed, and may run again.
     Aborted(String),
 }
@@ -31,7 +32,7 @@ pub(super) async fn execute(
         match report.await? {
             Report::Done(value) => Ok(value),
             Report::Aborted(error) => Err(error.into()),
-            Report::Failed(message) => Err(BoxError::from(permanent.get_or_init(|| message).clone())),
+            Report::Failed(error) => Err(BoxError::from(permanent.get_or_init(|| error).clone())),
         }
     };
     let ended = match at_most_once {
@@ -40,8 +41,8 @@ pub(super) async fn execute(
             lease.fallible_step(name, work, |_| permanent.get().is_some()).await.map(|ended| ended.map(Some))
         }
     };
-    if let Some(message) = permanent.get().filter(|_| at_most_once) {
-        return Err(lease.record_step_failure(name, message).await?.into());
+    if let Some(error) = permanent.get().filter(|_| at_most_once) {
+        return Err(lease.record_step_failure(name, error.clone().into()).await?.into());
     }
     match ended {
         Err(StepError::Failed { source, .. }) => Err(source),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use pushonce::{Lease, StepError};
-use pushonce_core::__private::VALUE_LIMIT;
+use pushonce_core::__private::{NamedError, VALUE_LIMIT};
 use pushonce_core::lease::PermanentFailure;
 use pushonce_core::random;
 use serde::Deserialize;
@@ -107,7 +107,11 @@ async fn begin(
         Err(error) => {
             let failure =
                 error.downcast::<PermanentFailure>().map_err(|error| reject_failed(&run, &name, &error))?;
-            (StatusCode::UNPROCESSABLE_ENTITY, Json(json!({ "message": failure.reason }))).into_response()
+            let body = match failure.error_type {
+                Some(class) => json!({ "message": failure.reason, "type": class }),
+                None => json!({ "message": failure.reason }),
+            };
+            (StatusCode::UNPROCESSABLE_ENTITY, Json(body)).into_response()
         }
     })
 }
@@ -142,14 +146,10 @@ async fn complete(
     record(&run, &name, report).await
 }
 
-fn parse_failure(body: &[u8]) -> Result<String, ErrorResponse> {
-    #[derive(Deserialize)]
-    struct Failure {
-        message: String,
-    }
+fn parse_failure(body: &[u8]) -> Result<NamedError, ErrorResponse> {
     let invalid =
         |_| reject(StatusCode::BAD_REQUEST, r#"expected JSON such as {"message": "card declined"}"#);
-    serde_json::from_slice(body).map(|Failure { message }| message).map_err(invalid)
+    serde_json::from_slice(body).map_err(invalid)
 }
 
 async fn record_value(run: &Running, name: &str, value: StepValue) -> Result<StatusCode, ErrorResponse> {

@@ -63,6 +63,8 @@ struct Report {
     #[serde(default)]
     accepted: bool,
     #[serde(default)]
+    may_skip: bool,
+    #[serde(default)]
     ended: bool,
 }
 
@@ -86,7 +88,7 @@ fn report_failure(runs: &Runs, token: &str, body: &[u8]) -> Result<StatusCode, E
     let invalid = || {
         reject(
             StatusCode::BAD_REQUEST,
-            "expected JSON with `error`, `dead_letter`, `retry_after` or `ended`, or with `step` and `error` or `accepted`",
+            "expected JSON with `error`, `dead_letter`, `retry_after` or `ended`, or with `step` and `error`, `accepted` or `may_skip`",
         )
     };
     let report: Report = serde_json::from_slice(body).map_err(|_| invalid())?;
@@ -99,6 +101,9 @@ fn report_failure(runs: &Runs, token: &str, body: &[u8]) -> Result<StatusCode, E
         (Report { step: Some(step), accepted: true, .. }, Some(lease)) => lease.accept_failure(step),
         (Report { step: Some(step), accepted: true, .. }, None) => {
             lock(&run.reported).accepted_steps.insert(step);
+        }
+        (Report { step: Some(step), may_skip: true, .. }, lease) => {
+            lease.iter().for_each(|lease| lease.allow_skip(&step))
         }
         (Report { step: Some(step), error: Some(error), .. }, _) => run.note_failed_step(&step, &error),
         (Report { error: Some(error), .. }, _) => lock(&run.reported).error = Some(error),

@@ -136,6 +136,18 @@ pub struct PermanentFailure {
     pub name: String,
     /// The message of its error, limited to 1,000 characters.
     pub reason: String,
+    #[doc(hidden)]
+    pub error_type: Option<String>,
+}
+
+/// An error in a client of the proxy, with the name of its class.
+#[doc(hidden)]
+#[derive(Debug, Clone, thiserror::Error, serde::Deserialize)]
+#[error("{message}")]
+pub struct NamedError {
+    pub message: String,
+    #[serde(rename = "type")]
+    pub class: Option<String>,
 }
 
 impl Checkpoint {
@@ -153,6 +165,10 @@ impl Checkpoint {
 
     pub(super) fn failure(&self) -> Option<PermanentFailure> {
         let Some(NoValue::Failed(reason)) = &self.no_value else { return None };
-        Some(PermanentFailure { name: self.name.clone(), reason: reason.clone() })
+        Some(PermanentFailure {
+            name: self.name.clone(),
+            reason: reason.clone(),
+            error_type: self.error_type.clone(),
+        })
     }
 }

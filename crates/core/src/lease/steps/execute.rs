@@ -8,8 +8,9 @@ use serde::de::DeserializeOwned;
 use serde_json::value::to_raw_value;
 
 use super::format::{Checkpoint, NoValue};
+use super::probe::Point;
 use super::progress::{Doubt, IN_STEP, Start, outer_step};
-use super::{PermanentFailure, StepError, WorkError, exact};
+use super::{NamedError, PermanentFailure, StepError, WorkError, exact};
 use crate::chain::chain;
 use crate::lease::{Intent, Lease};
 use crate::store::{BoxError, Commits};
@@ -56,24 +57,30 @@ impl Lease {
                     .map(Ok);
             }
         };
-        let reason = match running.pulse.watch(self.work_and_record(name, work)).await? {
+        let error = match running.pulse.watch(self.work_and_record(name, work)).await? {
             Ok(value) => return Ok(Ok(Ok(value))),
-            Err(error) if is_permanent(&error) => chain(&*error.into_boxed()),
+            Err(error) if is_permanent(&error) => error.into_boxed(),
             Err(error) => {
                 return Ok(Err(StepError::Failed { name: name.to_owned(), source: error.into_boxed() }));
             }
         };
-        Ok(Ok(Err(running.pulse.watch(self.record_step_failure(name, &reason)).await?)))
+        Ok(Ok(Err(running.pulse.watch(self.record_step_failure(name, error)).await?)))
     }
 
     /// Records the permanent failure of a step that is running, or that is marked as at-most-once.
     #[doc(hidden)]
-    pub async fn record_step_failure(&self, name: &str, reason: &str) -> Result<PermanentFailure, StepError> {
-        let reason = shorten(reason);
-        let failed = Checkpoint { no_value: Some(NoValue::Failed(reason.clone())), ..self.mark(name) };
-        self.record_step(failed).await?;
+    pub async fn record_step_failure(
+        &self,
+        name: &str,
+        error: BoxError,
+    ) -> Result<PermanentFailure, StepError> {
+        let reason = shorten(&chain(&*error));
+        let error_type =
+            error.downcast_ref().and_then(|NamedError { class, .. }| class.as_deref()).map(shorten);
+        let no_value = Some(NoValue::Failed(reason.clone()));
+        self.record_step(Checkpoint { no_value, error_type: error_type.clone(), ..self.mark(name) }).await?;
         self.steps().unfinished.finish(name);
-        Ok(PermanentFailure { name: name.to_owned(), reason })
+        Ok(PermanentFailure { name: name.to_owned(), reason, error_type })
     }
 
     pub(super) async fn execute_at_most_once<T, E, W>(
@@ -120,6 +127,7 @@ impl Lease {
             Start::Run(running) => running,
             Start::Replay(step) => return self.value_of(&step).map(Ok),
         };
+        self.try_pass(Point::Work(name))?;
         let (pulse, lease) = (running.pulse.clone(), self.clone());
         let (tx, value) = match pulse.watch(self.work_in_step(name, work(self.effect_id(name)))).await {
             Ok(done) => done,
@@ -139,6 +147,7 @@ impl Lease {
             (Intent::observe(work).await, IN_STEP.with(RefCell::take))
         };
         let ((result, intent), failed) = IN_STEP.scope(RefCell::default(), scoped).await;
+        self.pass(Point::AfterWork(name));
         self.steps().note_intent(name, intent.filter(|_| result.is_err()).map(|intent| *intent));
         if result.is_ok()
             && let Some(inner) = failed.iter().find(|inner| self.steps().unfinished.is_open(inner))
@@ -155,6 +164,7 @@ impl Lease {
         T: Serialize + DeserializeOwned,
         W: Future<Output = Result<T, E>>,
     {
+        self.try_pass(Point::Work(name))?;
         let value = match self.work_in_step(name, work(self.effect_id(name))).await {
             Ok(value) => value,
             Err(error) => return Ok(Err(error)),
@@ -191,6 +201,7 @@ impl Lease {
             at_us: micros(self.0.entry.store.clock().wall()),
             value: None,
             no_value: None,
+            error_type: None,
             outer: outer_step(),
             evicted_to: None,
         }

@@ -38,6 +38,9 @@ pub(in crate::lease) struct Checkpoint {
     pub(super) value: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) no_value: Option<NoValue>,
+    /// For a permanent failure in a client of the proxy, the class of its error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) error_type: Option<String>,
     /// The step inside of which it ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) outer: Option<String>,

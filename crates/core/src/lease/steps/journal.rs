@@ -83,6 +83,7 @@ impl Segment {
                 at_us,
                 value: None,
                 no_value: None,
+                error_type: None,
                 outer,
                 evicted_to: Some(self.blob),
             })
@@ -163,7 +164,7 @@ impl Journal {
     }
 
     /// The checkpoints that no later one has replaced, the oldest first.
-    fn current(&self) -> impl Iterator<Item = &Arc<Checkpoint>> {
+    pub(super) fn current(&self) -> impl Iterator<Item = &Arc<Checkpoint>> {
         let sealed = self.segments.iter().flat_map(|segment| {
             let mut steps: Vec<_> = segment.steps.values().collect();
             steps.sort_by_key(|step| (step.at_us, &step.name));
@@ -241,6 +242,7 @@ impl Journal {
                 at_us: 0,
                 value: None,
                 no_value: Some(NoValue::Withdrawn),
+                error_type: None,
                 outer: None,
                 evicted_to: None,
             }));

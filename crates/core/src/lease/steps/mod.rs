@@ -1,5 +1,6 @@
 //! Steps: parts of the work that run once for a key, because its record keeps their values.
 
+mod audit;
 mod compat;
 mod each;
 mod error;
@@ -8,6 +9,7 @@ mod execute;
 mod format;
 mod journal;
 mod locked_file;
+mod probe;
 mod progress;
 mod publish;
 mod repair;
@@ -23,16 +25,20 @@ mod unfinished;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::error::{PermanentFailure, StepError, WorkError};
+pub(super) use self::audit::RunRecord;
+pub use self::audit::{Remark, StepEnd, StepLine, Story};
+pub use self::error::{NamedError, PermanentFailure, StepError, WorkError};
 pub(super) use self::format::Checkpoint;
 pub use self::format::Step;
 pub(super) use self::journal::Journal;
+pub use self::probe::{Point, Probe};
 pub use self::progress::FailedStep;
 pub(super) use self::progress::{Doubt, Running, Steps};
 pub use self::publish::{Destination, OutgoingEvent};
 pub use self::repair::Repair;
 pub(crate) use self::repair::repair;
 pub use self::round_trip::LossyStep;
+pub use self::signal::signal_name;
 pub use self::sleep::{MAX_WAIT, Sleeper};
 pub(crate) use self::storage::erase_steps;
 pub(crate) use self::storage::inline_steps;

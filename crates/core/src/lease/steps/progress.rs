@@ -12,8 +12,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::StepError;
+use super::audit::Audit;
 use super::format::Checkpoint;
 use super::locked_file::Suspects;
+use super::probe::{Point, Probe};
 use super::round_trip::LossyStep;
 use super::sleep::Sleeps;
 use super::slices::{Origin, Pulse, Slice};
@@ -60,6 +62,8 @@ pub(in crate::lease) struct Steps {
     pub(in crate::lease) intents: BTreeMap<String, Intent>,
     pub(super) lossy: Option<LossyStep>,
     pub(super) suspects: Option<Suspects>,
+    pub(super) audit: Audit,
+    pub(super) probe: Option<Probe>,
 }
 
 impl Steps {
@@ -176,6 +180,9 @@ impl Lease {
                 return Ok(Start::Replay(Box::pin(self.download_step(name, blob)).await?));
             }
             if let Some(start) = start {
+                if matches!(start, Start::Run(_)) {
+                    self.pass(Point::Before(name));
+                }
                 return Ok(start);
             }
             self.wait_for_next_slice().await;
@@ -276,6 +283,7 @@ impl Lease {
             return Err(self.misused(name, "the work has ended").into());
         };
         if let Some(step) = self.find_step(claims, name, outer)? {
+            self.steps().note_visit(name, false, self.now());
             return Ok(Some(Start::Replay(step)));
         }
         let (journal, mut steps) = (claims.key.journal(self.0.time_limit)?, self.steps());
@@ -289,6 +297,7 @@ impl Lease {
         }
         let running = self.running(name, origin);
         steps.unfinished.start(name);
+        steps.note_visit(name, true, self.now());
         // The handler has gone on, so its next error is no earlier step's.
         steps.intents.retain(|_, intent| !matches!(intent, Intent::Reject(_)));
         steps.running.insert(name.to_owned(), running.pulse.clone());

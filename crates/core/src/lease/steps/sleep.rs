@@ -9,8 +9,9 @@ use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::StepError;
-use super::format::Head;
+use super::format::{Checkpoint, Head};
 use super::progress::{Steps, outer_step};
+use super::signal::step_name;
 use super::unfinished::{AFTER_COMMIT, UnfinishedStep};
 use crate::lease::{Intent, Lease, WaitEnd};
 use crate::store::Record;
@@ -72,6 +73,33 @@ pub(super) struct Sleeps {
     pub(super) has_signals: bool,
     /// How many waits for each signal have timed out.
     pub(super) timeouts: BTreeMap<String, u32>,
+}
+
+impl Sleeps {
+    pub(super) fn is_open(&self, step: &str) -> bool {
+        self.open.iter().any(|(name, _)| name == step)
+    }
+
+    /// Whether this step is the sleep or the wait that ends the run.
+    pub(super) fn ends_run(&self, step: &str) -> bool {
+        self.earliest.as_ref().is_some_and(|Sleeper { name, .. }| {
+            step == step_name(name, self.timeouts.get(name).copied().unwrap_or_default())
+        })
+    }
+}
+
+impl Checkpoint {
+    /// `Some` for a sleep or a wait.
+    pub(super) fn deadline(&self) -> Option<Deadline> {
+        let json = self.value.as_ref()?.get();
+        json.starts_with(r#"{"sleep_until""#).then(|| serde_json::from_str(json).ok())?
+    }
+
+    /// A sleep is recorded when it begins, so its end is its deadline.
+    pub(super) fn ended_at_us(&self) -> u64 {
+        let sleep = self.deadline().filter(|deadline| deadline.ended_by.is_none());
+        sleep.map_or(self.at_us, |deadline| micros(deadline.sleep_until.into()).max(self.at_us))
+    }
 }
 
 impl Steps {
@@ -320,8 +348,15 @@ impl Record {
     #[doc(hidden)]
     pub fn has_effects(&self) -> bool {
         let Ok(Head { segments, tail }) = Head::decode(&self.data) else { return true };
-        let is_sleep = |json: &str| serde_json::from_str::<Deadline>(json).is_ok();
-        !segments.is_empty()
-            || tail.iter().any(|step| step.value.as_ref().is_none_or(|value| !is_sleep(value.get())))
+        !segments.is_empty() || tail.iter().any(|step| step.deadline().is_none())
+    }
+
+    /// The last step that has finished, unless that is stored in a chunk.
+    #[doc(hidden)]
+    pub fn last_finished_step(&self) -> Option<String> {
+        let tail = Head::decode(&self.data).ok()?.tail;
+        tail.iter()
+            .rfind(|step| step.value.is_some() && step.deadline().is_none())
+            .map(|step| step.name.clone())
     }
 }

@@ -60,6 +60,21 @@ impl Unfinished {
         self.begun.get(name)?.as_ref().filter(|_| !self.is_accepted(name))
     }
 
+    /// `Some` if the step has not finished. It has the error, unless the step was dropped or still runs.
+    pub(super) fn cause_of(&self, name: &str) -> Option<Option<&String>> {
+        self.begun.get(name).map(Option::as_ref)
+    }
+
+    /// A step that has failed or was dropped, preferably one whose failure is not accepted.
+    pub(super) fn likeliest_failure(&self, is_running: impl Fn(&str) -> bool) -> Option<String> {
+        let ended = self.begun.iter().filter(|(name, error)| error.is_some() || self.started.contains(*name));
+        ended
+            .map(|(name, _)| name)
+            .filter(|name| !is_running(name))
+            .min_by_key(|name| self.is_accepted(name))
+            .cloned()
+    }
+
     pub(in crate::lease) fn is_open(&self, name: &str) -> bool {
         self.begun.contains_key(name) && !self.is_accepted(name)
     }
@@ -155,25 +170,10 @@ impl Lease {
         rejected.clone().or(first).or(stopped)
     }
 
-    /// The step in which the last run failed, if this run has neither begun it nor accepted its failure.
-    #[doc(hidden)]
-    pub async fn abandoned_step(&self) -> Option<String> {
-        let mut held = self.claims().await?;
-        let claims = held.as_mut()?;
-        // A name that ends like this was cut.
-        let name = claims.key.record.attempts().pop()?.step.filter(|name| !name.ends_with('…'))?;
-        let is_recorded = claims.key.journal(self.0.time_limit).ok()?.get(&name).is_some();
-        let steps = self.steps();
-        // The clients of the proxy add this to the name of a fan-out that has stopped.
-        let step = name.strip_suffix(" (the rest)").unwrap_or(&name);
-        let mut reached = steps.unfinished.begun.keys().chain(&steps.returned);
-        let is_known = reached.any(|own| is_step_or_item(own, step)) || steps.unfinished.is_accepted(step);
-        (!is_recorded && !is_known).then_some(name)
-    }
-
     /// Notes a step that has failed in a client of the proxy, before or after its work.
     #[doc(hidden)]
     pub fn note_failed_step(&self, name: &str, error: &str) {
+        self.steps().note_visit(name, true, self.now());
         self.note_return(name, false);
         self.note_error(name, &*Box::<dyn std::error::Error>::from(error));
     }

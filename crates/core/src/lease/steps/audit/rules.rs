@@ -1,0 +1,148 @@
+//! The rules of the audit, as pure functions: no store, no clock, no waiting.
+//!
+//! `findings.md` is generated from them.
+
+use std::collections::BTreeMap;
+
+use super::trail::{Trail, cut};
+use super::{Line, StepEnd};
+use crate::lease::mailbox::slot_name;
+use crate::lease::{is_step_or_item, signal_name};
+
+/// The log's `event` of a remark that is also listed for an operator.
+const FINDING: &str = "finding";
+
+/// Something that the audit has noticed.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remark {
+    /// The `event` of its log line.
+    pub event: &'static str,
+    /// The step or the signal that it is about.
+    pub step: String,
+    pub text: String,
+}
+
+impl Remark {
+    fn new(event: &'static str, step: &str, text: String) -> Self {
+        Self { event, step: step.to_owned(), text }
+    }
+
+    pub fn is_listed(&self) -> bool {
+        self.event == FINDING
+    }
+}
+
+/// Judges a run that succeeds or parks. `last_failed` is the step in which the last run failed, if this run succeeds.
+pub(super) fn audit(lines: &[Line], trail: &Trail, last_failed: Option<&str>) -> Vec<Remark> {
+    let missed = trail.missed(lines);
+    let departure =
+        needless_compensation(lines, trail, &missed).or_else(|| renamed_step(lines, trail, &missed));
+    let abandoned = last_failed.and_then(|failed| abandoned_step(lines, failed));
+    [departure, renamed_wait(lines, trail), abandoned].into_iter().flatten().chain(outages(lines)).collect()
+}
+
+fn renamed_step(lines: &[Line], trail: &Trail, missed: &[&str]) -> Option<Remark> {
+    let (old, new) = (missed.first()?, trail.new_work(lines)?);
+    let text = format!(
+        "ran `{new}`, and never reached the finished `{old}`{}. If the step was renamed, its work has happened twice",
+        others(missed.len() - 1)
+    );
+    Some(Remark::new(FINDING, old, text))
+}
+
+fn needless_compensation(lines: &[Line], trail: &Trail, missed: &[&str]) -> Option<Remark> {
+    trail.after_failure.iter().find_map(|(failed, later)| {
+        let later = missed.iter().find(|name| cut(name) == later)?;
+        lines.iter().find(|line| cut(&line.step.name) == failed && line.step.end == StepEnd::Finished)?;
+        let text = format!(
+            "finished `{failed}`, and never reached `{later}`, which an earlier run had finished after `{failed}` failed. \
+             Both have happened, so `{later}` may have undone work that stands"
+        );
+        Some(Remark::new(FINDING, later, text))
+    })
+}
+
+fn renamed_wait(lines: &[Line], trail: &Trail) -> Option<Remark> {
+    let old = trail.stop.as_ref().filter(|_| trail.is_parked && trail.place_of_stop(lines).is_none())?;
+    let new = lines
+        .iter()
+        .find(|line| line.step.end.is_wait() && line.visit.as_ref().is_some_and(|visit| visit.is_new))?;
+    let text = format!(
+        "began to wait in `{}`, and never reached `{old}`, in which it was waiting. If that was renamed, its time starts \
+         over, and it gets no signal with the old name",
+        new.step.name
+    );
+    let is_declared = lines.iter().any(|line| line.may_skip && line.step.name == *old);
+    (!is_declared).then(|| Remark::new("renamed-wait", old, text))
+}
+
+fn abandoned_step(lines: &[Line], failed: &str) -> Option<Remark> {
+    const TEXT: &str = "acked, but this run never reached the step in which the last one failed. If it is still needed, do \
+        it by hand, and check for an outer step or a condition that skips it";
+    // The clients of the proxy add this to the name of a fan-out that has stopped.
+    let step = failed.strip_suffix(" (the rest)").unwrap_or(failed);
+    let is_known = |line: &Line| {
+        line.step.name == failed || (line.visit.is_some() && is_step_or_item(&line.step.name, step))
+    };
+    (!lines.iter().any(is_known)).then(|| Remark::new("abandoned-step", failed, TEXT.to_owned()))
+}
+
+/// The fan-outs of which several items have failed, and none has finished.
+fn outages(lines: &[Line]) -> impl Iterator<Item = Remark> {
+    let mut fan_outs = BTreeMap::<_, (usize, bool)>::new();
+    for line in lines {
+        let Some((name, _)) = line.step.name.split_once('/') else { continue };
+        let (accepted, has_finished) = fan_outs.entry(name).or_default();
+        *accepted += usize::from(line.step.end == StepEnd::Accepted);
+        *has_finished |= line.step.end == StepEnd::Finished;
+    }
+    fan_outs.into_iter().filter(|(_, (accepted, has_finished))| *accepted > 1 && !has_finished).map(|(name, (count, _))| {
+        let text = format!("accepted the failure of {count} items of `{name}`, and finished none. That work may not have happened");
+        Remark::new(FINDING, name, text)
+    })
+}
+
+/// Judges the signals of a key whose run has succeeded. Each has its stored name and its time.
+pub(super) fn audit_signals(lines: &[Line], signals: &[(&str, u64)]) -> Vec<Remark> {
+    let waits: Vec<_> = lines
+        .iter()
+        .filter(|line| line.step.end.is_wait())
+        .map(|line| (slot_name(signal_name(&line.step.name)), line))
+        .collect();
+    let sent_at = |name: &str| signals.iter().find(|(own, _)| *own == name).map(|(_, at_us)| *at_us);
+    let judge = |(name, at_us): &(&str, u64)| {
+        let own = || waits.iter().filter(|(own, _)| own == name).map(|(_, line)| line);
+        if own().any(|line| line.step.end == StepEnd::Signalled) {
+            return None;
+        }
+        let instead = waits.iter().filter(|(_, line)| line.visit.is_some()).find_map(|(other, line)| {
+            match line.step.end {
+                StepEnd::TimedOut => Some((line, "timed out")),
+                StepEnd::Signalled if sent_at(other) >= Some(*at_us) => Some((line, "took a later signal")),
+                _ => None,
+            }
+        });
+        match instead.filter(|_| own().all(|line| line.visit.is_none())) {
+            Some((wait, ending)) => {
+                let text = format!(
+                    "ended without taking the signal `{name}`, and its wait for `{}` {ending}. What the signal asked for may \
+                     not have happened",
+                    signal_name(&wait.step.name)
+                );
+                Some(Remark::new(FINDING, name, text))
+            }
+            None => own().next().map(|_| {
+                let text = format!(
+                    "ended without taking the signal `{name}`, because it had stopped waiting for that"
+                );
+                Remark::new("unread-signal", name, text)
+            }),
+        }
+    };
+    signals.iter().filter_map(judge).collect()
+}
+
+fn others(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" and {count} more") }
+}

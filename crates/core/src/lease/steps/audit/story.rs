@@ -1,0 +1,133 @@
+//! `Story`: the names, times and endings of its steps that a done key keeps.
+
+use std::collections::HashMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::trail::{Trail, cut};
+use crate::lease::Op;
+use crate::store::members::Member;
+use crate::store::record::{Record, State};
+
+/// Limits the JSON of a story's steps.
+const MAX_BYTES: usize = 2048;
+/// More steps than fit, even with the shortest names.
+const MAX_STEPS: usize = 64;
+
+/// How a step, a sleep or a wait has ended.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StepEnd {
+    Finished,
+    /// It has failed permanently.
+    Failed,
+    /// It has failed or was dropped, and the handler has accepted that.
+    Accepted,
+    /// It has failed or was dropped.
+    Unfinished,
+    Slept,
+    Signalled,
+    TimedOut,
+    /// A sleep or a wait that is not over.
+    Waiting,
+    /// An at-most-once step that began, and has no known end. Also an ending of a newer release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl StepEnd {
+    pub fn is_wait(self) -> bool {
+        matches!(self, Self::Slept | Self::Signalled | Self::TimedOut | Self::Waiting)
+    }
+}
+
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepLine {
+    pub name: String,
+    /// When it ended, which for a sleep is its deadline. For a step that is not recorded, when it began.
+    pub at_us: u64,
+    pub end: StepEnd,
+    /// Whether an earlier run has recorded it, and the last run has left it out.
+    #[serde(default, rename = "skipped", skip_serializing_if = "std::ops::Not::not")]
+    pub is_skipped: bool,
+}
+
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Story {
+    /// The time of the receipt that it belongs to. An older release copies the member into a key's later work.
+    at_us: u64,
+    pub steps: Vec<StepLine>,
+    /// How many steps didn't fit.
+    pub omitted: usize,
+}
+
+impl Story {
+    /// If not all steps fit, it keeps the first and the last of each sort, so that a fan-out doesn't crowd out the rest.
+    pub fn of<'a>(steps: impl Iterator<Item = &'a StepLine>) -> Self {
+        let mut sorts = HashMap::<_, Vec<_>>::new();
+        for (place, step) in steps.enumerate() {
+            sorts
+                .entry((step.name.contains('/'), step.end, step.is_skipped))
+                .or_default()
+                .push((place, step));
+        }
+        let mut ranked = Vec::new();
+        for sort in sorts.values() {
+            ranked.extend(
+                sort.iter().enumerate().map(|(index, step)| (index.min(sort.len() - 1 - index), *step)),
+            );
+        }
+        ranked.sort_by_key(|(rank, (place, _))| (*rank, *place));
+        let (count, mut bytes) = (ranked.len(), 0);
+        let mut kept: Vec<_> = (ranked.into_iter().take(MAX_STEPS))
+            .map(|(_, (place, step))| {
+                let ellipsis = if cut(&step.name) == step.name { "" } else { "…" };
+                (place, StepLine { name: format!("{}{ellipsis}", cut(&step.name)), ..*step })
+            })
+            .take_while(|(_, step)| {
+                bytes += serde_json::to_vec(step).map_or(MAX_BYTES, |json| json.len() + 1);
+                bytes < MAX_BYTES
+            })
+            .collect();
+        kept.sort_by_key(|(place, _)| *place);
+        Self {
+            at_us: 0,
+            omitted: count - kept.len(),
+            steps: kept.into_iter().map(|(_, step)| step).collect(),
+        }
+    }
+}
+
+/// What the last write of a run with steps adds to the key's record.
+#[derive(Debug, Clone)]
+pub(in crate::lease) struct RunRecord {
+    pub(super) story: Story,
+    pub(super) trail: Trail,
+}
+
+impl RunRecord {
+    pub(in crate::lease) fn write(&self, next: &mut Record, op: &Op) {
+        match (op, &next.receipt) {
+            (Op::Complete(_), Some(receipt)) => {
+                next.set(Member::Story, Story { at_us: receipt.at, ..self.story.clone() });
+                next.remove(Member::Trail);
+            }
+            // Without a recorded step, the next run can't leave one out.
+            _ if next.data.is_empty() => {}
+            _ => next.set(Member::Trail, &self.trail),
+        }
+    }
+}
+
+impl Record {
+    /// The steps of the run that has completed the key. `None` if it had none, or if they are erased.
+    #[doc(hidden)]
+    pub fn story(&self) -> Option<Story> {
+        let story =
+            self.get::<Story>(Member::Story).filter(|_| self.state == State::Done && !self.is_erased())?;
+        (story.at_us == self.receipt.as_ref()?.at).then_some(story)
+    }
+}

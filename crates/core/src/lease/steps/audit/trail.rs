@@ -1,0 +1,123 @@
+//! `Trail`: what a run that fails or parks leaves in its key's record, for the audit of the next run.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Line, StepEnd};
+
+/// Limits each list, and each name in bytes, so that a trail stays small.
+const MAX_NAMES: usize = 16;
+const MAX_NAME_BYTES: usize = 64;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::lease) struct Trail {
+    /// The step in which the run failed or parked, or else the last step that it reached.
+    pub(super) stop: Option<String>,
+    pub(super) is_parked: bool,
+    pub(super) at_us: u64,
+    /// The steps that the run began and didn't finish. They are no new work for the next run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    open: Vec<String>,
+    /// The recorded steps that the last parked run didn't reach. That run's audit has judged them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    judged: Vec<String>,
+    /// The result of [`Self::new_work`] in a run that has failed, and so had no audit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    new_work: Option<String>,
+    /// Pairs of a failed step, and a step that began after that failure and finished.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) after_failure: Vec<(String, String)>,
+}
+
+/// The name as a trail stores it.
+pub(super) fn cut(name: &str) -> &str {
+    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
+}
+
+/// The same for all items of a fan-out, because the item at which a run stopped may have left the list since.
+fn stem(name: &str) -> &str {
+    cut(name.split_inclusive('/').next().unwrap_or(name))
+}
+
+impl Line {
+    /// Whether the audit expects this step in every run. Names with a `/` may come and go, and a wait has no effect.
+    pub(super) fn is_fixed_work(&self) -> bool {
+        !self.step.name.contains('/') && !self.step.end.is_wait()
+    }
+
+    fn is_missed(&self) -> bool {
+        self.step.is_skipped && self.is_fixed_work() && self.step.end != StepEnd::Failed
+    }
+}
+
+impl Trail {
+    /// How many steps this run had reached before the step at which the last run stopped. `None` if it never got there.
+    pub(super) fn place_of_stop(&self, lines: &[Line]) -> Option<usize> {
+        let at_stop = lines.iter().filter(|line| Some(stem(&line.step.name)) == self.stop.as_deref());
+        at_stop.filter_map(|line| Some(line.visit.as_ref()?.place)).min()
+    }
+
+    /// A step that the last run would have passed on its way to the stop, if its handler had had that step.
+    pub(super) fn new_work(&self, lines: &[Line]) -> Option<String> {
+        self.new_work.clone().or_else(|| {
+            let stop = self.place_of_stop(lines)?;
+            // A run that has crashed leaves no trail, but its steps are newer than this one.
+            let is_new = |line: &&Line| {
+                line.visit
+                    .as_ref()
+                    .is_some_and(|visit| visit.place < stop && (visit.is_new || line.step.at_us > self.at_us))
+            };
+            let mut new = lines
+                .iter()
+                .filter(|line| line.is_fixed_work())
+                .filter(is_new)
+                .map(|line| cut(&line.step.name));
+            new.find(|name| self.open.iter().all(|open| open != name)).map(str::to_owned)
+        })
+    }
+
+    /// The steps that have had their effect, and that this run is the first to leave out.
+    pub(super) fn missed<'a>(&self, lines: &'a [Line]) -> Vec<&'a str> {
+        let missed = lines
+            .iter()
+            .filter(|line| line.is_missed() && !line.may_skip)
+            .map(|line| line.step.name.as_str());
+        missed.filter(|name| self.judged.iter().all(|judged| judged != cut(name))).collect()
+    }
+
+    /// The trail that this run leaves.
+    pub(super) fn after(mut self, lines: &[Line], is_parked: bool, now_us: u64) -> Self {
+        let names = |is_wanted: fn(&Line) -> bool| -> Vec<_> {
+            lines
+                .iter()
+                .filter(|line| is_wanted(line))
+                .take(MAX_NAMES + 1)
+                .map(|line| cut(&line.step.name).to_owned())
+                .collect()
+        };
+        let finished = lines.iter().filter(|line| line.is_fixed_work() && line.step.end == StepEnd::Finished);
+        self.after_failure.extend(finished.filter_map(|line| {
+            Some((
+                cut(line.visit.as_ref()?.after_failure.as_ref()?).to_owned(),
+                cut(&line.step.name).to_owned(),
+            ))
+        }));
+        self.after_failure.truncate(MAX_NAMES);
+        // A run that fails before the last stop knows less than the run that got there.
+        if !is_parked && self.stop.is_some() && self.place_of_stop(lines).is_none() {
+            return self;
+        }
+        let stop = (lines.iter()).filter_map(|line| Some((line, line.visit.as_ref()?.place))).max_by_key(
+            |(line, place)| (matches!(line.step.end, StepEnd::Unfinished | StepEnd::Waiting), *place),
+        );
+        let new_work = self.new_work(lines).filter(|_| !is_parked);
+        let open = names(|line| {
+            line.is_fixed_work() && matches!(line.step.end, StepEnd::Unfinished | StepEnd::Accepted)
+        });
+        let judged = if is_parked { names(Line::is_missed) } else { self.judged };
+        // With an incomplete list, the next run could mistake an old step for a new one. Without a stop it stays silent.
+        let is_complete = open.len().max(judged.len()) <= MAX_NAMES;
+        let stop = stop.filter(|_| is_complete).map(|(line, _)| stem(&line.step.name).to_owned());
+        Self { stop, is_parked, at_us: now_us, open, judged, new_work, after_failure: self.after_failure }
+    }
+}
