@@ -1,9 +1,9 @@
-//! The filters that `failures`, `list`, `replay`, `cancel` and `discard` share.
+//! The filters that `failures`, `list`, `replay`, `cancel`, `discard` and `dismiss` share.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, Utc};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use pushonce::inbox::{EventStatus, Events, Inbox, Query, Summary};
+use pushonce::inbox::{EventStatus, Events, Finding, Inbox, Query, Summary};
 
 use crate::failures::pattern::contains;
 use crate::output::print_error;
@@ -57,6 +57,13 @@ impl Filter {
 
     /// The failures that match, newest first.
     pub(crate) async fn failures(&self, inbox: &Inbox) -> Result<Vec<Summary>, BoxError> {
+        Ok(self.failures_and_findings(inbox).await?.0)
+    }
+
+    pub(crate) async fn failures_and_findings(
+        &self,
+        inbox: &Inbox,
+    ) -> Result<(Vec<Summary>, Vec<Finding>), BoxError> {
         let is_no_failure =
             |status: &&EventStatus| !status.needs_attention() && **status != EventStatus::Stale;
         if let Some(status) = self.statuses.iter().find(is_no_failure) {
@@ -67,7 +74,9 @@ impl Filter {
             false => inbox.failures().await?,
         };
         listed.unreadable.iter().for_each(|error| print_error(error));
-        Ok(listed.found.into_iter().map(Summary::from).filter(|failure| self.matches(failure)).collect())
+        let failures =
+            listed.found.into_iter().map(Summary::from).filter(|failure| self.matches(failure)).collect();
+        Ok((failures, listed.findings.into_iter().filter(|finding| self.matches_finding(finding)).collect()))
     }
 
     /// All failures that match, and up to `limit` other events. Without `--status`, those are the running and waiting
@@ -93,7 +102,8 @@ impl Filter {
         let scans = scans
             && (self.statuses.is_empty() || self.statuses.iter().any(|status| status.needs_attention()));
         let query = Query { is_wanted: Box::new(is_wanted), limit, scans, max_records };
-        let events = inbox.events(query, self.details.scan.show_progress()).await?;
+        let mut events = inbox.events(query, self.details.scan.show_progress()).await?;
+        events.findings.retain(|finding| self.matches_finding(finding));
         events.unreadable.iter().for_each(|error| print_error(error));
         Ok(events)
     }
@@ -106,6 +116,17 @@ impl Filter {
     pub(crate) fn no_failure(&self) -> String {
         let verdict = if self.is_empty() { "Nothing needs attention." } else { "No open failure matches." };
         format!("{verdict}\n{}", self.coverage())
+    }
+
+    /// A finding has no status of its own, so `--status` leaves all of them out.
+    fn matches_finding(&self, Finding { key, step, detail, found_at, .. }: &Finding) -> bool {
+        let wanted = &self.details;
+        self.statuses.is_empty()
+            && self.consumer.as_ref().is_none_or(|consumer| key.consumer().as_str() == consumer)
+            && wanted.error.as_ref().is_none_or(|error| contains(detail, Some(key), error))
+            && wanted.step.as_ref().is_none_or(|wanted| wanted == step)
+            && wanted.since.is_none_or(|since| *found_at >= since)
+            && wanted.until.is_none_or(|until| *found_at < until)
     }
 
     fn matches(&self, event: &Summary) -> bool {

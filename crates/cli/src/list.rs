@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::event_row::{EventRow, FIELDS};
+use crate::failures::finding::FindingRow;
 use crate::filter::Filter;
 use crate::lookup::sample_size;
 use crate::output::{line, time};
@@ -35,6 +36,9 @@ pub(crate) struct List {
     filter: Filter,
     #[command(flatten)]
     limit: Limit,
+    /// Lists the audit's findings instead: consumer, key, display, step, detail, pattern, found_at
+    #[arg(long, conflicts_with = "statuses")]
+    findings: bool,
     /// Ends with `{"totals":..}`, and doesn't limit failures, for the console
     #[arg(long, hide = true)]
     totals: bool,
@@ -56,6 +60,12 @@ struct Handler {
 
 impl List {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        if self.findings {
+            let (_, mut findings) =
+                self.filter.failures_and_findings(&Inbox::new(self.store.open()?)).await?;
+            findings.truncate(self.limit.get());
+            return print_many(self.store.json, &FindingRow::all(findings), "No finding matches.\n");
+        }
         if !self.totals {
             return list(&self.store, &self.filter, self.limit.get()).await;
         }
@@ -74,7 +84,7 @@ pub(crate) async fn list(args: &StoreArgs, filter: &Filter, limit: usize) -> Res
     if let Some(next) = next_waiting(&inbox, filter, limit).await? {
         return print_many(args.json, &EventRow::all(next), "");
     }
-    let Events { found, counts, has_unread_keys, .. } =
+    let Events { found, counts, has_unread_keys, findings, .. } =
         filter.events(&inbox, limit, sample_size(args)).await?;
     if found.is_empty()
         && let Some(refusal) = refuse_unknown_consumer(&store, filter).await?
@@ -99,6 +109,9 @@ pub(crate) async fn list(args: &StoreArgs, filter: &Filter, limit: usize) -> Res
         _ if has_unread_keys => format!("\nAt least {}.\n", counts.join(", ")),
         _ => format!("\n{}.\n", counts.join(", ")),
     };
+    if !findings.is_empty() {
+        output.text += "The audit has findings, which --findings lists.\n";
+    }
     if is_cut {
         output.text += unread;
     } else if filter.statuses.is_empty() || filter.statuses.contains(&EventStatus::Stuck) {
@@ -122,7 +135,10 @@ async fn next_waiting(
     Ok((next.len() == limit && next.iter().all(|event| event.status == EventStatus::Waiting)).then_some(next))
 }
 
-async fn totals(store: &Store, Events { counts, has_unread_keys, .. }: Events) -> Result<String, BoxError> {
+async fn totals(
+    store: &Store,
+    Events { counts, has_unread_keys, findings, .. }: Events,
+) -> Result<String, BoxError> {
     let (mut activity, known) = tokio::try_join!(store.activity(), store.consumers())?;
     // Tasks have no index. Those of a quiet or an older service show only in a small store.
     let has_tasks = activity.remove(Space::Tasks.consumer().as_str()).is_some()
@@ -141,7 +157,7 @@ async fn totals(store: &Store, Events { counts, has_unread_keys, .. }: Events) -
     }
     let handlers: Vec<_> =
         handlers.into_iter().map(|(consumer, handler)| Handler { consumer, ..handler }).collect();
-    line(
-        &json!({ "totals": { "handlers": handlers, "has_tasks": has_tasks, "has_unread_keys": has_unread_keys } }),
-    )
+    let findings = FindingRow::all(findings);
+    let totals = json!({ "handlers": handlers, "findings": findings, "has_tasks": has_tasks, "has_unread_keys": has_unread_keys });
+    line(&json!({ "totals": totals }))
 }

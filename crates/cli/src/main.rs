@@ -91,6 +91,7 @@ enum Command {
     Check(check::Check),
     Schema(schema::Schema),
     Redrive(redrive::Redrive),
+    Dismiss(change::dismiss::Dismiss),
     Tasks(tasks::Tasks),
     Purge(purge::Purge),
     #[cfg(unix)]
@@ -125,6 +126,7 @@ fn main() -> ExitCode {
         Command::Show(show) => store::run(show.run()),
         Command::Cancel(cancel) => store::run(cancel.run()),
         Command::Discard(discard) => store::run(discard.run()),
+        Command::Dismiss(dismiss) => store::run(dismiss.run()),
         Command::Reset(reset) => store::run(reset.run()),
         Command::Erase(erase) => store::run(erase.run()),
         Command::Redrive(redrive) => store::run(redrive.run()),

@@ -1,7 +1,8 @@
-//! `cancel`, `discard`, `reset` and `erase`, and the report that they share.
+//! `cancel`, `discard`, `dismiss`, `reset` and `erase`, and the report that they share.
 
 pub(crate) mod cancel;
 pub(crate) mod discard;
+pub(crate) mod dismiss;
 pub(crate) mod erase;
 pub(crate) mod reset;
 

@@ -30,6 +30,7 @@ const FILES: &[(&str, &str)] = embed![
     "dialog.js",
     "dom.js",
     "events.js",
+    "findings.js",
     "format.js",
     "keyboard.js",
     "layout.css",

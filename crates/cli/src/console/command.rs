@@ -112,6 +112,7 @@ fn is_read_only(arguments: &[String]) -> Result<bool, Rejection> {
         Subcommand::Signal(_) | Subcommand::Redrive(_) => Ok(false),
         Subcommand::Cancel(cancel) => Ok(cancel.dry_run),
         Subcommand::Discard(discard) => Ok(discard.dry_run),
+        Subcommand::Dismiss(dismiss) => Ok(dismiss.dry_run),
         Subcommand::Reset(reset) => Ok(reset.dry_run),
         Subcommand::Erase(erase) => Ok(erase.dry_run),
         Subcommand::Replay(replay) => Ok(replay.is_read_only()),

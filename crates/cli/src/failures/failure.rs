@@ -119,7 +119,7 @@ impl From<OpenFailure> for Failure {
     }
 }
 
-pub(super) fn by_name<S: serde::Serializer>(status: &EventStatus, serializer: S) -> Result<S::Ok, S::Error> {
+fn by_name<S: serde::Serializer>(status: &EventStatus, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(status)
 }
 

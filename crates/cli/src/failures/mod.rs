@@ -1,6 +1,7 @@
 //! `pushonce failures`.
 
 pub(crate) mod failure;
+pub(crate) mod finding;
 mod group;
 pub(crate) mod pattern;
 
@@ -28,7 +29,8 @@ pub(crate) struct Failures {
 
 const HELP: &str = "\
 With --json it prints one object per line:
-  consumer, step, event_status
+  consumer, step
+  event_status    null for findings of the audit, whose `kind` is finding
   error           what the errors have in common, with * for the rest
   pattern         the same with * for every id and number
   count, replayable, since, last_at
@@ -38,13 +40,18 @@ Exit codes: 0 success, even if there are failures; 1 the consumer is unknown; 2 
 impl Failures {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let groups = group::group(Failure::all(self.filter.failures(&Inbox::new(&store)).await?));
+        let (failures, findings) = self.filter.failures_and_findings(&Inbox::new(&store)).await?;
+        let has_findings = !findings.is_empty();
+        let groups = group::group(Failure::all(failures), findings);
         if groups.is_empty()
             && let Some(refusal) = refuse_unknown_consumer(&store, &self.filter).await?
         {
             return Ok(refusal);
         }
         let mut output = print_rows(self.store.json, &groups, &self.filter.no_failure())?;
+        if !self.store.json && has_findings {
+            output.text += &format!("\n{}\n", finding::ADVICE);
+        }
         if !self.store.json && !groups.is_empty() && !self.filter.details.scan.is_wanted() {
             output.text += &format!("\n{}", self.filter.coverage());
         }

@@ -16,6 +16,7 @@ mod route;
 pub(crate) mod run;
 mod settings;
 mod steps;
+mod terminal;
 mod upstream;
 
 use std::future::pending;

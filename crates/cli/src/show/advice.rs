@@ -75,7 +75,7 @@ pub(super) fn advise_correction(other: &Summary) -> Option<String> {
 }
 
 /// For a POSIX shell.
-fn quote(word: &str) -> String {
+pub(super) fn quote(word: &str) -> String {
     match word.chars().all(|c| c.is_ascii_alphanumeric() || "_.:/@=-".contains(c)) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),

@@ -18,6 +18,8 @@ pub(super) struct AttemptReport {
     duration_ms: Option<u64>,
     outcome: AttemptOutcome,
     step: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    after_step: Option<String>,
     error: Option<String>,
     trace_id: Option<String>,
     replay: bool,
@@ -35,8 +37,9 @@ impl AttemptReport {
     }
 
     fn of(attempt: Attempt) -> Self {
-        let Attempt { run, at, duration_ms, outcome, step, error, trace_id, is_replay, .. } = attempt;
-        Self { run, at: time(at), duration_ms, outcome, step, error, trace_id, replay: is_replay }
+        let Attempt { run, at, duration_ms, outcome, step, after_step, error, trace_id, is_replay, .. } =
+            attempt;
+        Self { run, at: time(at), duration_ms, outcome, step, after_step, error, trace_id, replay: is_replay }
     }
 
     pub(super) fn description(&self) -> String {
@@ -46,6 +49,7 @@ impl AttemptReport {
             self.replay.then(|| " (replay)".to_owned()),
             self.duration_ms.map(|millis| format!(" after {:?}", Duration::from_millis(millis))),
             self.step.as_ref().map(|step| format!(" in step `{step}`")),
+            self.after_step.as_ref().map(|step| format!(" after the step `{step}`")),
             self.trace_id.as_ref().map(|id| format!(", trace {id}")),
             self.error.as_ref().map(|error| format!(": {error}")),
         ];

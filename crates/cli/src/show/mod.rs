@@ -6,6 +6,7 @@ pub(crate) mod page;
 pub(crate) mod record;
 pub(crate) mod request;
 mod signals;
+pub(crate) mod story;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -51,9 +52,10 @@ pub(crate) struct Show {
 }
 
 const HELP: &str = "  is_partial      true for a key that only contains the text, which has no further fields
-  record          null, or the key's record: steps, attempts, signals, receipt, fence, verb, lease_seconds and more
+  record          null, or the key's record: steps, story, attempts, signals, receipt, fence, verb, lease_seconds and more
   request         null, or its stored request: route, omitted, attributes, data_len and more
   other_events    those with the same key
+  findings        those of the audit, as in `list --findings`
 
 Exit codes: 0 it is found; 1 it isn't, or only a scan could tell; 2 an error.";
 

@@ -6,11 +6,12 @@ use pushonce::{Key, Store};
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
 
-use super::advice::{advise, advise_correction};
+use super::advice::{advise, advise_correction, quote};
 use super::record::KeyReport;
 use super::request::LetterReport;
 use super::signals::SignalReport;
 use crate::event_row::{EventRow, name_of};
+use crate::failures::finding::FindingRow;
 use crate::key_text::display;
 use crate::output::format_time;
 use crate::target::Target;
@@ -38,6 +39,7 @@ pub(crate) struct Page {
     pub(crate) record: Option<KeyReport>,
     pub(crate) request: Option<LetterReport>,
     other_events: Vec<EventRow>,
+    findings: Vec<FindingRow>,
     /// Those of a key without a record.
     #[serde(skip)]
     early_signals: Vec<SignalReport>,
@@ -90,10 +92,11 @@ impl Page {
     ) -> Result<Option<Self>, BoxError> {
         let (inbox, key) = (Inbox::new(store), target.key().cloned());
         let depth = if matches!(target, Target::Key(_)) { depth } else { Depth::Named };
-        let (mut found, mut signals) = (KeyEvents::default(), Vec::new());
+        let (mut found, mut signals, mut findings) = (KeyEvents::default(), Vec::new(), Vec::new());
         if let Some(key) = &key {
             (found, signals) =
                 (Box::pin(inbox.events_of(key, depth)).await?, SignalReport::all(store, key).await?);
+            findings = FindingRow::all(inbox.findings_of(key).await?);
         }
         let event = if let Target::Event(event) = target { Some(*event) } else { found.summary().cloned() };
         let id = event.as_ref().and_then(|event| event.id.clone());
@@ -105,7 +108,9 @@ impl Page {
         }
         let subject = match (event, key) {
             (Some(event), _) => Subject::Event(Box::new(event.into())),
-            (None, Some(key)) if record.is_some() || !signals.is_empty() => Subject::Key(key),
+            (None, Some(key)) if record.is_some() || !signals.is_empty() || !findings.is_empty() => {
+                Subject::Key(key)
+            }
             (None, _) => return Ok(None),
         };
         let request = match &id {
@@ -114,7 +119,15 @@ impl Page {
         };
         let other_events =
             found.events.into_iter().filter(|event| event.id != id).map(EventRow::from).collect();
-        Ok(Some(Self { subject, is_partial: false, record, request, other_events, early_signals: signals }))
+        Ok(Some(Self {
+            subject,
+            is_partial: false,
+            record,
+            request,
+            other_events,
+            findings,
+            early_signals: signals,
+        }))
     }
 
     pub(crate) fn text(&self) -> String {
@@ -125,6 +138,12 @@ impl Page {
         let status =
             event.map_or_else(|| NO_STATUS.to_owned(), |event| format!("{}: {}", event.status, event.detail));
         let failure = event.and_then(|event| event.failure.as_ref());
+        let dismiss = (name.as_deref().filter(|_| !self.findings.is_empty())).map(|key| {
+            format!(
+                "check what has happened downstream. `pushonce dismiss {}` then removes the finding",
+                quote(key)
+            )
+        });
         let mut lines = vec![
             ("key", name),
             ("status", Some(status)),
@@ -149,6 +168,8 @@ impl Page {
             let id = event.id.as_deref().unwrap_or_default();
             ("other event", Some(format!("{id}{sent_as}, {}: {}", event.status, event.detail)))
         }));
+        lines.extend(self.findings.iter().map(|finding| ("finding", Some(finding.detail.clone()))));
+        lines.push(("next", dismiss));
         let corrections = self.other_events.iter().filter_map(|other| advise_correction(&other.event));
         lines.extend(corrections.map(|advice| ("next", Some(advice))));
         let has_others = self.other_events.iter().any(|other| other.event.is_open);

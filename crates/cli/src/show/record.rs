@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 
 use super::attempt::AttemptReport;
 use super::signals::SignalReport;
+use super::story::StoryReport;
 use crate::BoxError;
 use crate::event_row::awaited_signal;
 use crate::failures::failure::Failure;
@@ -42,6 +43,8 @@ pub(crate) struct KeyReport {
     expires_at: Option<DateTime<Utc>>,
     data_bytes: usize,
     steps: Vec<StepReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    story: Option<StoryReport>,
     attempts: Vec<AttemptReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
@@ -164,6 +167,7 @@ impl KeyReport {
             expires_at: time(record.expires),
             data_bytes: record.data.len(),
             steps: record.steps().unwrap_or_default().iter().map(StepReport::of).collect(),
+            story: record.story().map(Into::into),
             attempts: AttemptReport::all(found),
             version: record.newest_version(),
             due_at,
@@ -184,6 +188,7 @@ impl KeyReport {
             ("result", receipt.and_then(ReceiptReport::describe_result)),
         ];
         lines.extend(self.steps.iter().map(|step| ("step", Some(step.description(self.signal.as_deref())))));
+        lines.extend(self.story.iter().flat_map(StoryReport::lines).map(|line| ("step", Some(line))));
         lines.extend(self.signals.iter().map(|signal| ("signal", Some(signal.description()))));
         lines.extend(self.attempts.iter().map(|attempt| ("attempt", Some(attempt.description()))));
         lines

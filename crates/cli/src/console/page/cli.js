@@ -5,6 +5,7 @@ import { settings } from './settings.js';
 import { load } from './storage.js';
 
 const EXIT_ERROR = 2;
+const BATCH_SIZE = 100;
 const EMULATOR_NOTE = /^pushonce: .* is the emulator at .*\n/gm;
 
 /** The ids of the commands that are running. */
@@ -131,4 +132,18 @@ export async function change(args) {
   const { error, outcome, detail } = (output && JSON.parse(output)) || {};
   if (outcome === 'changed') throw new Error(detail);
   throw new Error(`Nothing was changed: ${detail ?? error ?? (errors || 'it has changed in the meantime')}`);
+}
+
+/**
+ * Changes many targets in batches, because a command line is limited in size. Returns how many were refused.
+ * @param {string} name @param {string[]} targets
+ */
+export async function changeAll(name, targets) {
+  let refused = 0;
+  for (let sent = 0; sent < targets.length; sent += BATCH_SIZE) {
+    const { output } = await runChecked([name, '--', ...targets.slice(sent, sent + BATCH_SIZE)]);
+    const reports = output.trim().split('\n');
+    refused += reports.filter((report) => JSON.parse(report).outcome === 'refused').length;
+  }
+  return refused;
 }

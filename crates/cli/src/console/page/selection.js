@@ -1,7 +1,7 @@
 // The selected failures, and what an operator can do with them.
 
 /** @import { Column, EventRow } from './types.ts' */
-import { runChecked } from './cli.js';
+import { changeAll } from './cli.js';
 import { confirm } from './dialog.js';
 import { h } from './dom.js';
 import { count, number } from './format.js';
@@ -9,8 +9,6 @@ import { replayButton } from './replay-dialog.js';
 import { reload } from './router.js';
 import { settings } from './settings.js';
 import { button } from './widgets.js';
-
-const DISCARD_BATCH_SIZE = 100;
 
 /** @type {Set<string>} Ids, so that a refresh never adds a row to it. */
 const selected = new Set();
@@ -72,13 +70,7 @@ export const SELECT_COLUMN = {
 
 /** @param {string[]} ids */
 async function discard(ids) {
-  let left = 0;
-  for (let sent = 0; sent < ids.length; sent += DISCARD_BATCH_SIZE) {
-    const batch = ids.slice(sent, sent + DISCARD_BATCH_SIZE);
-    const { output } = await runChecked(['discard', '--', ...batch]);
-    const reports = output.trim().split('\n');
-    left += reports.filter((report) => JSON.parse(report).outcome === 'refused').length;
-  }
+  const left = await changeAll('discard', ids);
   reload(left ? `Not discarded: ${count(left, 'event')} that had changed meanwhile.` : undefined);
 }
 

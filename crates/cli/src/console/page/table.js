@@ -45,16 +45,17 @@ export function table(columns, rows) {
  * @param {Row[]} all
  * @param {URLSearchParams} params
  * @param {Child} [more] Reads more rows, if the list is cut off.
+ * @param {string} [parameter] Names the page in the URL. A view's second table needs its own.
  */
-export function paginate(all, params, more) {
+export function paginate(all, params, more, parameter = 'page') {
   const last = Math.max(1, Math.ceil(all.length / PAGE_SIZE));
-  const page = Math.min(last, Math.max(1, parseInt(params.get('page') ?? '', 10) || 1));
+  const page = Math.min(last, Math.max(1, parseInt(params.get(parameter) ?? '', 10) || 1));
   const skipped = (page - 1) * PAGE_SIZE;
   const rows = all.slice(skipped, skipped + PAGE_SIZE);
   const link = (/** @type {string} */ name, /** @type {number} */ to, rel = '') =>
     to === page || to < 1 || to > last
       ? h('span', { class: 'button', 'aria-disabled': 'true' }, name)
-      : h('a', { class: 'button', rel, href: hrefWith({ page: String(to) }) }, name);
+      : h('a', { class: 'button', rel, href: hrefWith({ page: params.get('page'), [parameter]: String(to) }) }, name);
   const links = [
     link('First', 1),
     link('Previous', page - 1, 'prev'),

@@ -1,6 +1,6 @@
 // A key's attempts, oldest first, each with the steps that it recorded.
 
-/** @import { Attempt, Child, Key, Step } from './types.ts' */
+/** @import { Attempt, Child, EndedStep, Key, Step } from './types.ts' */
 import { codeBlock, indent } from './body.js';
 import { h } from './dom.js';
 import { count, duration, formatTime, timestamp } from './format.js';
@@ -15,6 +15,16 @@ const TONES = {
   incomplete: 'incomplete',
 };
 
+/** @type {Record<string, string>} */
+const STEP_TONES = {
+  finished: 'good',
+  slept: 'good',
+  signalled: 'good',
+  failed: 'failing',
+  unfinished: 'failing',
+  unknown: 'lost',
+};
+
 /** @param {string | null} at */
 const timeOf = (at) => Date.parse(at ?? '') || 0;
 
@@ -27,8 +37,13 @@ function entry(tone, title, at, ...details) {
 const stepLine = (name, tone, result, json) =>
   h('li', { class: tone }, mono(name), h('span', { class: 'soft' }, result), json && codeBlock(indent(json)));
 
-/** @param {Step} step */
-function recordedStep({ name, finished, json, sleep_until: until, is_signalled: isSignalled }) {
+/** @param {Step | EndedStep} step */
+function recordedStep(step) {
+  if ('end' in step) {
+    const time = step.at ? ` · ${formatTime(new Date(step.at))}` : '';
+    return stepLine(step.name, STEP_TONES[step.end] ?? '', step.detail + time);
+  }
+  const { name, finished, json, sleep_until: until, is_signalled: isSignalled } = step;
   if (isSignalled) return stepLine(name, 'good', 'got its signal', json);
   if (until) {
     const isOver = Date.parse(until) <= Date.now();
@@ -40,14 +55,15 @@ function recordedStep({ name, finished, json, sleep_until: until, is_signalled: 
 /** @param {Child[]} lines */
 const stepList = (lines) => lines.some(Boolean) && h('ul', { class: 'steps' }, ...lines);
 
-/** @param {Attempt} attempt @param {Step[]} steps */
-function attemptEntry({ run, at, duration_ms: millis, outcome, step, error, trace_id: trace, replay }, steps) {
+/** @param {Attempt} attempt @param {(Step | EndedStep)[]} steps */
+function attemptEntry({ run, at, duration_ms: millis, outcome, step, after_step: after, error, trace_id: trace, replay }, steps) {
   const [tone, result] = [TONES[outcome] ?? 'stuck', outcome.replace('-', ' ')];
   const title = [
     h('h3', {}, `Attempt ${run}`),
     badge(result, tone),
     replay && badge('replay', 'busy'),
     millis !== null && h('span', { class: 'soft' }, duration(millis / 1000)),
+    after && h('span', { class: 'soft' }, 'after the step ', mono(after)),
   ];
   return entry(
     tone,
@@ -60,8 +76,8 @@ function attemptEntry({ run, at, duration_ms: millis, outcome, step, error, trac
 }
 
 /** @param {Key} key */
-export function timeline({ attempts, steps, status, receipt, written_at: written, due_at: due, is_cancelled: isCancelled }) {
-  const pending = [...steps];
+export function timeline({ attempts, steps, story, status, receipt, written_at: written, due_at: due, is_cancelled: isCancelled }) {
+  const pending = [...(story?.steps ?? steps)];
   // Steps are recorded in order, and name no attempt.
   const takeBefore = (/** @type {number} */ time) => {
     const end = pending.findIndex((step) => timeOf(step.at) >= time);
@@ -74,10 +90,14 @@ export function timeline({ attempts, steps, status, receipt, written_at: written
     entries.push(entry('', [title], null, stepList(takeBefore(timeOf(attempts[0].at)).map(recordedStep))));
   }
   attempts.forEach((attempt, index) => {
+    const [next, millis] = [attempts[index + 1], attempt.duration_ms];
+    // A run that ends in a wait records no attempt. The time of a crash is its last heartbeat, not its start.
+    const earlier = story && millis !== null && stepList(takeBefore(timeOf(attempt.at)).map(recordedStep));
+    if (earlier) entries.push(entry('', [h('h3', { class: 'soft' }, `Before attempt ${attempt.run}`)], null, earlier));
     // The times are in whole milliseconds, and each may be rounded down.
-    const ownEnd =
-      status === 'held' && attempt.duration_ms !== null ? timeOf(attempt.at) + attempt.duration_ms + 2 : Infinity;
-    entries.push(attemptEntry(attempt, takeBefore(attempts[index + 1] ? timeOf(attempts[index + 1].at) : ownEnd)));
+    const isOver = next || (status === 'held' && millis !== null);
+    const ownEnd = isOver ? timeOf(attempt.at) + (millis ?? 0) + 2 : Infinity;
+    entries.push(attemptEntry(attempt, takeBefore(Math.min(ownEnd, next ? timeOf(next.at) : Infinity))));
   });
   const rest = stepList(pending.map(recordedStep));
   const hasSucceeded = status === 'done' && receipt?.progress !== 'rejected';
@@ -86,6 +106,7 @@ export function timeline({ attempts, steps, status, receipt, written_at: written
   else if (hasSucceeded && attempts.at(-1)?.outcome !== 'succeeded')
     entries.push(entry('good', [h('h3', {}, 'Succeeded')], written, rest));
   else if (rest) entries.push(entry('', [h('h3', {}, 'Recorded steps')], null, rest));
+  if (story?.omitted) entries.push(entry('', [h('h3', { class: 'soft' }, `${count(story.omitted, 'more step')}, not kept`)], null));
   return entries.length
     ? h('ol', { class: 'timeline' }, ...entries)
     : h('p', { class: 'soft' }, 'No attempt is recorded.');

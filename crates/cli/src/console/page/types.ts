@@ -38,12 +38,18 @@ export interface EventRow extends Named {
   error?: string;
 }
 
+export interface Finding extends Named {
+  detail: string;
+  found_at: string;
+}
+
 /** A line of `show`. */
 export interface EventPage extends EventRow {
   is_partial: boolean;
   record: Key | null;
   request: Letter | null;
   other_events: EventRow[];
+  findings: Finding[];
 }
 
 export interface Handler {
@@ -58,6 +64,7 @@ export interface Handler {
 
 export interface Totals {
   handlers: Handler[];
+  findings: Finding[];
   has_tasks: boolean;
   has_unread_keys: boolean;
 }
@@ -68,6 +75,7 @@ export interface Attempt {
   duration_ms: number | null;
   outcome: string;
   step: string | null;
+  after_step?: string;
   error: string | null;
   trace_id: string | null;
   replay: boolean;
@@ -83,6 +91,14 @@ export interface Step {
   json?: string;
 }
 
+/** A step in the story of a done key. */
+export interface EndedStep {
+  name: string;
+  at: string | null;
+  end: string;
+  detail: string;
+}
+
 export interface Key {
   status: string;
   state: string;
@@ -92,6 +108,7 @@ export interface Key {
   receipt: { progress: string; at: string | null; message: string | null; delivery: string | null } | null;
   written_at: string | null;
   steps: Step[];
+  story?: { steps: EndedStep[]; omitted: number };
   attempts: Attempt[];
 }
 

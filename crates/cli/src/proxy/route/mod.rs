@@ -23,6 +23,7 @@ pub(super) use self::endpoint::Endpoint;
 use self::sender::{AlgorithmName, EncodingName, TimeUnit};
 use super::path;
 use super::steps::Runs;
+use super::terminal::print_steps_in_terminal;
 use super::upstream::Upstream;
 use crate::BoxError;
 use crate::duration;
@@ -330,6 +331,7 @@ impl Route {
             layer = layer.dead_letters(parts.publisher(topic)?, topic.as_str());
         }
         layer = set_if_some(layer, parts.tasks.clone(), IdempotentLayer::follow);
+        layer = print_steps_in_terminal(layer);
         layer.check()?;
         Ok(layer)
     }

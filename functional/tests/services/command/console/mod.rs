@@ -6,6 +6,7 @@ mod access;
 mod actions;
 mod browser;
 mod demo;
+mod findings;
 mod front;
 mod hostile_text;
 mod incident;

@@ -5,6 +5,7 @@ import { actionsOf } from '../actions.js';
 import { readRows } from '../cli.js';
 import { h } from '../dom.js';
 import { forgetScanned, groupHref, isListedAsFailure } from '../events.js';
+import { findingPanel } from '../findings.js';
 import { count, timestamp } from '../format.js';
 import { requestPanels } from '../request.js';
 import { href, hrefWith } from '../router.js';
@@ -72,7 +73,7 @@ export async function eventView(context) {
     const hint = params.has('key') ? 'It never ran, or its record has expired.' : 'A request is deleted once its event is done.';
     return { title: name, content: [heading({ trail, title: mono(name) }), emptyState('The store has nothing about this event', hint)] };
   }
-  const { display, record, other_events: others } = event;
+  const { display, record, findings, other_events: others } = event;
   if (isListedAsFailure(event)) trail.push([event.pattern ?? '', groupHref(event)]);
   else forgetScanned(event);
   const top = heading({
@@ -90,6 +91,7 @@ export async function eventView(context) {
   const story = h(
     'div',
     { class: 'stack' },
+    findings.length > 0 && findingPanel(findings),
     record && panel('Timeline', timeline(record), record.steps.some((step) => step.finished) && toggle),
     ...(await requestPanels(event.request, params.has('raw'), context.signal)),
   );

@@ -4,11 +4,12 @@
 import { chart, scaleOf } from '../chart.js';
 import { h } from '../dom.js';
 import { describeCoverage, firstSince, groupBy, groupHref, readOpen, scanForFailuresButton } from '../events.js';
+import { findingTable } from '../findings.js';
 import { count, formatTime, number, timestamp } from '../format.js';
 import { href } from '../router.js';
 import { STATUSES, statusBadge } from '../status.js';
 import { paginate, rowLink, table } from '../table.js';
-import { clipped, heading, pattern } from '../widgets.js';
+import { badge, clipped, heading, pattern } from '../widgets.js';
 
 /** @type {Column<EventRow[]>[]} */
 const GROUP_COLUMNS = [
@@ -74,21 +75,22 @@ function describeFreshness(handlers) {
 /** @type {View} */
 export async function overview(context) {
   const { failures, totals } = await readOpen(context);
-  const { handlers } = totals;
+  const { handlers, findings } = totals;
   const sum = (/** @type {(handler: Handler) => number} */ read) => handlers.reduce((sum, own) => sum + read(own), 0);
-  const title = failures.length
-    ? `${count(failures.length, 'event')} need${failures.length === 1 ? 's' : ''} attention`
-    : 'Nothing needs attention';
+  const [open, noun] = failures.length ? [failures.length, 'event'] : [findings.length, 'finding'];
+  const title = open ? `${count(open, noun)} need${open === 1 ? 's' : ''} attention` : 'Nothing needs attention';
   const link = (/** @type {Status} */ status, /** @type {number} */ size) =>
     size > 0 && h('a', { href: href('events', { status }) }, statusBadge(status, `${number(size)} ${status}`));
   const summary = [
     ...STATUSES.map((status) => link(status, failures.filter((failure) => failure.event_status === status).length)),
     link('running', sum((handler) => handler.counts.running ?? 0)),
     link('waiting', sum((handler) => handler.counts.waiting ?? 0)),
+    failures.length > 0 && findings.length > 0 && badge(count(findings.length, 'finding')),
   ];
   const content = [
     heading({ title, summary }),
     failures.length > 0 && groupTable(failures, context.params),
+    ...(findings.length ? findingTable(findings, context.params) : []),
     h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, describeCoverage()), scanForFailuresButton()),
     handlers.length > 0 && handlerTable(handlers, failures),
     h('p', { class: 'soft small' }, describeFreshness(handlers)),

@@ -1,0 +1,87 @@
+//! `pushonce dismiss`.
+
+use clap::Args;
+use futures_util::{StreamExt as _, stream};
+use pushonce::Store;
+use pushonce::inbox::{Finding, Inbox, KeyEvents};
+
+use super::{CONCURRENT_CHANGES, Change, FILTERS_NEED_ALL, HELP, Outcome, print_all};
+use crate::filter::Filter;
+use crate::key_text::full_readings;
+use crate::store::StoreArgs;
+use crate::target::{self, Target, refuse_unknown_consumer};
+use crate::{BoxError, Output};
+
+/// Removes findings of the audit, once you have checked them
+///
+/// Nothing else changes: a done key stays done, and a waiting event keeps waiting.
+#[derive(Debug, Args)]
+#[command(after_long_help = HELP)]
+pub(crate) struct Dismiss {
+    #[command(flatten)]
+    store: StoreArgs,
+    #[arg(value_name = "TARGET", required_unless_present = "all", help = target::ABOUT)]
+    targets: Vec<String>,
+    /// Takes every finding that matches the filters
+    #[arg(long, conflicts_with_all = ["targets", "statuses"])]
+    all: bool,
+    #[command(flatten)]
+    filter: Filter,
+    /// Only prints what would happen
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+impl Dismiss {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let store = self.store.open()?;
+        let (inbox, mut refusals, mut findings) =
+            (Inbox::new(&store).without_sweeping(), Vec::new(), Vec::new());
+        if self.all {
+            findings = self.filter.failures_and_findings(&inbox).await?.1;
+            if findings.is_empty() {
+                let text = if self.store.json { "" } else { "No finding matches.\n" }.to_owned();
+                return Ok(refuse_unknown_consumer(&store, &self.filter)
+                    .await?
+                    .unwrap_or(Output { text, refused: false }));
+            }
+        } else if !self.filter.is_empty() {
+            return Err(FILTERS_NEED_ALL.into());
+        }
+        for text in &self.targets {
+            match self.findings_of(&store, text).await? {
+                Ok(own) => findings.extend(own),
+                Err(refusal) => refusals.push(refusal),
+            }
+        }
+        let changes =
+            stream::iter(findings).map(|finding| self.dismiss(&inbox, finding)).buffered(CONCURRENT_CHANGES);
+        print_all(self.store.json, stream::iter(refusals).map(Ok).chain(changes)).await
+    }
+
+    async fn findings_of(&self, store: &Store, text: &str) -> Result<Result<Vec<Finding>, Change>, BoxError> {
+        let inbox = Inbox::new(store);
+        // A finding can outlive its key's record, without which the target would be taken for an event's id.
+        for key in full_readings(text) {
+            let own = inbox.findings_of(&key).await?;
+            if !own.is_empty() {
+                return Ok(Ok(own));
+            }
+        }
+        let key = match Box::pin(Target::resolve(&self.store, store, text)).await?.into_key() {
+            Ok(key) => key,
+            Err(unknown) => return Ok(Err(Change::refusal(unknown))),
+        };
+        let none =
+            || Change::of_key(&key, &KeyEvents::default()).with(Outcome::Refused, "it has no finding.");
+        Ok(Some(inbox.findings_of(&key).await?).filter(|own| !own.is_empty()).ok_or_else(none))
+    }
+
+    async fn dismiss(&self, inbox: &Inbox, finding: Finding) -> Result<Change, BoxError> {
+        if !self.dry_run {
+            inbox.dismiss(&finding).await?;
+        }
+        let rest = format!("Its event stays as it is. The finding: {}.", finding.detail);
+        Ok(Change::of_key(&finding.key, &KeyEvents::default()).changed(self.dry_run, "dismissed", &rest))
+    }
+}

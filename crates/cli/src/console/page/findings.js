@@ -1,0 +1,55 @@
+// The findings of the audit, and the button that dismisses them.
+
+/** @import { Column, Finding } from './types.ts' */
+import { changeAll } from './cli.js';
+import { confirm } from './dialog.js';
+import { h } from './dom.js';
+import { count, number, timestamp } from './format.js';
+import { eventHref, keyArgument, reload } from './router.js';
+import { settings } from './settings.js';
+import { paginate, rowLink, table } from './table.js';
+import { button, panel } from './widgets.js';
+
+const EXPLANATION = 'A finding is no failure: its run may have repeated or missed work, but nothing runs again because of it.';
+
+/** @type {Column<Finding>[]} */
+const COLUMNS = [
+  { name: 'Key', style: 'lead narrow', cell: (finding) => rowLink(eventHref(finding), finding.display, finding.display) },
+  { name: 'Finding', style: 'wide', cell: ({ detail }) => h('p', {}, detail) },
+  { name: 'Found', style: 'when', cell: (finding) => timestamp(finding.found_at) },
+];
+
+/**
+ * It names each key, because `--all` would also take the keys that have arrived since the view was drawn.
+ * @param {string} name @param {Finding[]} findings
+ */
+function dismissButton(name, findings) {
+  const keys = [...new Set(findings.map(keyArgument))];
+  const submit = async () => {
+    const left = await changeAll('dismiss', keys);
+    reload(left ? `Not dismissed: ${count(left, 'key')} that had changed meanwhile.` : undefined);
+  };
+  const title = `Dismiss ${count(findings.length, 'finding')}?`;
+  const warning = 'Check what has happened downstream first. A done event stays done, and a waiting event keeps waiting.';
+  const ask = () => confirm({ title, body: [h('p', {}, warning)], verb: 'Dismiss', style: 'danger', submit });
+  return settings.write && button(name, ask);
+}
+
+/** @param {Finding[]} findings @param {URLSearchParams} params */
+export function findingTable(findings, params) {
+  const { rows, pager, isPaged } = paginate(findings, params, null, 'findings');
+  const dismiss = dismissButton(`Dismiss all ${number(findings.length)}…`, findings);
+  return [
+    h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, EXPLANATION), dismiss),
+    h('div', { id: 'findings', class: 'card' }, table(COLUMNS, rows), isPaged && pager),
+  ];
+}
+
+/** @param {Finding[]} findings Those of one key. */
+export function findingPanel(findings) {
+  return panel(
+    'Findings',
+    ...findings.map(({ detail, found_at: at }) => h('p', { class: 'note' }, timestamp(at), ': ', detail)),
+    h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, EXPLANATION), dismissButton('Dismiss…', findings)),
+  );
+}
