@@ -34,8 +34,8 @@ fn write_starters(out: &Path) {
         let page = fs::read_to_string(format!("../docs/{name}.md")).expect("a guide");
         let blocks =
             page.split("```rust").skip(1).filter_map(|rest| rest.split_once('\n')?.1.split("```").next());
-        fs::write(out.join(format!("{name}.rs")), blocks.collect::<String>())
-            .expect("a place for its program");
+        let program = with_providers(&blocks.collect::<String>());
+        fs::write(out.join(format!("{name}.rs")), program).expect("a place for its program");
     }
 
     println!("cargo::rerun-if-changed={TEMPLATE}");
@@ -43,6 +43,20 @@ fn write_starters(out: &Path) {
     // `include!` rejects inner doc comments.
     let template = template.replace("//!", "//").replace("%name%", "shop");
     fs::write(out.join("template.rs"), template).expect("a place for the template");
+}
+
+/// A guide's stand-in for a provider only prints. If it gets an idempotency key, `guides.rs` must see that too.
+fn with_providers(program: &str) -> String {
+    let (mut key, mut lines) = (None, Vec::new());
+    for line in program.lines() {
+        lines.push(
+            key.map_or(line.to_owned(), |key| line.replace("println!(", &format!("provider!({key}, "))),
+        );
+        key = ["_idempotency_key", "idempotency_key"]
+            .into_iter()
+            .find(|key| line.contains(&format!(" {key}: String")));
+    }
+    lines.join("\n")
 }
 
 fn completed(page: &str) -> String {

@@ -1,22 +1,50 @@
-//! Runs the Rust program of each task guide, as it is printed, and checks the lines that it prints.
+//! Runs the Rust program of each task guide, as it is printed, checks the lines that it prints, and rehearses it.
 
 use std::cell::RefCell;
 use std::time::{Duration, SystemTime};
 
 use pushonce::inbox::Inbox;
 use pushonce::{Outcome, Store};
-use pushonce_testing::{ManualTimer, Push};
+use pushonce_testing::{Effects, ManualTimer, Push, Rehearsal, rehearse};
 use serde_json::{Value, json};
 use sqlx::sqlite::SqlitePoolOptions;
 
 thread_local! {
     static PRINTED: RefCell<Vec<String>> = RefCell::default();
+    static EFFECTS: RefCell<Effects> = RefCell::default();
 }
 
 macro_rules! println {
     ($($format:tt)*) => {
-        super::PRINTED.with_borrow_mut(|lines| lines.push(format!($($format)*)))
+        provider!(pushonce_core::random::id().to_string(), $($format)*)
     };
+}
+
+macro_rules! provider {
+    ($key:expr, $($format:tt)*) => {
+        super::call_provider(&$key, format!($($format)*))
+    };
+}
+
+fn call_provider(idempotency_key: &str, line: String) {
+    EFFECTS.with_borrow(|effects| effects.record_once(idempotency_key, &line));
+    PRINTED.with_borrow_mut(|lines| lines.push(line));
+}
+
+fn rehearse_guide<'a>(push: Push, app: impl AsyncFn() -> axum::Router + 'a) -> Rehearsal<'a> {
+    rehearse(push, async move |effects| {
+        EFFECTS.set(effects);
+        app().await
+    })
+}
+
+/// A database whose rows are effects too.
+async fn watched_database(query: &'static str) -> sqlx::SqlitePool {
+    let db = database().await;
+    let read = db.clone();
+    let rows = async move { sqlx::query_scalar(query).fetch_all(&read).await.unwrap() };
+    EFFECTS.with_borrow(|effects| effects.record_afterwards(rows));
+    db
 }
 
 /// The guide's program, and a test of it that sees its private items.
@@ -74,6 +102,12 @@ guide!(
         assert_eq!(take_printed(), "charging po-1 5, mailing po-1, charging po-2 7, mailing po-2");
         assert!(inbox.failures().await.unwrap().found.is_empty());
         assert_eq!(sqlx::query("SELECT * FROM sales").fetch_all(&db).await.unwrap().len(), 2);
+
+        let fresh = async || {
+            super::app(Store::memory(), watched_database("SELECT payment FROM sales").await).await.unwrap()
+        };
+        let order = Push::json(&json!({ "id": "po-1", "cents": 5 })).path("/orders");
+        assert_eq!(rehearse_guide(order, fresh).await.steps, ["charge", "save", "mail"]);
     }
 );
 
@@ -98,6 +132,13 @@ guide!(
         let statuses: Vec<String> =
             sqlx::query_scalar("SELECT status FROM subscriptions").fetch_all(&db).await.unwrap();
         assert_eq!((statuses.concat(), take_printed()), ("past_due".into(), r#"fetching "sub_1""#.into()));
+
+        let db = async || watched_database("SELECT status FROM subscriptions").await;
+        let fresh = async || super::app(Store::memory(), db().await, "whsec_test".into()).await.unwrap();
+        let event =
+            json!({ "id": "evt_1", "created": 1_700_000_000, "data": { "object": subscription("active") } });
+        let push = Push::json(&event).path("/stripe").webhook(pushonce::sender::Stripe::secret("whsec_test"));
+        assert_eq!(rehearse_guide(push, fresh).await.effects, ["active"]);
     }
 );
 
@@ -125,6 +166,12 @@ guide!(
             take_printed(),
             "thanks acme 1, welcome acme 1, welcome acme 2, welcome zeta 2, thanks acme 2, reminder zeta 2, thanks zeta 2"
         );
+
+        let rehearsal = |path| {
+            rehearse_guide(Push::json(&event("acme", 1)).path(path), async || super::app(Store::memory()))
+        };
+        assert_eq!(rehearsal("/trials").signal("paid", &()).await.steps, ["welcome", "paid", "reminder"]);
+        assert_eq!(rehearsal("/payments").await.steps, ["thanks"]);
     }
 );
 
@@ -148,6 +195,11 @@ guide!(
             "confirmation 1, confirmation 2, confirmation 3, confirmation 5, reminder 5"
         );
         assert!(Inbox::new(store).failures().await.unwrap().found.is_empty());
+
+        let booking =
+            Push::json(&json!({ "id": 7, "version": 1, "starts_at": starts_at, "is_cancelled": false }));
+        let rehearsal = rehearse_guide(booking.path("/bookings"), async || super::app(Store::memory()));
+        assert_eq!(rehearsal.await.steps, ["confirm", "due", "remind"]);
     }
 );
 
@@ -165,6 +217,9 @@ guide!(
         assert_eq!(take_printed(), "");
         timer.skip().await;
         assert_eq!(take_printed(), "building c0ffee");
+
+        let rehearsal = rehearse_guide(push, async || super::app(Store::memory(), "secret".into()));
+        assert_eq!(rehearsal.tolerate("building").await.steps, ["build"]);
     }
 );
 
@@ -182,5 +237,11 @@ guide!(
         assert_eq!(app.oneshot(callback).await.unwrap().status(), 200);
         timer.skip().await;
         assert_eq!(take_printed(), "submit 1, poll 1, publishing done.mp4");
+
+        let rehearsal = rehearse_guide(Push::json(&json!({ "id": 1 })).path("/renders"), async || {
+            super::app(Store::memory())
+        });
+        let rehearsed = rehearsal.signal("finished", "done.mp4").tolerate("publishing").await;
+        assert_eq!(rehearsed.effects, ["submit 1", "publishing done.mp4"]);
     }
 );

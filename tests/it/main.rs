@@ -20,6 +20,7 @@ mod metrics;
 mod oidc;
 mod one_transaction;
 mod records;
+mod rehearsal;
 #[cfg(feature = "sns")]
 mod senders;
 mod simulator;

@@ -73,8 +73,8 @@ pub struct CrashReport {
 ///
 /// A handler that calls `lease.commit(tx)` ends there as by a panic, so its transaction is rolled back.
 ///
-/// This is still one process, so the handler's memory and the tasks that it spawned live on. A crash *during*
-/// the handler is not simulated.
+/// This is still one process, so the handler's memory and the tasks that it spawned live on. For a crash at a
+/// step, use [`Push::crash_during`].
 ///
 /// # Panics
 /// If the first delivery got a response: its handler failed, was skipped (use a new key), or is not guarded by

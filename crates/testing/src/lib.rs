@@ -17,6 +17,7 @@
 //! # }
 //! ```
 //!
+//! - [`rehearse`] plays duplicates, crashes, failures and signals against a handler, and compares its effects.
 //! - [`Push`] is one delivery. [`PushSimulator`] is a whole subscription, with retries, faults and dead
 //!   letters.
 //! - [`crash_window`] shows what happens if the process dies after the handler's side effect.
@@ -30,11 +31,13 @@
 mod clock;
 mod compat;
 mod crash;
+mod fault;
 #[cfg(feature = "oidc")]
 mod key_server;
 #[doc(alias = "conformance")]
 pub mod laws;
 mod push;
+mod rehearsal;
 mod replay;
 mod response;
 #[cfg(feature = "oidc")]
@@ -54,6 +57,7 @@ pub use self::crash::{CrashReport, crash_window};
 #[cfg(feature = "oidc")]
 pub use self::key_server::KeyServer;
 pub use self::push::Push;
+pub use self::rehearsal::{Effects, Rehearsal, Rehearsed, rehearse};
 pub use self::replay::replay_all;
 pub use self::response::Answer;
 #[cfg(feature = "oidc")]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::response::Response;
+use axum::{Extension, Router};
 use pushonce::__private::timer::Manual;
 use pushonce::Key;
 use pushonce::inbox::Inbox;
@@ -11,6 +11,7 @@ use pushonce::signal::Signalled;
 use pushonce::store::StoreError;
 use serde::Serialize;
 
+use super::fault::{Fault, Faults};
 use super::push::forward;
 use super::{Answer, fail_test};
 
@@ -43,13 +44,26 @@ use super::{Answer, fail_test};
 pub struct ManualTimer {
     timers: Manual,
     app: Router,
+    faults: Faults,
 }
 
 impl ManualTimer {
     /// Call it before the first push, in the test that has built the app.
     pub fn new(app: &Router) -> Self {
+        let faults = Faults::default();
         // Builds the layers of the handlers now, instead of for each wake.
-        Self { app: app.clone().with_state(()), timers: Manual::of(|_| true) }
+        let app = app.clone().layer(Extension(faults.probe())).with_state(());
+        Self { app, timers: Manual::of(|_| true), faults }
+    }
+
+    /// As [`Push::crash_before`](crate::Push::crash_before), for the next wake that reaches this step.
+    pub fn crash_before(&self, step: impl Into<String>) {
+        self.faults.add(Fault::CrashBefore(step.into()));
+    }
+
+    /// As [`Push::crash_during`](crate::Push::crash_during), for the next wake that runs this step.
+    pub fn crash_during(&self, step: impl Into<String>) {
+        self.faults.add(Fault::CrashDuring(step.into()));
     }
 
     /// Lets this much time pass at once, and sends each wake that becomes due in it, including those of later waits and

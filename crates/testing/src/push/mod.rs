@@ -15,6 +15,7 @@ use tower_service::Service;
 
 use self::shape::{Form, header};
 use super::{Answer, Spelling, fail_test};
+use crate::fault::Fault;
 use pushonce::sender::Sender;
 use pushonce_core::random;
 use pushonce_core::store::BoxError;
@@ -40,6 +41,7 @@ pub struct Push {
     subscription: String,
     attempt: Option<u32>,
     spelling: Spelling,
+    crash: Option<Fault>,
 }
 
 impl Push {
@@ -70,6 +72,7 @@ impl Push {
             subscription: "projects/test/subscriptions/test".to_owned(),
             attempt: None,
             spelling: Spelling::Both,
+            crash: None,
         }
     }
 
@@ -120,9 +123,23 @@ impl Push {
         self
     }
 
-    /// The next delivery of the same message. Adds 1 to the attempt, if it is set.
+    /// The next delivery of the same message. Adds 1 to the attempt, if it is set, and has no planned crash.
     pub fn again(mut self) -> Self {
+        self.crash = None;
         self.attempt = self.attempt.map(|attempt| attempt.saturating_add(1));
+        self
+    }
+
+    /// Ends this delivery's run before the step begins, as if its process had died. The response is 500, and the
+    /// [next delivery](Self::again) can run at once. It works only in process, and not for the runs that a timer starts.
+    pub fn crash_before(mut self, step: impl Into<String>) -> Self {
+        self.crash = Some(Fault::CrashBefore(step.into()));
+        self
+    }
+
+    /// Like [`crash_before`](Self::crash_before), but after the step's work and before its value is stored.
+    pub fn crash_during(mut self, step: impl Into<String>) -> Self {
+        self.crash = Some(Fault::CrashDuring(step.into()));
         self
     }
 

@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::super::fail_test;
 use super::Push;
+use crate::fault::Faults;
 
 /// Pub/Sub's user agent.
 const AGENT: HeaderValue =
@@ -63,6 +64,11 @@ impl Push {
             Ok(path) => path,
             Err(error) => fail_test(format_args!("invalid path {:?}: {error}", self.path)),
         };
+        if let Some(crash) = self.crash.clone() {
+            let faults = Faults::default();
+            faults.add(crash);
+            request.extensions_mut().insert(faults.probe());
+        }
         let headers = request.headers_mut();
         headers.insert(USER_AGENT, AGENT);
         match self.form {

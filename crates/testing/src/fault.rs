@@ -1,0 +1,75 @@
+//! Crashes and failures at a handler's steps.
+
+use std::panic::resume_unwind;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pushonce::Lease;
+use pushonce_core::__private::{Point, Probe};
+use pushonce_core::store::BoxError;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Fault {
+    CrashBefore(String),
+    CrashDuring(String),
+    /// The step fails with a transient error, and its work is not called.
+    Fail(String),
+    CrashAtEnd,
+    CrashBeforeNextStep,
+}
+
+impl Fault {
+    fn strikes(&self, point: Point<'_>) -> bool {
+        match (self, point) {
+            (Self::CrashBefore(own), Point::Before(step) | Point::BeforeWait(step))
+            | (Self::CrashDuring(own), Point::AfterWork(step))
+            | (Self::Fail(own), Point::Work(step)) => own == step,
+            (Self::CrashAtEnd, Point::End) => true,
+            (Self::CrashBeforeNextStep, Point::Before(_) | Point::BeforeWait(_)) => true,
+            _ => false,
+        }
+    }
+}
+
+/// Faults that strike once each.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Faults(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    pending: Vec<Fault>,
+    /// The fencing token of the run that has crashed. Its steps in other tasks must end too.
+    crashed: Option<u64>,
+}
+
+impl Faults {
+    pub(crate) fn add(&self, fault: Fault) {
+        lock(&self.0).pending.push(fault);
+    }
+
+    pub(crate) fn are_spent(&self) -> bool {
+        lock(&self.0).pending.is_empty()
+    }
+
+    pub(crate) fn probe(&self) -> Probe {
+        let faults = self.clone();
+        Probe(Arc::new(move |lease, point| faults.pass(lease, point)))
+    }
+
+    pub(crate) fn pass(&self, lease: &Lease, point: Point<'_>) -> Result<(), BoxError> {
+        let mut state = lock(&self.0);
+        let due = state.pending.iter().position(|fault| fault.strikes(point));
+        match due.map(|index| state.pending.remove(index)) {
+            Some(Fault::Fail(_)) => return Err(std::io::Error::other("a rehearsed transient failure").into()),
+            Some(_) => state.crashed = Some(lease.fence()),
+            None if state.crashed == Some(lease.fence()) => {}
+            None => return Ok(()),
+        }
+        drop(state);
+        // Unlike a panic, this doesn't call the panic hook.
+        resume_unwind(Box::new("a planned crash"))
+    }
+}
+
+pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,134 @@
+//! Compares a history with the run that had no faults, and tells the story of a difference.
+
+use std::collections::BTreeMap;
+
+use pushonce::Outcome;
+
+use super::play::{History, Played, Timing};
+use crate::fault::Fault;
+
+const MAX_NAMED_EFFECTS: usize = 5;
+
+const FAILS: &str =
+    "A retry skips finished steps, so a step must return what later code needs, and set no variable.";
+const GIVES_UP: &str =
+    "A transient error must fail the run, so that it is retried. Reject a message only if no retry can help.";
+const COMPENSATES: &str = "The handler took a transient error for a final one. Return that error, and compensate only for the \
+    permanent failure of a `fallible_step`. If the other step is meant to run, such as an alert, call `allow_skip` for it.";
+const IGNORES: &str =
+    "The handler ignored the step's error. Return it, set `strict`, or call `accept_failure`.";
+const DIVERGES: &str = "The retry ran other steps. Their names and conditions must be the same in each run, so read the time, \
+    random values and changing data inside a step.";
+const OTHER_VALUES: &str = "The retry used other values. It skips finished steps, so a step must return what later code needs, \
+    and set no variable. Read the time, random values and changing data inside a step.";
+const RETURNS_EARLY: &str = "The retry left work out. It skips finished steps, so don't decide by a variable that a step sets, \
+    or return early because of what an earlier run has saved. Within one step, the work must be safe to begin again.";
+const NO_KEY: &str = "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or \
+    `Lease::effect_id` outside steps, and not a random one. If the effect can't have a key, `tolerate` it.";
+const OUTSIDE_STEP: &str =
+    "Code outside steps runs in every retry, so move the effect into a step of its own.";
+const NOT_DEDUPLICATED: &str =
+    "The copy was not skipped. Check the route's key, and any middleware outside the layer.";
+const SIGNAL_TIMING: &str = "The effects must not depend on when the signal arrives.";
+
+/// What went wrong in a history, and the likely remedy.
+pub(super) struct Failure {
+    pub(super) story: String,
+    pub(super) remedy: &'static str,
+}
+
+fn count(effects: &[String]) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
+    effects.iter().for_each(|effect| *counts.entry(effect.as_str()).or_default() += 1);
+    counts
+}
+
+/// The effects that `one` has more often than `other`.
+pub(super) fn surplus<'a>(one: &'a Played, other: &Played) -> Vec<&'a str> {
+    let others = count(&other.effects);
+    count(&one.effects)
+        .into_iter()
+        .filter(|(effect, own)| Some(own) > others.get(effect))
+        .map(|(effect, _)| effect)
+        .collect()
+}
+
+pub(super) fn list(what: &str, effects: &[&str]) -> String {
+    let more = effects
+        .len()
+        .checked_sub(MAX_NAMED_EFFECTS)
+        .filter(|more| *more > 0)
+        .map(|more| format!("and {more} more"));
+    let lines = effects.iter().take(MAX_NAMED_EFFECTS).copied().chain(more.as_deref());
+    let lines: String = lines.flat_map(|line| ["\n    ", line]).collect();
+    if effects.is_empty() { lines } else { format!("\n  these effects were {what}:{lines}") }
+}
+
+pub(super) fn judge(
+    history: &History,
+    clean: &Played,
+    played: &Played,
+    tolerated: &[String],
+) -> Option<Failure> {
+    let (mut extra, mut missing, counts) =
+        (surplus(played, clean), surplus(clean, played), count(&played.effects));
+    let is_repeat = |effect: &&str| counts.get(effect) > Some(&1);
+    let has_repeated_work = played.begun.is_empty() || played.steps().len() < played.begun.len();
+    extra.retain(|effect| {
+        !(has_repeated_work && is_repeat(effect) && tolerated.iter().any(|text| effect.contains(text)))
+    });
+    // A handler may take another way once it has given up on a step, so then only a repeat is a mistake.
+    let has_given_up = played.given_up != clean.given_up || played.outcome == Some(Outcome::Lost);
+    missing.retain(|_| !has_given_up);
+    extra.retain(|effect| is_repeat(effect) || (!has_given_up && played.optional == clean.optional));
+    // A handler that commits its key can have its retry skipped.
+    let has_same_end = played.outcome == clean.outcome || played.outcome == Some(Outcome::Duplicate);
+    let has_other_end = !has_same_end && (!has_given_up || played.outcome == Some(Outcome::Failed));
+    if extra.is_empty() && missing.is_empty() && !has_other_end {
+        return None;
+    }
+    let has_other_steps = !played.steps().is_subset(&clean.steps());
+    let remedy = match &history.fault {
+        None if history.has_duplicates => NOT_DEDUPLICATED,
+        None => SIGNAL_TIMING,
+        Some(Fault::Fail(_)) if played.outcome == Some(Outcome::DeadLettered) && has_other_end => GIVES_UP,
+        Some(Fault::Fail(_)) if has_other_steps => COMPENSATES,
+        Some(Fault::Fail(_)) if played.has_ignored_error && !has_other_end => IGNORES,
+        _ if has_other_end => FAILS,
+        _ if has_other_steps => DIVERGES,
+        _ if extra.is_empty() => RETURNS_EARLY,
+        _ if !extra.iter().all(is_repeat) => OTHER_VALUES,
+        Some(Fault::CrashDuring(_)) => NO_KEY,
+        _ if has_repeated_work && !matches!(history.fault, Some(Fault::Fail(_))) => NO_KEY,
+        _ => OUTSIDE_STEP,
+    };
+    let end = has_other_end.then(|| format!("\n  {}", describe_end(played))).unwrap_or_default();
+    let story = format!("{}{end}{}{}", describe(history), list("extra", &extra), list("missing", &missing));
+    Some(Failure { story, remedy })
+}
+
+pub(super) fn describe_end(played: &Played) -> String {
+    let outcome = played.outcome.map_or("no outcome, so no layer guards this path", Outcome::name);
+    format!("the event ended as {outcome}: {}", played.error.as_deref().unwrap_or_default())
+}
+
+pub(super) fn describe(history: &History) -> String {
+    let fault = match &history.fault {
+        Some(Fault::CrashBefore(step)) => format!("after a crash before `{step}`"),
+        Some(Fault::CrashDuring(step)) => format!("after a crash during `{step}`"),
+        Some(Fault::Fail(step)) => format!("after a transient failure of `{step}`"),
+        Some(_) => "after a crash at the handler's end".to_owned(),
+        None if history.has_duplicates => "after a duplicate".to_owned(),
+        None => "without a fault".to_owned(),
+    };
+    let signals = history.signals.iter().map(|signal| {
+        let timing = match signal.timing {
+            Timing::BeforeEvent => "before the event",
+            Timing::DuringWait(1) => "during its wait",
+            Timing::DuringWait(_) => "during its second wait",
+            Timing::AfterFirstWait => "between two waits",
+        };
+        format!(", with the signal `{}` {timing}", signal.name)
+    });
+    format!("{fault}{},", signals.collect::<String>())
+}

@@ -1,0 +1,237 @@
+//! `rehearse` finds wrong handlers, and passes right ones.
+
+use std::io::{self, ErrorKind};
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use axum::routing::post;
+use futures_util::FutureExt as _;
+use pushonce::{Ack, DeadLetter, IdempotentLayer, Lease, Outcome, StepError, Store};
+use pushonce_core::random;
+use pushonce_testing::{Effects, ManualTimer, Push, Rehearsal, rehearse};
+
+use crate::fixture::{DAY, Diary, World, app};
+
+fn under<F>(
+    options: fn(IdempotentLayer) -> IdempotentLayer,
+    handler: impl Fn(Lease, Effects) -> F + Copy + Send + Sync + 'static,
+) -> Rehearsal<'static>
+where
+    F: Future<Output = pushonce::Result<()>> + Send + 'static,
+{
+    rehearse(Push::empty(), async move |fake: Effects| {
+        let handler = move |lease: Lease| handler(lease, fake).map(|result| result.map(|()| Ack));
+        app(post(handler), options(IdempotentLayer::new("orders", Store::memory())))
+    })
+}
+
+fn of<F>(handler: impl Fn(Lease, Effects) -> F + Copy + Send + Sync + 'static) -> Rehearsal<'static>
+where
+    F: Future<Output = pushonce::Result<()>> + Send + 'static,
+{
+    under(|layer| layer.strict().timers(), handler)
+}
+
+async fn call(fake: &Effects, key: String, effect: &str) -> io::Result<()> {
+    fake.record_once(key, effect);
+    Ok(())
+}
+
+/// A step whose effect has the step's name.
+async fn step(lease: &Lease, fake: &Effects, name: &str) -> Result<(), StepError> {
+    lease.run_step(name, |id| call(fake, id, name)).await
+}
+
+async fn assert_fails(rehearsal: Rehearsal<'_>, parts: &[&str]) {
+    let panic = AssertUnwindSafe(rehearsal.into_future()).catch_unwind().await.unwrap_err();
+    let message = panic.downcast::<String>().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+}
+
+#[tokio::test]
+async fn an_effect_without_the_idempotency_id_is_found_unless_it_is_tolerated() {
+    let unused = async |lease: Lease, fake: Effects| {
+        Ok(lease.run_step("charge", |_| call(&fake, random::id().to_string(), "charge 5")).await?)
+    };
+    let story = "after a crash during `charge`, these effects were extra: charge 5 Work that is interrupted runs again";
+    assert_fails(of(unused), &[story]).await;
+    assert_eq!(of(unused).tolerate("charge").await.effects, ["charge 5"]);
+
+    let random_key = async |lease: Lease, fake: Effects| {
+        let key = random::id().to_string();
+        Ok(lease.run_step("charge", |_| call(&fake, key, "charge")).await?)
+    };
+    assert_fails(of(random_key), &["during `charge`", "not a random one"]).await;
+}
+
+#[tokio::test]
+async fn an_effect_outside_a_step_is_found_even_if_it_is_tolerated() {
+    let outside = async |lease: Lease, fake: Effects| {
+        fake.record("mail");
+        Ok(step(&lease, &fake, "charge").await?)
+    };
+    assert_fails(of(outside).tolerate("mail"), &["before `charge`", "extra: mail Code outside steps"]).await;
+}
+
+#[tokio::test]
+async fn a_retry_that_does_less_or_other_work_is_found() {
+    let early_return = async |lease: Lease, fake: Effects| {
+        if format!("{fake:?}").contains("save") {
+            return Ok(());
+        }
+        step(&lease, &fake, "save").await?;
+        Ok(step(&lease, &fake, "mail").await?)
+    };
+    assert_fails(of(early_return), &["before `mail`", "missing: mail The retry left work out"]).await;
+
+    let variable = async |lease: Lease, fake: Effects| {
+        let mut receipt = "none";
+        lease.run_step("charge", async |_| io::Result::Ok(receipt = "r-1")).await?;
+        let mail = format!("mail {receipt}");
+        Ok(lease.run_step("mail", |id| call(&fake, id, &mail)).await?)
+    };
+    assert_fails(of(variable), &["extra: mail none", "missing: mail r-1", "set no variable"]).await;
+
+    let random_name = async |lease: Lease, fake: Effects| {
+        Ok(lease.run_step(format!("charge-{}", random::id()), |id| call(&fake, id, "charge")).await?)
+    };
+    assert_fails(of(random_name), &["only one of two runs had the step `charge-"]).await;
+}
+
+#[tokio::test]
+async fn compensation_is_only_for_a_permanent_failure() {
+    let catch_all = async |lease: Lease, fake: Effects| {
+        if step(&lease, &fake, "ship").await.is_err() {
+            step(&lease, &fake, "refund").await?;
+        }
+        Ok(())
+    };
+    assert_fails(of(catch_all), &["transient failure of `ship`", "extra: refund", "`fallible_step`"]).await;
+
+    let refused = async |lease: Lease, fake: Effects| {
+        let refuse = async |_| Err::<(), _>(io::Error::from(ErrorKind::NotFound));
+        if lease.fallible_step("ship", refuse, |error| error.kind() == ErrorKind::NotFound).await?.is_err() {
+            step(&lease, &fake, "refund").await?;
+        }
+        Ok(())
+    };
+    assert_eq!(of(refused).await.effects, ["refund"]);
+
+    let alert = async |lease: Lease, fake: Effects| {
+        lease.allow_skip("alert");
+        let shipped = step(&lease, &fake, "ship").await;
+        if shipped.is_err() {
+            step(&lease, &fake, "alert").await?;
+        }
+        Ok(shipped?)
+    };
+    assert_eq!(of(alert).await.steps, ["ship"]);
+}
+
+#[tokio::test]
+async fn a_transient_error_must_be_retried() {
+    let ignores = async |lease: Lease, fake: Effects| Ok(drop(step(&lease, &fake, "mail").await));
+    assert_fails(under(|layer| layer, ignores), &["missing: mail The handler ignored"]).await;
+    assert_eq!(of(ignores).await.effects, ["mail"]);
+
+    let rejects = async |lease: Lease, fake: Effects| {
+        step(&lease, &fake, "mail").await.map_err(|_| DeadLetter::new("no mail").into())
+    };
+    assert_fails(of(rejects), &["the event ended as dead-lettered", "Reject a message only"]).await;
+}
+
+#[tokio::test]
+async fn accepted_lost_and_parallel_steps_pass() {
+    let handler = async |lease: Lease, fake: Effects| {
+        let (one, other) = tokio::join!(step(&lease, &fake, "reserve"), step(&lease, &fake, "charge"));
+        one.and(other)?;
+        lease.run_step_at_most_once("sms", async |_| io::Result::Ok(fake.record("sms"))).await?;
+        lease.accept_failure("mail");
+        if step(&lease, &fake, "mail").await.is_err() {
+            step(&lease, &fake, "letter").await?;
+        }
+        Ok(())
+    };
+    let rehearsed = of(handler).await;
+    assert_eq!((rehearsed.steps.len(), rehearsed.histories, rehearsed.is_sampled), (4, 15, false));
+}
+
+#[tokio::test]
+async fn a_handler_without_steps_needs_its_effect_id_or_at_most_once() {
+    let plain = async |_, fake: Effects| Ok(fake.record("charge"));
+    assert_fails(of(plain), &["after a crash at the handler's end", "`Lease::effect_id`"]).await;
+    assert_eq!(under(IdempotentLayer::at_most_once, plain).await.histories, 3);
+    let keyed = async |lease: Lease, fake: Effects| Ok(fake.record_once(lease.effect_id("charge"), "charge"));
+    assert_eq!(under(IdempotentLayer::deferred, keyed).await.effects, ["charge"]);
+}
+
+#[tokio::test]
+async fn a_large_fan_out_and_an_endless_wait_are_sampled() {
+    let fan_out = async |lease: Lease, fake: Effects| {
+        let bill = async |customer: u32, id| call(&fake, id, &format!("bill {customer}")).await;
+        Ok(drop(lease.step_each("bill", 0..40, |customer| *customer, 4, bill).await?))
+    };
+    let rehearsed = of(fan_out).await;
+    assert_eq!((rehearsed.effects.len(), rehearsed.histories, rehearsed.is_sampled), (40, 12, true));
+
+    let endless = async |lease: Lease, fake: Effects| {
+        while lease.wait_for::<()>("done", Duration::from_secs(60)).await?.is_none() {}
+        Ok(step(&lease, &fake, "publish").await?)
+    };
+    let rehearsed = of(endless).signal("done", &()).await;
+    assert_eq!(
+        (rehearsed.steps, rehearsed.is_sampled),
+        (vec!["done".to_owned(), "publish".to_owned()], true)
+    );
+}
+
+#[tokio::test]
+async fn each_branch_of_a_wait_is_rehearsed() {
+    let approval = async |lease: Lease, fake: Effects| {
+        let mut decision = lease.wait_for::<bool>("decision", DAY).await?;
+        if decision.is_none() {
+            step(&lease, &fake, "remind").await?;
+            decision = lease.wait_for("decision", 40 * DAY).await?;
+        }
+        match decision {
+            Some(true) => step(&lease, &fake, "pay").await?,
+            Some(false) => step(&lease, &fake, "refuse").await?,
+            None => lease.run_step("expire", async |_| io::Result::Ok(fake.record("expire"))).await?,
+        }
+        Ok(())
+    };
+    let both = || of(approval).signal("decision", &true).signal("decision", &false);
+    assert_eq!(both().tolerate("expire").await.steps, ["decision", "pay", "refuse", "remind", "expire"]);
+    assert_fails(both(), &["after a crash during `expire`, these effects were extra"]).await;
+    assert_fails(of(approval).signal("decided", &true), &["never waits for the signal `decided`"]).await;
+}
+
+#[tokio::test]
+async fn a_rehearsal_that_proves_nothing_fails() {
+    assert_fails(of(async |_, _| Ok(())), &["the fakes recorded no effect"]).await;
+    assert_fails(of(async |_, _| Err("no such table".into())), &["ended as failed", "no such table"]).await;
+    let random = async |_, fake: Effects| Ok(fake.record(random::id().to_string()));
+    assert_fails(of(random), &["a second run differed"]).await;
+}
+
+#[tokio::test]
+async fn a_push_and_a_wake_can_crash_at_a_step() {
+    let (world, diary) = (World::new(), Diary::default());
+    let notes = diary.clone();
+    let handler = async move |lease: Lease| -> pushonce::Result {
+        for name in ["charge", "mail"] {
+            lease.run_step(name, async |_| io::Result::Ok(notes.note(name))).await?;
+        }
+        lease.sleep("day", DAY).await?;
+        lease.run_step("ship", async |_| io::Result::Ok(notes.note("ship"))).await?;
+        Ok(Ack)
+    };
+    let app = app(post(handler), world.layer().timers());
+    let (timer, push) = (ManualTimer::new(&app), Push::empty().crash_during("charge"));
+    assert_eq!((push.send(&app).await.status.as_u16(), diary.take().join(" ")), (500, "charge".to_owned()));
+    push.clone().crash_before("mail").send(&app).await;
+    assert_eq!(push.again().send(&app).await.outcome, Some(Outcome::Waiting));
+    timer.crash_during("ship");
+    assert_eq!(timer.advance(2 * DAY).await.pop().unwrap().outcome, Some(Outcome::Ran));
+    assert_eq!(diary.take(), ["charge", "mail", "ship", "ship"]);
+}
