@@ -12,12 +12,12 @@ from ._django import reject_open_transaction_async
 from ._each import AcceptedFailures, Item, ItemId, name_items
 from ._headers import Headers, read_header, require_guard
 from ._pending import TURNS_TO_BEGIN, Awaited, Calls
-from ._protocol import OWN_TYPE, ExceptionTypes, StepCall, report_failure, reporting_failure
+from ._protocol import OWN_TYPE, ExceptionTypes, StepCall, allow_skip, report_failure, reporting_failure
 from ._publish import publish
 from ._result import wait_for_awaitables
 from ._signal import Cancelled, Key, Signalled, cancel_in_run, signal_in_run
 from ._sqlalchemy import watch_sessions
-from ._transport import find_transport
+from ._transport import find_transport, is_fake
 from ._wait import Time, Wait, retry_after, sleep, sleep_until, wait_for
 
 T = TypeVar("T")
@@ -266,6 +266,9 @@ class AsyncSteps:
         task = _StepTask(_run_step(call, work, at_most_once, allow_transaction, partial(self._calls.catch_up, name)))
         _OPEN_STEPS[task] = self
         task.add_done_callback(_OPEN_STEPS.pop)
+        if is_fake(self._transport):
+            # Otherwise asyncio logs a planned crash of each step whose caller a task group has cancelled.
+            task.add_done_callback(lambda done: done.cancelled() or done.exception())
         return await asyncio.shield(task)
 
     @overload
@@ -381,6 +384,11 @@ class AsyncSteps:
     async def accept_failure(self, name: str) -> None:
         """As `Steps.accept_failure`."""
         await asyncio.get_running_loop().run_in_executor(_REQUESTS, self._accepted.add, name)
+
+    @_in_order
+    async def allow_skip(self, name: str) -> None:
+        """As `Steps.allow_skip`."""
+        await _request(allow_skip, self._transport, name)
 
 
 async def _request(send: Callable[..., T], *args: object) -> T:

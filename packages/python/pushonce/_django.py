@@ -2,7 +2,8 @@
 
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import update_wrapper
 from importlib import import_module
 from inspect import iscoroutinefunction
@@ -42,6 +43,21 @@ def close_connections() -> None:
     """Django closes a thread's connections, or returns them to its pool, only at the end of a request."""
     if _has_django():
         sys.modules["django.db"].connections.close_all()
+
+
+@contextmanager
+def keeping_connections() -> Iterator[None]:
+    """As Django's test client does, because the end of a request would close the connection of a `TestCase`."""
+    if not _has_django():
+        yield
+        return
+    signals, close = import_module("django.core.signals"), sys.modules["django.db"].close_old_connections
+    disconnected = [signal for signal in (signals.request_started, signals.request_finished) if signal.disconnect(close)]
+    try:
+        yield
+    finally:
+        for signal in disconnected:
+            signal.connect(close)
 
 
 def exempt_class_from_csrf(method: Callable[..., Any]) -> Callable[..., Any]:

@@ -33,7 +33,7 @@ class AcceptedFailures:
             report_failure(self._transport, StepFailed(why), f"{fan_out} (the rest)")
 
     def covers(self, step: str) -> bool:
-        return any(step == name or step.startswith(f"{name}/") for name in self._accepted.copy())
+        return covers(self._accepted.copy(), step)
 
     def stops(self, errors: Mapping[str, BaseException]) -> bool:
         """No retry gets past a permanent failure, so the other items must run now."""
@@ -41,6 +41,11 @@ class AcceptedFailures:
 
     def note_stopped(self, fan_out: str, failed: Iterable[str]) -> None:
         self._stopped.update(dict.fromkeys(failed, fan_out))
+
+
+def covers(names: Iterable[str], step: str) -> bool:
+    """The name of a fan-out covers its items."""
+    return any(step == name or step.startswith(f"{name}/") for name in names)
 
 
 def name_items(

@@ -1,8 +1,15 @@
 """The client's exceptions, and how an exception is reported."""
 
+import sysconfig
 from contextlib import suppress
+from pathlib import PurePath
+from traceback import walk_tb
 
 MAX_MESSAGE_BYTES = 1000
+_MAX_SUMMARY_BYTES = 500
+"""The proxy stores no more of an attempt's error, so a longer summary would lose its end."""
+
+_UNCAUGHT = ". Every retry gets this failure, so catch `PermanentFailure` (not the original class) and test its `type`"
 
 
 class StepFailed(Exception):
@@ -23,8 +30,11 @@ class PermanentFailure(Exception):
     """Raise it in a step's work to record that the step failed for good.
 
     The step then raises it in this run and in every retry: always this class, never a subclass, with the first
-    1,000 bytes of the message.
+    1,000 bytes of the message. Only the first run has its `__cause__`, so decide by `type`.
     """
+
+    type: str | None = None
+    """The name of the original error's class, in every run. None if an older release has recorded the failure."""
 
 
 class Waiting(BaseException):
@@ -39,12 +49,42 @@ class Retrying(Waiting):
     """The run has failed, so the framework must roll back as for any error."""
 
 
-def truncate(message: str) -> str:
-    return message.encode(errors="replace")[:MAX_MESSAGE_BYTES].decode(errors="ignore")
+def build_permanent_failure(message: str, original_type: str | None) -> PermanentFailure:
+    failure = PermanentFailure(message)
+    failure.type = original_type
+    return failure
+
+
+def find_original_type(error: BaseException) -> str | None:
+    """The failure of an inner step keeps its type."""
+    return vars(error)["type"] if _is_recorded(error) else type(error).__name__
+
+
+def _is_recorded(error: BaseException) -> bool:
+    """Whether a step has raised it. One that the user has constructed has no `type` of its own."""
+    return type(error) is PermanentFailure and "type" in vars(error)
+
+
+def truncate(message: str, limit: int = MAX_MESSAGE_BYTES) -> str:
+    return message.encode(errors="replace")[:limit].decode(errors="ignore")
 
 
 def summarize(error: BaseException) -> str:
-    return truncate(f"{type(error).__name__}: {describe(error)}")
+    """Such as `KeyError: 'total' (app.py:12)`."""
+    end = truncate((_UNCAUGHT if _is_recorded(error) else "") + _locate(error))
+    limit = _MAX_SUMMARY_BYTES - len(end.encode()) if end else MAX_MESSAGE_BYTES
+    return truncate(f"{type(error).__name__}: {describe(error)}", limit) + end
+
+
+def _locate(error: BaseException) -> str:
+    """The innermost line of the user's code."""
+    libraries = PurePath(sysconfig.get_path("stdlib")), PurePath(__file__).parent
+    for frame, line in reversed(list(walk_tb(error.__traceback__))):
+        file = PurePath(frame.f_code.co_filename)
+        is_installed = "site-packages" in file.parts or "dist-packages" in file.parts
+        if file.suffix == ".py" and not is_installed and not any(map(file.is_relative_to, libraries)):
+            return f" ({file.name}:{line})"
+    return ""
 
 
 def describe(error: BaseException) -> str:

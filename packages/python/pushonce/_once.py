@@ -98,10 +98,10 @@ class _Run:
         try:
             yield
         except BaseException as error:
-            if _contains(error, Retrying):
+            if contains(error, Retrying):
                 self._end.release()
                 raise build_retry_error() from None
-            if _contains(error, Waiting):
+            if contains(error, Waiting):
                 return
             if not isinstance(error, InvalidBody):
                 report_failure(self._transport, error)
@@ -130,6 +130,6 @@ class _Run:
         return response
 
 
-def _contains(error: BaseException, kind: type[BaseException]) -> bool:
+def contains(error: BaseException, kind: type[BaseException]) -> bool:
     """A task group wraps it."""
-    return isinstance(error, kind) or any(_contains(inner, kind) for inner in getattr(error, "exceptions", ()))
+    return isinstance(error, kind) or any(contains(inner, kind) for inner in getattr(error, "exceptions", ()))

@@ -13,7 +13,7 @@ from itertools import takewhile
 from types import CoroutineType
 from typing import Any, Generic, NoReturn, TypeVar, overload
 
-from ._errors import Retrying, StepFailed, Waiting, summarize
+from ._errors import Retrying, StepFailed, Waiting, describe, truncate
 from ._protocol import OUTER_STEP, report_failure
 from ._snapshot import Snapshot, Variables
 from ._transport import Transport
@@ -189,7 +189,8 @@ class Calls:
             raise
         except Exception as error:
             # The handler would take it for this step's own failure.
-            raise StepFailed(f"{call.name}: an earlier step without `await` has failed: {summarize(error)}") from error
+            why = truncate(f"{type(error).__name__}: {describe(error)}")
+            raise StepFailed(f"{call.name}: an earlier step without `await` has failed: {why}") from error
 
     async def _run_in_order(self, due: list[_Call]) -> None:
         # All are checked first, because a step may well change what the next one reads.

@@ -9,11 +9,21 @@ from typing import Any
 
 from ._decode import build_decoder, describe_mismatch
 from ._encode import Unserializable, encode, read_http_status
-from ._errors import OpenTransaction, PermanentFailure, StepFailed, Waiting, describe, summarize, truncate
+from ._errors import (
+    OpenTransaction,
+    PermanentFailure,
+    StepFailed,
+    Waiting,
+    build_permanent_failure,
+    describe,
+    find_original_type,
+    summarize,
+    truncate,
+)
 from ._fastapi import BACKGROUND_TASKS
 from ._result import NeedsAsync, has_failed_part, raise_if_not_done
 from ._sqlalchemy import Writes, watch_step
-from ._transport import Transport, is_fake
+from ._transport import Transport, is_fake, raise_planned_error
 from ._typed import MissingClass, decode_typed, encode_typed, find_change, strip_tags
 
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
@@ -43,6 +53,10 @@ def report_failure(transport: Transport, error: BaseException, step: str | None 
     """Tells the proxy that the run has failed, or a step outside of its work."""
     with suppress(StepFailed):
         transport("POST", "", "", json.dumps({"step": step, "error": summarize(error)}).encode())
+
+
+def allow_skip(transport: Transport, step: str) -> None:
+    transport("POST", "", "", json.dumps({"step": step, "may_skip": True}).encode())
 
 
 @contextmanager
@@ -91,6 +105,7 @@ class StepCall:
     @contextmanager
     def working(self, allow_transaction: bool) -> Iterator[None]:
         """Steps that begin meanwhile are inside this one."""
+        raise_planned_error(self._transport, self._name)
         token, tasks = OUTER_STEP.set(self._name), BACKGROUND_TASKS.get()
         queued = len(tasks or ())
         try:
@@ -159,9 +174,9 @@ class StepCall:
         if not isinstance(error, self._permanent) or isinstance(error, StepFailed | NeedsAsync):
             self.abort(error)
             return
-        message = truncate(describe(error) or type(error).__name__)
-        self._send("PUT", "failed", json.dumps({"message": message}).encode())
-        raise PermanentFailure(message) from error
+        message, original_type = truncate(describe(error) or type(error).__name__), find_original_type(error)
+        self._send("PUT", "failed", json.dumps({"message": message, "type": original_type}).encode())
+        raise build_permanent_failure(message, original_type) from error
 
     def abort(self, error: BaseException) -> None:
         with suppress(StepFailed):
@@ -191,7 +206,7 @@ class StepCall:
     def _send(self, method: str, query: str, body: bytes = b"") -> tuple[int, bytes]:
         status, response = self._transport(method, self._name, query, body)
         if (method, status) == ("POST", 422):
-            raise PermanentFailure(self._read_member(response, "message"))
+            raise build_permanent_failure(self._read_member(response, "message"), json.loads(response).get("type"))
         if status == TOO_EARLY:
             raise Waiting(f"{self._name}: the run waits")
         if status not in (200, 201, 204):

@@ -1,4 +1,4 @@
-"""Reads what `FakeProxy` needs of a route in `routes.toml`."""
+"""Reads what `FakeProxy` and `rehearse` need of a route in `routes.toml`."""
 
 import re
 import sys
@@ -14,9 +14,17 @@ class Route:
     is_strict: bool
     has_timers: bool
     topics: list[str]
+    consumer: str | None
+    is_at_most_once: bool
 
 
 def read_route(file: str | PathLike[str], path: str) -> Route:
+    if route := find_route(file, path):
+        return route
+    raise ValueError(f"{file} has no route for {path}")
+
+
+def find_route(file: str | PathLike[str], path: str) -> Route | None:
     # pytest installs tomli on Python 3.10.
     toml = import_module("tomllib" if sys.version_info >= (3, 11) else "tomli")
     routes = toml.loads(Path(file).read_text(encoding="utf-8-sig")).get("route", [])
@@ -24,9 +32,14 @@ def read_route(file: str | PathLike[str], path: str) -> Route:
     # As in the proxy, a literal path comes before a pattern.
     for pattern, route in sorted(patterns, key=lambda pair: pair[0].count("{")):
         if _matches(pattern, path):
-            topics = [topic.partition("=")[0].strip() for topic in _as_list(route.get("publish", []))]
-            return Route(bool(route.get("strict")), bool(route.get("timers") or route.get("deferred")), topics)
-    raise ValueError(f"{file} has no route for {path}")
+            return Route(
+                is_strict=bool(route.get("strict")),
+                has_timers=bool(route.get("timers") or route.get("deferred")),
+                topics=[topic.partition("=")[0].strip() for topic in _as_list(route.get("publish", []))],
+                consumer=route.get("consumer"),
+                is_at_most_once=bool(route.get("at-most-once")),
+            )
+    return None
 
 
 def _as_list(value: Any) -> list[str]:

@@ -11,7 +11,7 @@ from typing import Any, Literal, NoReturn, TypeVar, overload
 from ._django import reject_open_transaction
 from ._each import AcceptedFailures, Item, ItemId, name_items, run_worker
 from ._headers import Headers, read_header, require_guard
-from ._protocol import OWN_TYPE, ExceptionTypes, StepCall, reporting_failure
+from ._protocol import OWN_TYPE, ExceptionTypes, StepCall, allow_skip, reporting_failure
 from ._publish import publish
 from ._result import NeedsAsync, wait_for_futures
 from ._signal import Cancelled, Key, Signalled, cancel_in_run, signal_in_run
@@ -327,3 +327,11 @@ class Steps:
     def accept_failure(self, name: str) -> None:
         """Declares that the run may succeed although this step fails. Call it before `each`, which then goes on."""
         self._accepted.add(name)
+
+    def allow_skip(self, name: str) -> None:
+        """Declares that this run may leave out a step that an earlier run has finished, or a signal of this name.
+
+        Otherwise `pushonce failures` may list a finding, because such a run looks as if a step was renamed, or as if the
+        handler had compensated for a transient error. Call it in every run, at the handler's start.
+        """
+        allow_skip(self._transport, name)

@@ -16,6 +16,8 @@ request is about the run."""
 
 FAKE_RUNS: dict[str, Transport] = {}
 """By steps URL. Only `pushonce.testing` adds any."""
+FAKE_SIGNALS = "fake:signals"
+"""The entry of the newest fake, for signals outside a run."""
 
 _STEPS_URL = re.compile(r"http://([\d.]+|\[[\da-f:.]+\]):(\d{1,5})(/runs/[\w-]+)", re.ASCII)
 
@@ -39,9 +41,18 @@ def is_fake(transport: Transport) -> bool:
     return getattr(transport, "is_fake", False)
 
 
+def raise_planned_error(transport: Transport, step: str) -> None:
+    """Lets `rehearse` fail a step in place of its work."""
+    if before_work := getattr(transport, "before_work", None):
+        before_work(step)
+
+
 def find_local_transport() -> Transport:
     """For signals outside a run."""
-    host, _, port = os.environ.get("PUSHONCE_LOCAL", "").strip().rpartition(":")
+    local = os.environ.get("PUSHONCE_LOCAL", "").strip()
+    if not local and FAKE_SIGNALS in FAKE_RUNS:
+        return FAKE_RUNS[FAKE_SIGNALS]
+    host, _, port = local.rpartition(":")
     if not port.isdecimal() or not _can_be_proxy(host, int(port)):
         raise NotGuarded(
             "the proxy's address is unknown: start this service with `pushonce run`, "

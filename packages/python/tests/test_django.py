@@ -1,8 +1,13 @@
+import asyncio
+from unittest.mock import patch
+
 import django
 import pytest
 from asgiref.sync import async_to_sync
 from django import test
 from django.conf import settings
+from django.core.asgi import get_asgi_application
+from django.core.wsgi import get_wsgi_application
 from django.db import connections, transaction
 from django.db.backends.sqlite3.base import DatabaseWrapper
 from django.urls import path
@@ -10,7 +15,7 @@ from django.utils.decorators import method_decorator
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 from pushonce import AsyncSteps, OpenTransaction, Steps, once
-from pushonce.testing import FakeProxy
+from pushonce.testing import FakeProxy, rehearse
 
 DATABASES = {alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for alias in ["default", "other"]}
 
@@ -93,7 +98,49 @@ def test_a_class_based_view_needs_no_csrf_token_unless_it_has_other_methods():
         assert [*statuses, client.delete("/Mixed").status_code] == [204, 204, 403]
 
 
+@pytest.mark.parametrize("build", [get_wsgi_application, get_asgi_application, test.Client, test.AsyncClient])
+@pytest.mark.parametrize("view", ["sync", "async"])
+@pytest.mark.parametrize("is_async_test", [False, True])
+def test_an_app_or_a_client_is_rehearsed_without_logs(build, view, is_async_test, caplog):
+    mails = []
+
+    @once
+    def order(request, data, step):
+        connections["default"].cursor().close()
+        step.do("mail", lambda _: mails.append((data, request.body, request.content_type, request.headers["x-shop"])))
+
+    @once
+    async def order_async(request, data, step):
+        await step.do("mail", lambda _: mails.append((data, request.body, request.content_type, request.headers["x-shop"])))
+
+    def check():
+        options = {"effects": mails, "reset": mails.clear, "headers": {"X-Shop": "acme"}}
+        result = rehearse(build(), f"/{view}", 7, tolerate="acme", **options)
+        assert result.effects == [(7, b"7", "application/json", "acme")]
+        with pytest.raises(AssertionError, match="after a crash during `mail`"):
+            rehearse(build(), f"/{view}", 7, **options)
+
+    async def check_async():
+        check()
+
+    with test.override_settings(ROOT_URLCONF=(path("sync", order), path("async", order_async))):
+        asyncio.run(check_async()) if is_async_test else check()
+    assert caplog.messages == []
+
+
 class TestInsideTestCase(test.TestCase):
+    def test_a_rehearsal_keeps_the_connection(self):
+        def query(sql):
+            with connections["default"].cursor() as cursor:
+                return cursor.execute(sql).fetchall()
+
+        query("create table orders (id primary key)")
+        view = once(lambda step: step.do("save", lambda _: query("insert or ignore into orders values (7)")) or None)
+        options = {"effects": lambda: query("select id from orders"), "reset": lambda: query("delete from orders")}
+        with test.override_settings(ROOT_URLCONF=(path("", view),)), patch.object(DatabaseWrapper, "close") as close:
+            assert rehearse(get_wsgi_application(), "/", **options).effects == [(7,)]
+        close.assert_not_called()
+
     def test_only_the_apps_own_transaction_counts(self):
         step = Steps(FakeProxy().deliver())
         assert step("outside", transaction.atomic(lambda _: 1)) == 1

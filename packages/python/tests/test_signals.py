@@ -1,11 +1,13 @@
 import asyncio
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
 from uuid import UUID
 
 import pushonce
 import pytest
 from pushonce import AsyncSteps, NotGuarded, StepFailed, Steps, Waiting
+from pushonce._transport import FAKE_RUNS, FAKE_SIGNALS
 from pushonce.testing import FakeProxy
 
 SOON = datetime.now(timezone.utc) + timedelta(hours=1)
@@ -74,10 +76,46 @@ def test_a_key_has_strings_numbers_and_uuids():
 
 
 def test_a_page_without_a_proxy_gets_the_remedy(monkeypatch):
+    monkeypatch.delitem(FAKE_RUNS, FAKE_SIGNALS, raising=False)
     for address in ["", "127.0.0.1:0", "localhost"]:
         monkeypatch.setenv("PUSHONCE_LOCAL", address)
         with pytest.raises(NotGuarded, match="PUSHONCE_LOCAL"):
             pushonce.signal("trials", "ada", "paid")
+        # From now on there is a fake, which a configured address overrides.
+        FakeProxy()
+
+
+def test_the_signal_of_a_page_reaches_the_newest_fake(monkeypatch):
+    monkeypatch.delenv("PUSHONCE_LOCAL", raising=False)
+    older, fake = FakeProxy(), FakeProxy()
+    with pytest.raises(Waiting):
+        Steps(fake.deliver()).wait_for("paid", 60)
+    results = [pushonce.signal("trials", key, "paid", cents) for key, cents in [("ada", 7), ("ada", 8), ("bob", 9)]]
+    assert results == ["sent", "already-sent", "sent"]
+    assert Steps(fake.deliver()).wait_for("paid", 60) == 7
+    assert fake.signalled[0] == {"consumer": "trials", "key": ["ada"], "name": "paid", "value": 7}
+    assert (len(fake.signalled), older.signalled) == (2, [])
+    fake.signal("shipped")
+    assert pushonce.signal("trials", "ada", "shipped") == "already-sent"
+
+
+def test_the_signal_of_a_page_is_late_after_the_timeout_or_the_end(monkeypatch):
+    monkeypatch.delenv("PUSHONCE_LOCAL", raising=False)
+    fake = FakeProxy()
+    assert Steps(fake.deliver()).wait_for("paid", 0) is None
+    assert pushonce.signal("trials", "ada", "paid") == "late"
+    assert Steps(fake.deliver()).wait_for("paid", 0) is None
+    pushonce.once(lambda: None)(SimpleNamespace(method="POST", headers=fake.deliver()))
+    assert pushonce.signal("trials", "ada", "other") == "late"
+
+
+@pytest.mark.parametrize(("consumer", "value"), [("trials", True), ("orders", None)])
+def test_a_fake_with_a_route_receives_only_the_signals_to_its_consumer(monkeypatch, tmp_path, consumer, value):
+    monkeypatch.delenv("PUSHONCE_LOCAL", raising=False)
+    (routes := tmp_path / "routes.toml").write_text('[[route]]\nconsumer = "trials"\ntimers = true')
+    fake = FakeProxy(route="/", routes=routes)
+    assert pushonce.signal(consumer, "ada", "paid") == "sent"
+    assert (Steps(fake.deliver()).wait_for("paid", 0), len(fake.signalled)) == (value, 1)
 
 
 @pytest.mark.parametrize(

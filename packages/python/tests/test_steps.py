@@ -1,8 +1,8 @@
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, call
 
 import pytest
-from pushonce import AsyncSteps, PermanentFailure, StepFailed, Steps
+from pushonce import AsyncSteps, PermanentFailure, StepFailed, Steps, once
 from pushonce._transport import FAKE_RUNS
 from pushonce.testing import FakeProxy
 
@@ -49,6 +49,49 @@ def test_a_permanent_failure_is_the_same_in_every_run(deliver, error, reason, at
             deliver()("ship", work, at_most_once, permanent=LookupError)
         assert str(raised.value) == reason
     assert work.call_count == 1
+
+
+class SoldOut(PermanentFailure):
+    type = "stock"
+
+
+@pytest.mark.parametrize("error", [KeyError("sku"), PermanentFailure("no"), SoldOut("no")], ids=repr)
+@pytest.mark.parametrize("at_most_once", [False, True])
+def test_a_permanent_failure_has_its_original_type_in_every_run(deliver, error, at_most_once):
+    for cause in error, None:
+        with pytest.raises(PermanentFailure) as raised:
+            deliver()("ship", Mock(side_effect=error), at_most_once, permanent=LookupError)
+        assert (type(raised.value), raised.value.type) == (PermanentFailure, type(error).__name__)
+        assert raised.value.__cause__ is cause
+
+
+def test_a_nested_permanent_failure_keeps_its_original_type(message):
+    for _ in range(2):
+        step = Steps(message.deliver())
+        with pytest.raises(PermanentFailure) as raised:
+            step("outer", lambda _, step=step: step("inner", lambda _: {}["sku"], permanent=KeyError))
+        assert (raised.value.type, str(raised.value)) == ("KeyError", "'sku'")
+
+
+def test_a_failure_of_an_older_release_has_no_type(monkeypatch):
+    monkeypatch.setitem(FAKE_RUNS, "fake:spy", Mock(return_value=(422, b'{"message":"sold out"}')))
+    with pytest.raises(PermanentFailure, match="sold out") as raised:
+        Steps({"pushonce-steps": "fake:spy"})("ship", pytest.fail)
+    assert raised.value.type is None
+
+
+def test_allow_skip_ignores_the_response(monkeypatch):
+    transport = Mock(return_value=(400, b"an older proxy"))
+    monkeypatch.setitem(FAKE_RUNS, "fake:spy", transport)
+    Steps({"pushonce-steps": "fake:spy"}).allow_skip("letter")
+    asyncio.run(AsyncSteps({"pushonce-steps": "fake:spy"}).allow_skip("letter"))
+    assert transport.call_args_list == [call("POST", "", "", b'{"step": "letter", "may_skip": true}')] * 2
+
+
+def test_a_step_that_may_be_skipped_has_not_failed():
+    fake = FakeProxy(strict=True)
+    once(lambda step: step.allow_skip("letter"))(Mock(spec=["method", "headers"], headers=fake.deliver()))
+    assert fake.outcome == "ran"
 
 
 def test_trouble_with_the_proxy_is_never_permanent(deliver):

@@ -1,0 +1,128 @@
+"""Compares a history of a rehearsal with the run that had no faults, and tells the story of a difference."""
+
+from collections import Counter
+from typing import NamedTuple
+
+from ._play import History, Played
+
+_MAX_NAMED_EFFECTS = 5
+_MAX_STORIES = 3
+
+_FAILS = "A retry skips finished steps, so a step must return what later code needs, and set no variable."
+_GIVES_UP = "A transient error must fail the run, so that it is retried. Reject a message only if no retry can help."
+_COMPENSATES = (
+    "The handler took a transient error for a final one. Let that error propagate, and compensate only for the "
+    "`PermanentFailure` of a step whose `permanent` names final errors. If the other step is meant to run, such as an "
+    "alert, call `allow_skip` for it."
+)
+_IGNORES = "The handler ignored the step's error. Let it propagate, set `strict`, or call `accept_failure`."
+_DIVERGES = (
+    "The retry ran other steps. Their names and conditions must be the same in each run, so read the time, random values "
+    "and changing data inside a step."
+)
+_OTHER_VALUES = (
+    "The retry used other values. It skips finished steps, so a step must return what later code needs, and set no "
+    "variable. Read the time, random values and changing data inside a step."
+)
+_RETURNS_EARLY = (
+    "The retry left work out. It skips finished steps, so don't decide by a variable that a step sets, or return early "
+    "because of what an earlier run has saved. Within one step, the work must be safe to begin again."
+)
+_NO_KEY = (
+    "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or `step.run.effect_id` "
+    "outside steps, and not a random one. If the effect can't have a key, `tolerate` it."
+)
+_OUTSIDE_STEP = "Code outside steps runs in every retry, so move the effect into a step of its own."
+_SIGNAL_TIMING = "The effects must not depend on when the signal arrives."
+_NOT_PERMANENT = "A transient error must fail the run, so that it is retried. Let `permanent` name only final errors."
+
+
+class Failure(NamedTuple):
+    story: str
+    remedy: str
+
+
+def find_mistake(clean: Played, again: Played) -> str | None:
+    """Compares two runs without faults."""
+    if clean.outcome == "failed":
+        return clean.describe_end()
+    if clean.reused:
+        return (
+            f"one run used the name `{clean.reused}` twice, so its second step was skipped. Name each step by its item's "
+            "id, or use `step.each`"
+        )
+    if steps := clean.steps - again.steps:
+        return (
+            f"only one of two runs had the step `{min(steps)}`. A step's name must be the same in each run, or a retry "
+            "repeats it"
+        )
+    if differences := _list_differences(_find_surplus(again, clean), _find_surplus(clean, again)):
+        return (
+            f"a second run differed from the first.{differences}\n  An idempotency key must not be random. Otherwise leave "
+            "times and random values out of the effects, and make `reset` clear every fake"
+        )
+    return None
+
+
+def judge(history: History, clean: Played, played: Played, tolerated: list[str]) -> Failure | None:
+    extra, missing = _find_surplus(played, clean), _find_surplus(clean, played)
+    repeats = {effect for effect, count in Counter(played.effects).items() if count > 1}
+    has_repeated_work = not played.begun or len(played.steps) < len(played.begun)
+    if has_repeated_work:
+        extra -= {effect for effect in repeats if any(text in effect for text in tolerated)}
+    # A handler may take another way once it has given up on a step, so then only a repeat is a mistake.
+    has_given_up = played.given_up != clean.given_up
+    if has_given_up:
+        missing.clear()
+    if has_given_up or played.optional != clean.optional:
+        extra &= repeats
+    has_other_end = played.outcome != clean.outcome and (not has_given_up or played.outcome == "failed")
+    if not extra and not missing and not has_other_end:
+        return None
+    has_other_steps, has_failed = not played.steps <= clean.steps, history.fault == "transient failure of"
+    remedies = [
+        (not history.fault, _SIGNAL_TIMING),
+        (has_failed and played.outcome == "dead-lettered" and has_other_end, _GIVES_UP),
+        (has_failed and has_other_steps, _COMPENSATES),
+        (has_failed and history.step in played.refused, _NOT_PERMANENT),
+        (has_failed and played.has_ignored_error and not has_other_end, _IGNORES),
+        (has_other_end, _FAILS),
+        (has_other_steps, _DIVERGES),
+        (not extra, _RETURNS_EARLY),
+        (not extra <= repeats, _OTHER_VALUES),
+        (history.fault == "crash during" or (has_repeated_work and not has_failed), _NO_KEY),
+    ]
+    end = f"\n  {played.describe_end()}" if has_other_end else ""
+    story = f"{describe_history(history)}{end}{_list_differences(extra, missing)}"
+    return Failure(story, next((remedy for applies, remedy in remedies if applies), _OUTSIDE_STEP))
+
+
+def tell_stories(failures: list[Failure]) -> str:
+    """One mistake fails many histories, so this tells only the first story for each remedy."""
+    stories: dict[str, str] = {}
+    for story, remedy in failures:
+        stories.setdefault(remedy, f"\n\n{story}\n  {remedy}")
+    return "".join(list(stories.values())[:_MAX_STORIES])
+
+
+def describe_history(history: History) -> str:
+    if history.fault == "crash at end":
+        fault = "after a crash at the handler's end"
+    else:
+        fault = f"after a {history.fault} `{history.step}`" if history.fault else "without a fault"
+    return fault + "".join(f", with the signal `{signal.name}` {signal.timing}" for signal in history.signals) + ","
+
+
+def _find_surplus(one: Played, other: Played) -> set[str]:
+    """The effects that `one` has more often than `other`."""
+    return set(Counter(one.effects) - Counter(other.effects))
+
+
+def _list_differences(extra: set[str], missing: set[str]) -> str:
+    return _list_effects("extra", extra) + _list_effects("missing", missing)
+
+
+def _list_effects(what: str, effects: set[str]) -> str:
+    more = len(effects) - _MAX_NAMED_EFFECTS
+    lines = sorted(effects)[:_MAX_NAMED_EFFECTS] + ([f"and {more} more"] if more > 0 else [])
+    return "\n    ".join([f"\n  these effects were {what}:", *lines]) if effects else ""

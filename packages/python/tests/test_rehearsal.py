@@ -1,0 +1,477 @@
+import asyncio
+import gc
+import inspect
+from contextlib import suppress
+from dataclasses import dataclass
+from types import SimpleNamespace
+from unittest.mock import Mock, call
+from uuid import uuid4
+
+import pushonce
+import pytest
+from flask import Flask
+from pushonce import PermanentFailure, dead_letter, once
+from pushonce._effects import write_effect
+from pushonce.testing import FakeProxy, rehearse
+
+
+class Refused(Exception):
+    pass
+
+
+class Shop:
+    def __init__(self):
+        self.calls, self.keys = [], set()
+
+    def reset(self):
+        self.calls.clear()
+        self.keys.clear()
+
+    def call(self, effect, key=None):
+        if key is None or key not in self.keys:
+            self.keys.add(key)
+            self.calls.append(effect)
+
+
+shop = Shop()
+
+
+def do(step, name, **options):
+    return step.do(name, lambda id: shop.call(name, id), **options)
+
+
+def refuse(_):
+    raise Refused("no such street")
+
+
+@pytest.fixture(autouse=True)
+def without_routes(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("PUSHONCE_LOCAL", raising=False)
+
+
+def play(handler, **options):
+    app = Flask(__name__)
+    app.post("/orders")(once(handler))
+    return rehearse(app, "/orders", {"id": "po-1"}, **{"effects": shop.calls, "reset": shop.reset} | options)
+
+
+def story(handler, **options):
+    with pytest.raises(AssertionError) as raised:
+        play(handler, **options)
+    return str(raised.value)
+
+
+def unused_id(step):
+    step.do("charge", lambda _: shop.call("charge"))
+
+
+def random_key(step):
+    step.do("charge", lambda _: shop.call("charge", uuid4()))
+
+
+def effect_outside_step(step):
+    shop.call("mail")
+    do(step, "charge")
+
+
+def early_return(step):
+    if "save" not in shop.calls:
+        do(step, "save")
+        do(step, "charge")
+
+
+def variable_set_in_step(step):
+    order = {"charge": None}
+    step.do("charge", lambda _: order.update(charge="ch-1"))
+    step.do("mail", lambda id: shop.call(f"mail {order['charge']}", id))
+
+
+def missing_variable(step):
+    order = {}
+    step.do("charge", lambda _: order.update(charge="ch-1"))
+    step.do("mail", lambda id: shop.call(f"mail {order['charge']}", id))
+
+
+def random_name(step):
+    step.do(f"charge-{uuid4()}", lambda id: shop.call("charge", id))
+
+
+def random_effect(step):
+    step.do("charge", lambda id: shop.call(f"charge {uuid4()}", id))
+
+
+def refund_for_any_error(step):
+    do(step, "charge")
+    try:
+        do(step, "ship")
+    except Exception:
+        do(step, "refund")
+        raise
+
+
+def ignored_error(step):
+    with suppress(Exception):
+        do(step, "charge")
+
+
+def rejected_for_any_error(step):
+    try:
+        do(step, "charge")
+    except Exception:
+        return dead_letter("no charge")
+
+
+def permanent_for_any_error(step):
+    do(step, "charge", permanent=Exception)
+
+
+def changing_condition(step):
+    do(step, "update" if shop.calls else "insert")
+
+
+def reused_name(step):
+    for _ in range(2):
+        do(step, "mail")
+
+
+def original_class_caught(step):
+    with suppress(Refused):
+        step.do("ship", refuse, permanent=Refused)
+
+
+@pytest.mark.parametrize(
+    ("handler", "history", "remedy"),
+    [
+        (unused_id, "a crash during `charge`,\n  these effects were extra:\n    charge\n", "the step's id as its"),
+        (random_key, "a crash during `charge`,\n  these effects were extra:\n    charge\n", "not a random one"),
+        (effect_outside_step, "a crash before `charge`,\n  these effects were extra:\n    mail\n", "a step of its own"),
+        (early_return, "a crash before `charge`,\n  these effects were missing:\n    charge\n", "or return early"),
+        (variable_set_in_step, "a crash before `mail`,\n  these effects were extra:\n    mail None\n", "used other values"),
+        (missing_variable, "`mail`,\n  the event ended as failed: KeyError: 'charge' (test_", "set no variable"),
+        (random_name, "without a fault, only one of two runs had the step `charge-", "must be the same in each run"),
+        (random_effect, "without a fault, a second run differed", "leave times and random values out"),
+        (refund_for_any_error, "failure of `ship`,\n  these effects were extra:\n    refund\n", "for a final one"),
+        (ignored_error, "failure of `charge`,\n  these effects were missing:\n    charge\n", "call `accept_failure`"),
+        (rejected_for_any_error, "`charge`,\n  the event ended as dead-lettered: no charge", "only if no retry can help"),
+        (permanent_for_any_error, "a transient failure of `charge`", "Let `permanent` name only final errors"),
+        (changing_condition, "the handler's end,\n  these effects were extra:\n    update\n", "ran other steps"),
+        (reused_name, "without a fault, one run used the name `mail` twice", "use `step.each`"),
+        (original_class_caught, "ended as failed: PermanentFailure: no such street", "catch `PermanentFailure`"),
+        (lambda: shop.call("mail"), "a crash at the handler's end", "`step.run.effect_id`"),
+        (lambda: None, "nothing to compare", "pass a function as `effects`"),
+    ],
+)
+def test_the_first_story_has_the_mistake_and_its_remedy(handler, history, remedy):
+    first = "".join(story(handler).split("\n\n")[:2])
+    assert history in first and remedy in first
+
+
+def test_a_story_names_only_the_first_effects():
+    assert story(lambda step: step.do("mail", lambda _: shop.calls.extend("gfedcba"))) == (
+        "the rehearsal failed in 1 of 5 histories:\n\nafter a crash during `mail`,\n  these effects were extra:\n"
+        "    a\n    b\n    c\n    d\n    e\n    and 2 more\n"
+        "  Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or "
+        "`step.run.effect_id` outside steps, and not a random one. If the effect can't have a key, `tolerate` it."
+    )
+
+
+def test_the_result_has_the_steps_and_the_effects():
+    def order(data, step):
+        step.do("charge", lambda id: shop.call({"charge": [data["id"]], "key": len(id)}, id))
+        step.sleep("rest", 86_400)
+        step.do("mail", lambda id: shop.call(f"mail {id}", id))
+
+    result = play(order)
+    shop.calls[0]["charge"].clear()
+    shop.reset()
+    assert (result.steps, result.histories, result.is_sampled) == (["charge", "rest", "mail"], 9, False)
+    assert result.effects[0] == {"charge": ["po-1"], "key": 64} and len(result.effects) == 2
+
+
+def test_a_handler_without_steps_gets_a_crash_at_its_end():
+    histories = []
+
+    def order(step):
+        histories.append(step.run.history)
+        shop.call("charge", step.run.effect_id)
+
+    result = play(order)
+    assert (result.steps, result.histories, histories) == ([], 2, ["fresh", "fresh", "fresh", "unknown"])
+
+
+@pytest.mark.parametrize(("ship", "effects"), [(refuse, ["charge", "refund"]), (str, ["charge"])])
+def test_compensation_for_a_permanent_failure_passes(ship, effects):
+    def order(step):
+        do(step, "charge")
+        try:
+            step.do("ship", ship, permanent=Refused)
+        except PermanentFailure as failure:
+            if failure.type == "Refused":
+                do(step, "refund")
+            return dead_letter("not shipped")
+
+    assert play(order).effects == effects
+
+
+def test_the_transient_error_can_be_the_providers():
+    def order(step):
+        try:
+            do(step, "ship")
+        except Refused:
+            do(step, "refund")
+
+    assert play(order).effects == ["ship"]
+    for error in Refused, Refused("busy"):
+        assert "took a transient error for a final one" in story(order, error=error)
+
+
+def test_accepted_and_at_most_once_steps_may_be_missing():
+    def order(step):
+        step.accept_failure("track")
+        with suppress(ConnectionError):
+            do(step, "track")
+        if step.do("text", lambda _: shop.call("text") or True, at_most_once=True) is None:
+            do(step, "ask support")
+
+    assert play(order, strict=True).effects == ["track", "text"]
+
+
+def test_an_accepted_step_inside_a_finished_one_may_be_missing():
+    def order(step):
+        def prepare(_):
+            step.accept_failure("track")
+            with suppress(ConnectionError):
+                do(step, "track")
+
+        step.do("prepare", prepare)
+        step.sleep("rest", 60)
+
+    assert play(order).steps == ["prepare", "track", "rest"]
+
+
+def test_an_alert_passes_if_it_may_be_skipped():
+    def order(step):
+        step.allow_skip("alert")
+        try:
+            do(step, "ship")
+        except Exception:
+            do(step, "alert")
+            raise
+
+    assert play(order).effects == ["ship"]
+
+
+def test_a_crash_runs_no_except_block():
+    caught = []
+
+    def order(step):
+        try:
+            do(step, "ship")
+        except Exception as error:
+            caught.append(type(error))
+            raise
+
+    play(order)
+    assert caught == [ConnectionError]
+
+
+@pytest.mark.parametrize("tolerate", ["char", ["mail", "charge"]])
+def test_a_tolerated_effect_may_repeat_only_with_its_step(tolerate):
+    assert play(unused_id, tolerate=tolerate).effects == ["charge"]
+    assert "a step of its own" in story(effect_outside_step, tolerate="mail")
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_a_large_fan_out_is_sampled(concurrency):
+    def bill(step):
+        step.each("bill", range(300), lambda user, id: shop.call(f"bill {user}", id), key=int, concurrency=concurrency)
+
+    result = play(bill)
+    assert (len(result.steps), len(result.effects), result.histories, result.is_sampled) == (300, 300, 11, True)
+
+
+@pytest.mark.parametrize("has_key", [True, False])
+def test_parallel_steps_are_rehearsed(has_key):
+    async def order(step):
+        async def ship(id):
+            await asyncio.sleep(0.005)
+            shop.call("ship", id if has_key else None)
+
+        await asyncio.gather(step.do("ship", ship), do(step, "mail"))
+
+    if has_key:
+        assert sorted(play(order).steps) == ["mail", "ship"]
+    else:
+        assert "extra:\n    ship\n  Work that is interrupted" in story(order)
+
+
+def test_the_crash_of_a_step_whose_caller_is_cancelled_is_not_logged(caplog):
+    async def order(step):
+        ship = asyncio.create_task(step.do("ship", lambda id: asyncio.sleep(0.005, shop.call("ship", id))))
+        try:
+            await do(step, "mail")
+            await ship
+        finally:
+            ship.cancel()
+
+    play(order)
+    gc.collect()
+    assert caplog.messages == []
+
+
+def test_each_value_of_a_signal_and_its_timeout_are_rehearsed():
+    def order(step):
+        do(step, {"yes": "ship", "no": "refund", None: "expire"}[step.wait_for("approved", 60)])
+
+    result = play(order, signals=[("approved", "yes"), ("approved", "no")])
+    assert (result.steps, result.effects) == (["approved", "ship", "refund", "expire"], ["ship"])
+    assert "never waits for the signal `aproved`" in story(order, signals={"aproved": "yes"})
+
+
+def test_a_mistake_after_a_timeout_is_found():
+    def order(step):
+        do(step, "ship") if step.wait_for("paid", 60) else unused_id(step)
+
+    assert "after a crash during `charge`,\n" in story(order, signals={"paid": None})
+
+
+def test_an_effect_that_depends_on_the_time_of_a_signal_is_found():
+    def order(step):
+        step.wait_for("paid", 60)
+        step.do("ship", lambda id: shop.call(f"ship in run {step.run.attempt > 1}", id))
+
+    text = story(order, signals={"paid": None})
+    assert "without a fault, with the signal `paid` before the event," in text and "when the signal arrives" in text
+
+
+def test_a_signal_between_two_waits_is_late():
+    ends = set()
+
+    def order(step):
+        is_paid = step.wait_for("paid", 60)
+        if not is_paid:
+            do(step, "remind")
+            is_paid = step.wait_for("paid", 60)
+        do(step, "ship" if is_paid else "expire")
+        ends.add(tuple(shop.calls))
+
+    result = play(order, signals={"paid": None})
+    assert (result.steps, result.histories) == (["paid", "ship", "remind", "expire"], 6 + 10 + 10 + 2)
+    assert ends == {("ship",), ("remind", "ship"), ("remind", "expire")}
+
+
+def test_an_endless_polling_loop_is_stopped():
+    def poll(step):
+        for round in range(10**9):
+            do(step, f"poll-{round}")
+            step.sleep(f"rest-{round}", 60)
+
+    result = play(poll)
+    assert (len(result.effects), result.is_sampled) == (30, True)
+
+
+def test_a_later_retry_is_played_and_an_endless_one_fails():
+    def order(step, attempts):
+        if step.run.attempt < attempts:
+            step.retry_after(60)
+        do(step, "charge")
+
+    assert play(lambda step: order(step, 3)).effects == ["charge"]
+    assert "ended as failed" in story(lambda step: order(step, 99))
+
+
+def test_events_signals_and_cancels_are_effects():
+    def order(step):
+        step.publish("announce", "orders", {"id": 1})
+        step.signal("trials", 7, "paid")
+        step.cancel("reminders", 7)
+
+    assert play(order).effects == []
+    for send, effect in [
+        (lambda step: step.publish("announce", "orders", step.run.attempt), "publish {'data': 2, 'topic': 'orders'}"),
+        (lambda step: step.signal("trials", step.run.attempt, "paid"), "signal {'consumer': 'trials', 'key': ['2']"),
+        (lambda step: step.cancel("trials", step.run.attempt), "cancel {'consumer': 'trials', 'key': ['2']}"),
+    ]:
+        assert f"extra:\n    {effect}" in story(lambda step, send=send: send(step) and None)
+
+
+def test_a_signal_or_a_cancel_that_a_retry_repeats_is_not_extra():
+    def order(step):
+        step.signal("trials", ("acme", 1), "paid", step.run.attempt)
+        step.cancel("reminders", 1)
+        step.do("tell", lambda _: step.signal("trials", 2, "paid"))
+        step.sleep("rest", 60)
+        step.signal("trials", 3, "paid")
+
+    assert play(order).steps == ["tell", "rest"]
+
+
+def test_the_tests_own_fake_gets_signals_again_afterwards():
+    fake = FakeProxy()
+    play(lambda step: step.do("tell", lambda _: pushonce.signal("trials", 7, "paid")) and None)
+    pushonce.signal("trials", 8, "paid")
+    assert [signal["key"] for signal in fake.signalled] == [["8"]]
+
+
+def test_the_calls_of_a_mock_are_effects():
+    api = Mock()
+    api.mail.return_value = None
+    order = lambda step: step.do("mail", lambda _: api.mail("ada", tags={"a": 1}))  # noqa: E731
+    options = {"effects": lambda: api.mock_calls, "reset": api.reset_mock}
+    assert play(order, tolerate="mail(", **options).effects == [call.mail("ada", tags={"a": 1})]
+    assert "extra:\n    mail('ada', tags={'a': 1})\n" in story(order, **options)
+
+
+@dataclass
+class Mail:
+    to: object
+
+
+class Letter:
+    def __init__(self, to):
+        self.to, self.itself, self._connection = to, self, uuid4()
+
+
+@pytest.mark.parametrize(
+    ("build", "text"),
+    [
+        (lambda keys: ("mail", [keys], {"y", "x"}), "('mail', [{'a': 1, 'b': 2}], {'x', 'y'})"),
+        (Mail, "Mail(to={'a': 1, 'b': 2})"),
+        (Letter, "Letter(itself=..., to={'a': 1, 'b': 2})"),
+        (lambda keys: SimpleNamespace(**keys), "SimpleNamespace(a=1, b=2)"),
+        (lambda keys: call.mail.send(refuse, **keys), "mail.send(<function refuse>, a=1, b=2)"),
+    ],
+)
+def test_the_text_of_an_effect_has_no_order_of_keys_and_no_address(build, text):
+    assert write_effect(build({"a": 1, "b": 2})) == write_effect(build({"b": 2, "a": 1})) == text
+
+
+def test_the_route_is_read_from_the_folder_or_the_given_file(tmp_path):
+    routes = tmp_path / "routes.toml"
+    routes.write_text('[[route]]\npath = "/other"\nstrict = true')
+    assert "ignored the step's error" in story(ignored_error)
+    assert play(ignored_error, strict=True).effects == ["charge"]
+    with pytest.raises(ValueError, match="has no route for /orders"):
+        play(ignored_error, routes=routes)
+    routes.write_text('[[route]]\npath = "/orders"\nstrict = true')
+    assert play(ignored_error).effects == ["charge"]
+    assert "ignored the step's error" in story(ignored_error, strict=False)
+    assert "set `timers`" in story(lambda step: step.sleep("rest", 60))
+    assert "no such topic" in story(lambda step: step.publish("announce", "orders", 1))
+
+
+def test_an_at_most_once_route_gets_no_faults(tmp_path):
+    (tmp_path / "routes.toml").write_text('[[route]]\npath = "/orders"\nat-most-once = true')
+    assert play(unused_id).histories == 1
+
+
+def test_a_failed_clean_run_has_the_handlers_error():
+    def order(data):
+        return data["total"]
+
+    with pytest.raises(AssertionError) as raised:
+        play(order)
+    error = f"KeyError: 'total' (test_rehearsal.py:{inspect.getsourcelines(order)[1] + 1})"
+    assert str(raised.value) == f"the rehearsal failed: without a fault, the event ended as failed: {error}"
+    assert isinstance(raised.value.__cause__, KeyError)
