@@ -14,6 +14,11 @@ export class NotGuarded extends StepFailed {
  */
 export class PermanentFailure extends Error {
   override name = "PermanentFailure";
+  /**
+   * The name of the class of the work's error, which is the same in every run. Test it instead of `cause`, which in a retry
+   * is a plain `Error` with this name and the message. Undefined if an older release recorded the failure.
+   */
+  declare type?: string | undefined;
 }
 
 /** Ends a run that sleeps, or has asked for a later retry. Rethrow it if you catch it: `once` ends the run. */

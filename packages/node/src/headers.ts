@@ -60,8 +60,8 @@ export function deadLetter(reason: string): { "pushonce-dead-letter": string } {
   return { "pushonce-dead-letter": encoded || "rejected" };
 }
 
-export function truncate(message: string): string {
-  const bytes = Buffer.alloc(MAX_MESSAGE_BYTES);
+export function truncate(message: string, limit = MAX_MESSAGE_BYTES): string {
+  const bytes = Buffer.alloc(limit);
   return bytes.toString("utf8", 0, bytes.write(message));
 }
 

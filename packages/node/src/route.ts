@@ -3,7 +3,9 @@
 import { readFileSync } from "node:fs";
 
 export interface Route {
+  consumer: string | undefined;
   isStrict: boolean;
+  isAtMostOnce: boolean;
   hasTimers: boolean;
   topics: string[];
 }
@@ -12,15 +14,22 @@ const STRING = /"([^"\n]*)"|'([^'\n]*)'/g;
 const STRING_OR_COMMENT = /("[^"\n]*"|'[^'\n]*')|#.*/g;
 
 export function readRoute(file: string, path: string): Route {
+  const route = findRoute(file, path);
+  if (!route) throw new Error(`${file} has no route for ${path}`);
+  return route;
+}
+
+export function findRoute(file: string, path: string): Route | undefined {
   const tables = readFileSync(file, "utf8").replace(STRING_OR_COMMENT, "$1").split(/^\s*\[\[\s*route\s*\]\]/m).slice(1);
   const patterns = tables.flatMap((table) => readStrings(readValue(table, "path") || '"/"').map((pattern) => ({ pattern, table })));
   // As in the proxy, a literal path comes before a pattern.
   patterns.sort((one, other) => one.pattern.split("{").length - other.pattern.split("{").length);
   const table = patterns.find(({ pattern }) => matches(pattern, path))?.table;
-  if (table === undefined) throw new Error(`${file} has no route for ${path}`);
+  if (table === undefined) return undefined;
   const isSet = (name: string) => readValue(table, name) === "true";
   const topics = readStrings(readValue(table, "publish")).map((topic) => topic.replace(/\s*=.*/, ""));
-  return { isStrict: isSet("strict"), hasTimers: isSet("timers") || isSet("deferred"), topics };
+  const [consumer] = readStrings(readValue(table, "consumer"));
+  return { consumer, isStrict: isSet("strict"), isAtMostOnce: isSet("at-most-once"), hasTimers: isSet("timers") || isSet("deferred"), topics };
 }
 
 function readValue(table: string, name: string): string {

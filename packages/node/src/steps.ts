@@ -2,6 +2,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { PermanentFailure, StepFailed, Waiting } from "./errors.js";
+import { readFailure, summarize, toPermanent } from "./failure.js";
 import { readHeader, requireGuard, truncate, type RequestHeaders, type Run } from "./headers.js";
 import { Order, requireAwait } from "./order.js";
 import { publish, type PublishOptions } from "./publish.js";
@@ -102,6 +103,11 @@ export interface Steps extends Step {
   retryAfter(wait: Wait): Promise<never>;
   /** Declares that the run may succeed although this step fails. Call it before `each`, which then goes on. */
   acceptFailure(name: string): Promise<void>;
+  /**
+   * Declares that the run may leave out this step, or its items, although an earlier run has finished it. Otherwise such a
+   * run looks like a rename or a wrong compensation, and `pushonce failures` may list it. Call it at the handler's start.
+   */
+  allowSkip(name: string): Promise<void>;
 }
 
 /** The steps of one request: `const step = steps(request.headers)`. Throws `NotGuarded` as `requireGuard` does. */
@@ -120,6 +126,7 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
     const [method, , query] = request;
     return method === "POST" && query !== "sleep" && query !== "wait" ? order.begin(reply) : reply;
   };
+  transport.beforeWork = direct.beforeWork;
   const retry = (wait: Wait) => {
     const asked = retryAfter(direct, toSeconds(wait), outerStep.getStore());
     retried = Promise.allSettled([retried, asked]);
@@ -146,6 +153,7 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
   const publishStep: Steps["publish"] = (name, topic, event, options) =>
     step(name, (id) => publish(transport, id, topic, event, options), { allowTransaction: true });
   const acceptFailure = (name: string) => track(accepted.add(name));
+  const allowSkip = (name: string) => track(transport("POST", "", "", JSON.stringify({ step: name, may_skip: true })).then(() => {}));
   const waits: Pick<Steps, "sleep" | "sleepUntil" | "waitFor" | "retryAfter" | "signal" | "cancel"> = {
     sleep: (name, duration) => asWait(() => runSleep(transport, name, () => duration)),
     sleepUntil: (name, time) => asWait(() => runSleep(transport, name, () => readTime(name, time))),
@@ -154,7 +162,7 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
     signal: (consumer, key, name, value) => inOrder(() => runSend<Signalled>(transport, "signal", () => describeSignal(consumer, key, name, value))),
     cancel: (consumer, key) => inOrder(() => runSend<Cancelled>(transport, "cancel", () => describeTarget(consumer, key))),
   };
-  return Object.assign(step, { run: requireGuard(headers), each, publish: publishStep, acceptFailure, ...waits });
+  return Object.assign(step, { run: requireGuard(headers), each, publish: publishStep, acceptFailure, allowSkip, ...waits });
 }
 
 /** Sends a request with its outer step. If its arguments are invalid, the step `name` has failed. */
@@ -210,8 +218,7 @@ class AcceptedFailures {
 
 /** Tells the proxy that the run has failed, or a step outside of its work. */
 export async function reportFailure(transport: Transport, error: unknown, step?: string): Promise<void> {
-  const { type, message } = describe(error);
-  await transport("POST", "", "", JSON.stringify({ step, error: truncate(`${type}: ${message}`) })).catch(() => {});
+  await transport("POST", "", "", JSON.stringify({ step, error: summarize(error) })).catch(() => {});
 }
 
 async function runEach<Item>(
@@ -283,24 +290,23 @@ async function runStep(transport: Transport, name: string, work: Work<unknown>, 
 
   async function send(method: string, query: string, body = "") {
     const reply = await transport(method, name, query, body);
-    if (method === "POST" && reply.status === 422) throw new PermanentFailure(parse(reply.body).message);
+    if (method === "POST" && reply.status === 422) throw readFailure(parse(reply.body));
     if (reply.status === TOO_EARLY) throw new Waiting(`${name}: the run waits`);
     if ([200, 201, 204].includes(reply.status)) return reply;
     throw new StepFailed(`${name}: ${reply.body.trim() || `status ${reply.status}`}`);
   }
 
   async function fail(error: unknown): Promise<never> {
-    const { type, message } = describe(error);
     let isPermanent = false;
     try {
       // A nested step's trouble with the proxy says nothing about this work.
       isPermanent = error instanceof PermanentFailure || (!(error instanceof StepFailed) && !!(await permanent?.(error)));
     } finally {
-      if (!isPermanent) await send("DELETE", "", truncate(`${type}: ${message}`)).catch(() => {});
+      if (!isPermanent) await send("DELETE", "", summarize(error)).catch(() => {});
     }
     if (!isPermanent) throw error;
-    const failure = new PermanentFailure(truncate(message || type), { cause: error });
-    await send("PUT", "failed", JSON.stringify({ message: failure.message }));
+    const failure = toPermanent(error);
+    await send("PUT", "failed", JSON.stringify({ message: failure.message, type: failure.type }));
     throw failure;
   }
 
@@ -308,7 +314,11 @@ async function runStep(transport: Transport, name: string, work: Work<unknown>, 
   const begun = await send("POST", atMostOnce ? "at-most-once" : "", outer && JSON.stringify({ outer }));
   if (begun.status !== 201) return parse(begun.body);
   const { id, strict } = parse(begun.body);
-  const value = await outerStep.run(name, async () => settle(work(id))).then((result) => checkResult(name, result, strict)).catch(fail);
+  const callWork = async () => {
+    transport.beforeWork?.(name);
+    return settle(work(id));
+  };
+  const value = await outerStep.run(name, callWork).then((result) => checkResult(name, result, strict)).catch(fail);
   if ("refusal" in value) {
     // The work has happened, and every delivery would repeat it.
     const why = `${value.refusal}. After the fix, \`pushonce reset KEY --step ${name}\` lets the step run again`;
@@ -355,15 +365,5 @@ function checkArguments(name: unknown, work: unknown, permanent: unknown) {
   if (permanent === undefined) return;
   if (typeof permanent !== "function" || permanent === Error || permanent.prototype instanceof Error) {
     throw new TypeError(`${name}: \`permanent\` must be a predicate, such as \`(error) => error instanceof Declined\``);
-  }
-}
-
-/** Anything can be thrown, even a value that has no string form. */
-function describe(error: unknown) {
-  try {
-    const thrown = Object(error);
-    return { type: String(thrown.constructor.name), message: String(thrown.message ?? error) };
-  } catch {
-    return { type: typeof error, message: "" };
   }
 }

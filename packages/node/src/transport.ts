@@ -11,11 +11,17 @@ export interface Reply {
 }
 
 /** Without a name, the request is about the run. */
-export type Transport = (method: string, name: string, query: string, body: string) => Promise<Reply>;
+export interface Transport {
+  (method: string, name: string, query: string, body: string): Promise<Reply>;
+  /** Only a rehearsal has it. If it throws, the step fails with that error, and its work is not called. */
+  beforeWork?: (step: string) => void;
+}
 
 const shared: Record<symbol, Map<string, Transport> | undefined> = globalThis as never;
 /** By steps URL. Only `pushonce/testing` adds any. It is global, because a test runner may load this module again. */
 export const fakeRuns = (shared[Symbol.for("pushonce.fakeRuns")] ??= new Map<string, Transport>());
+/** The entry of `fakeRuns` that gets the signals from outside a run. */
+export const NEWEST_FAKE = "fake:newest";
 
 const STEPS_URL = /^http:\/\/([\d.]+|\[[\da-f:.]+\]):(\d{1,5})(\/runs\/[\w-]+)$/;
 // Unlike `fetch` and the global agent, it ignores HTTP_PROXY and never sends a checkpoint on a stale connection.
@@ -48,7 +54,9 @@ export function isFake(transport: Transport): boolean {
 
 /** For signals outside a run. */
 export function findLocalTransport(): Transport {
-  const [, authority = "", port] = /^(.+):([1-9]\d{0,4})$/.exec(process.env.PUSHONCE_LOCAL?.trim() ?? "") ?? [];
+  const [local = "", fake] = [process.env.PUSHONCE_LOCAL?.trim(), fakeRuns.get(NEWEST_FAKE)];
+  if (!local && fake) return fake;
+  const [, authority = "", port] = /^(.+):([1-9]\d{0,4})$/.exec(local) ?? [];
   const host = authority.replace(/[[\]]/g, "");
   if (!isIP(host)) {
     throw new NotGuarded(

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { setTimeout } from "node:timers/promises";
@@ -12,6 +12,13 @@ export async function listen() {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   return server;
+}
+
+/** Returns the path of a new `routes.toml` with one route. */
+export function writeRoutes(settings) {
+  const file = `${mkdtempSync(`${tmpdir()}/routes-`)}/routes.toml`;
+  writeFileSync(file, `[[route]]\n${settings}\n`);
+  return file;
 }
 
 export async function startProxy() {

@@ -6,7 +6,7 @@ import { setTimeout } from "node:timers/promises";
 import express from "express";
 import { NotGuarded, once, signal, steps, Waiting } from "pushonce";
 import { FakeProxy } from "pushonce/testing";
-import { listen } from "./fixture.mjs";
+import { listen, writeRoutes } from "./fixture.mjs";
 
 async function freePort() {
   const free = await listen();
@@ -14,6 +14,32 @@ async function freePort() {
   await event(free.close(), "close");
   return port;
 }
+
+// This comes before the first fake exists.
+test("a signal needs a proxy", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));
+
+test("the newest fake gets a signal from outside a run", async () => {
+  const [older, fake] = [new FakeProxy(), new FakeProxy()];
+  await assert.rejects(steps(fake.deliver()).waitFor("paid", { days: 3 }), Waiting);
+  const results = [await signal("c", 1, "paid", 7), await signal("c", 1, "paid", 8), await signal("c", 2, "paid", 9)];
+  assert.deepEqual(results, ["sent", "already-sent", "sent"]);
+  assert.deepEqual(fake.signalled, [{ consumer: "c", key: ["1"], name: "paid", value: 7 }, { consumer: "c", key: ["2"], name: "paid", value: 9 }]);
+  assert.deepEqual([await steps(fake.deliver()).waitFor("paid", { days: 3 }), older.signalled], [7, []]);
+});
+
+test("a signal to the fake is late after its wait's timeout, and after the handler's end", async () => {
+  const fake = new FakeProxy();
+  await steps(fake.deliver()).waitFor("paid", { seconds: 0 });
+  assert.equal(await signal("c", 1, "paid"), "late");
+  await once(() => {})(new Request("http://localhost", { method: "POST", headers: fake.deliver() }));
+  assert.equal(await signal("c", 1, "approved"), "late");
+});
+
+test("the fake's waits don't get a signal to another consumer", async () => {
+  const fake = new FakeProxy({ route: "/", routes: writeRoutes('consumer = "orders"\ntimers = true') });
+  assert.deepEqual([await signal("trials", 1, "paid", 7), await signal("orders", 1, "paid", 8)], ["sent", "sent"]);
+  assert.deepEqual([await steps(fake.deliver()).waitFor("paid", { days: 3 }), fake.signalled.length], [8, 2]);
+});
 
 test("a signal without a value is no timeout", async () => {
   for (const [value, expected] of [[undefined, true], [false, false], [{ cents: 1 }, { cents: 1 }]]) {
@@ -62,7 +88,6 @@ test("sleepUntil takes the times of events", async () => {
 });
 
 test("a page and a handler signal and cancel through the proxy", async (t) => {
-  await assert.rejects(signal("c", 1, "paid"), NotGuarded);
   const [results, service, port, local] = [{}, await listen(), await freePort(), await freePort()];
   const handler = once(async ({ step, data: { id } }) => {
     if (id === "sender") results.sender = [await step.signal("c", 2, "paid"), await step.cancel("c", 3)];

@@ -66,6 +66,29 @@ testBoth("a permanent failure is the same in every run", async (step) => {
   }
 });
 
+testBoth("a permanent failure has the type of its first error in every run", async (step, message) => {
+  class Refused extends Error {}
+  class SoldOut extends PermanentFailure {}
+  const [error, permanent] = [new Refused("no"), () => true];
+  const first = await step("ship", failWith(error), { permanent }).catch((failure) => failure);
+  const retried = await step("ship", assert.fail).catch((failure) => failure);
+  assert.deepEqual([first.type, first.cause, retried.type], ["Refused", error, "Refused"]);
+  assert.deepEqual([retried.cause.constructor, retried.cause.name, retried.cause.message], [Error, "Refused", "no"]);
+  for (let run = 0; run < 2; run++) {
+    const own = steps(await message.deliver());
+    await assert.rejects(own("outer", () => own("inner", failWith(error), { permanent })), { type: "Refused", message: "no" });
+    await assert.rejects(own("reserve", failWith(new SoldOut("no"))), { constructor: PermanentFailure, type: "SoldOut" });
+  }
+});
+
+testBoth("a step that may be skipped still runs once", async (_, message) => {
+  for (const work of [() => 1, assert.fail]) {
+    const step = steps(await message.deliver());
+    await step.allowSkip("letter");
+    assert.equal(await step("letter", work), 1);
+  }
+});
+
 testBoth("other failures are not permanent", async (step) => {
   await assert.rejects(step("ship", failWith(new StepFailed()), { permanent: () => true }), StepFailed);
   await assert.rejects(step("ship", failWith(new RangeError()), { permanent: async () => false }), RangeError);

@@ -1,6 +1,6 @@
 // Compiled against the installed package, and never run.
 import { type Run, steps } from "pushonce";
-import { FakeProxy } from "pushonce/testing";
+import { FakeProxy, rehearse } from "pushonce/testing";
 
 type Same<A, B> = 0 extends 1 & A ? false : [A, B] extends [B, A] ? true : false;
 declare function typeOf<Actual>(value: Promise<Actual>): { is<Expected>(same: Same<Actual, Expected>): void };
@@ -27,5 +27,6 @@ typeOf(step("a", () => tree)).is<Tree>(true);
 typeOf(step("a", () => new Map<number, Set<Date | undefined>>())).is<[number, (string | null)[]][]>(true);
 typeOf(step("a", (id) => id, { permanent: () => true })).is<string>(true);
 typeOf(step("a", (id) => id, { atMostOnce })).is<string | null>(true);
+typeOf(rehearse({}, "/", {}, { effects: async () => [1], reset() {}, signals: [["paid", 1]] }).then(({ effects }) => effects)).is<number[]>(true);
 // @ts-expect-error A Date comes back as a string.
 typeOf(step("a", () => new Date())).is<Date>(true);

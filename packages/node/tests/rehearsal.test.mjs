@@ -1,0 +1,379 @@
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { hasSubscribers } from "node:diagnostics_channel";
+import { dirname } from "node:path";
+import { mock, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import express from "express";
+import fastify from "fastify";
+import { Hono } from "hono";
+import { deadLetter, once, PermanentFailure, signal, steps } from "pushonce";
+import { FakeProxy, rehearse } from "pushonce/testing";
+import { writeRoutes } from "./fixture.mjs";
+
+const [effects, keys] = [[], new Set()];
+const DAY = { days: 1 };
+
+class Refused extends Error {}
+
+/** A provider that drops a call whose idempotency key it has seen. */
+function call(effect, key = randomUUID()) {
+  if (!keys.has(key)) effects.push(effect);
+  keys.add(key);
+}
+
+function reset() {
+  effects.length = 0;
+  keys.clear();
+}
+
+const keyed = (step, name, options) => step(name, (id) => call(name, id), options);
+const insist = (work, turn = 0) => work(turn).catch(() => insist(work, turn + 1));
+const rehearseApp = (app, options) => rehearse(app, "/orders", { id: "po-1" }, { effects, reset, ...options });
+const play = (handler, options) => rehearseApp(once(({ step }) => handler(step)), options);
+const failsWith = (rehearsal, message) => assert.rejects(rehearsal, { name: "AssertionError", message });
+
+const BUGS = {
+  "an unused idempotency id": [
+    (step) => step("charge", () => call("charge")),
+    /^the rehearsal failed in 1 of 5 histories:\n\nafter a crash during `charge`,\n {2}these effects were extra:\n {4}charge\n {2}Work that is interrupted/,
+  ],
+  "a random key": [(step) => step("charge", () => call("charge", randomUUID())), /during `charge`.*not a random one/s],
+  "a random key in an effect": [(step) => step("charge", (id) => call(randomUUID(), id)), /second run differed.*must not be random/s],
+  "an effect outside a step": [
+    async (step) => (call("mail"), await keyed(step, "charge")),
+    /crash before `charge`.*extra:\s+mail\s+Code outside steps/s,
+  ],
+  "an effect before a sleep": [async (step) => (call("mail"), await step.sleep("trial", DAY)), /crash before `trial`.*Code outside steps/s],
+  "an early return": [
+    async (step) => {
+      if (effects.includes("save")) return;
+      await keyed(step, "save");
+      await keyed(step, "ship");
+    },
+    /crash before `ship`.*missing:\s+ship\s+The retry left work out/s,
+  ],
+  "a variable set in a step": [
+    async (step) => {
+      let price;
+      await step("quote", () => void (price = 7));
+      await step("charge", (id) => call(`charge ${price}`, id));
+    },
+    /extra:\s+charge undefined.*missing:\s+charge 7\s+The retry used other values/s,
+  ],
+  "a variable that a retry can't do without": [
+    async (step) => {
+      let quote;
+      await step("quote", () => void (quote = { cents: 7 }));
+      await step("charge", (id) => call(quote.cents, id));
+    },
+    /ended as failed: TypeError.*\(rehearsal.test.mjs:\d+\).*A retry skips finished steps/s,
+  ],
+  "a random step name": [(step) => step(randomUUID(), (id) => call("charge", id)), /only one of two runs had the step/],
+  "a step that depends on the run": [(step) => keyed(step, `charge ${step.run.history}`), /The retry ran other steps/],
+  "a refund after any error": [
+    async (step) => {
+      await keyed(step, "charge");
+      await keyed(step, "ship").catch(async (error) => Promise.reject((await keyed(step, "refund"), error)));
+    },
+    /transient failure of `ship`.*extra:\s+refund\s+The handler took a transient error for a final one/s,
+  ],
+  "an ignored error": [(step) => keyed(step, "ship").catch(() => {}), /missing:\s+ship\s+The handler ignored/],
+  "a rejection after any error": [(step) => keyed(step, "ship").catch(() => deadLetter("no")), /ended as dead-lettered.*A transient error must/s],
+  "a `permanent` that matches any error": [
+    (step) => keyed(step, "ship", { permanent: () => true }),
+    /transient failure of `ship`.*Let `permanent` match only final errors/s,
+  ],
+  "an effect in a catch block": [
+    (step) => keyed(step, "ship").catch((error) => Promise.reject((call("refund"), error))),
+    /failed in 1 of 5 histories:\s+after a transient failure of `ship`.*extra:\s+refund/s,
+  ],
+  "an effect in a finally block": [(step) => keyed(step, "ship").finally(() => call("mail")), /the handler's end.*extra:\s+mail\s+Code outside/s],
+  "a name that is used twice": [async (step) => [await keyed(step, "mail"), await keyed(step, "mail")], /used the name `mail` twice/],
+  "an effect without steps or a key": [() => call("mail"), /crash at the handler's end.*`step.run.effectId`/s],
+  "an uncaught permanent failure": [
+    (step) => step("ship", () => Promise.reject(new Refused("no")), { permanent: () => true }),
+    /without a fault, the event ended as failed: PermanentFailure: no. Every retry gets/,
+  ],
+  "an endless retry": [(step) => step.retryAfter(DAY), /ended as failed: .*asks for a retry/],
+  "a handler without effects": [() => {}, /nothing to compare/],
+};
+
+for (const [bug, [handler, message]] of Object.entries(BUGS)) test(`${bug} is found`, () => failsWith(play(handler), message));
+
+test("the result has the steps, the effects and the number of histories", async () => {
+  const result = await play(async (step) => {
+    await keyed(step, "charge");
+    await step.sleep("trial", DAY);
+    await Promise.all(["mail", "ship"].map((name) => step(name, (id) => setImmediate().then(() => call(name, id)))));
+  });
+  assert.deepEqual(result, { steps: ["charge", "trial", "mail", "ship"], effects: ["charge", "mail", "ship"], histories: 12, isSampled: false });
+});
+
+test("a handler without steps passes with the run's effect id, which all histories share", async () => {
+  const result = await play(({ run }) => call(run.effectId, run.effectId));
+  assert.deepEqual([result.steps, result.histories], [[], 2]);
+});
+
+test("compensation for a permanent failure passes", async () => {
+  const result = await play(async (step) => {
+    await keyed(step, "charge");
+    try {
+      await step("ship", () => Promise.reject(new Refused("no")), { permanent: (error) => error instanceof Refused });
+    } catch (error) {
+      if (!(error instanceof PermanentFailure && error.type === "Refused")) throw error;
+      await keyed(step, "refund");
+    }
+  });
+  assert.deepEqual(result.effects, ["charge", "refund"]);
+});
+
+test("a transient failure throws the given error inside the step", async () => {
+  const handler = (step) =>
+    keyed(step, "ship", { permanent: (error) => error instanceof Refused }).catch((error) => (error.type ? keyed(step, "refund") : Promise.reject(error)));
+  await play(handler);
+  await failsWith(play(handler, { error: new Refused("busy") }), /took a transient error for a final one/);
+});
+
+test("accepted and at-most-once steps may be missing, and a tolerated effect may repeat", async () => {
+  const handler = async (step) => {
+    await step.acceptFailure("track");
+    await keyed(step, "track").catch(() => {});
+    await step("text", () => call("text"), { atMostOnce: true });
+    await step("mail", () => call("mail ada"));
+  };
+  for (const tolerate of ["mail", ["fax", "mail"]]) await play(handler, { tolerate, strict: true });
+  await failsWith(play(handler, { tolerate: "mx" }), /mail ada/);
+  await failsWith(play(async (step) => (call("mail"), await keyed(step, "a")), { tolerate: "mail" }), /Code outside steps/);
+});
+
+test("an accepted step inside a finished one may be missing", async () => {
+  const result = await play(async (step) => {
+    await step("prepare", async () => {
+      await step.acceptFailure("track");
+      await keyed(step, "track").catch(() => {});
+    });
+    await step.sleep("rest", DAY);
+  });
+  assert.deepEqual(result.steps, ["prepare", "track", "rest"]);
+});
+
+test("what a catch block does after a crash is not extra", async () => {
+  const handler = async (step) => {
+    await step.acceptFailure("track");
+    await keyed(step, "track").catch(() => call("untracked"));
+  };
+  for (const read of [effects, () => effects, async () => effects]) await play(handler, { effects: read });
+});
+
+test("a crashed run releases its lock, even if reading the effects needs it", async () => {
+  let queue = Promise.resolve();
+  const withLock = (work) => (queue = queue.then(work, work));
+  const result = await play((step) => withLock(() => keyed(step, "ship")), { effects: () => withLock(() => effects) });
+  assert.deepEqual(result.effects, ["ship"]);
+});
+
+test("an endless retry of an inner step or under new names is abandoned after a crash, and a parallel step ends first", async () => {
+  let running = 0;
+  const slow = (step) => step("slow", (id) => (running++, setImmediate().then(() => (running--, call("slow", id)))));
+  const result = await play((step) => {
+    if (running) call("overlap");
+    return Promise.all([slow(step), step("outer", () => insist(() => keyed(step, "inner")))]);
+  });
+  assert.deepEqual(result.effects, ["inner", "slow"]);
+  await play((step) => insist((turn) => step(`ship-${turn}`, () => call("ship", step.run.effectId))));
+});
+
+test("an alert passes with allowSkip", () =>
+  play(async (step) => {
+    await step.allowSkip("alert");
+    await keyed(step, "ship").catch(async (error) => Promise.reject((await keyed(step, "alert"), error)));
+  }));
+
+test("a large fan-out is sampled", async () => {
+  const users = [...Array(300).keys()];
+  const bill = (work) => play((step) => step.each("bill", users, work, { key: String }));
+  const result = await bill((user, id) => call(user, id));
+  assert.deepEqual([result.effects, result.steps.length, result.histories, result.isSampled], [users, 300, 11, true]);
+  await failsWith(bill((user) => call(user)), /failed in 3 of 11 histories.*during `bill\/0`/s);
+});
+
+test("an endless polling loop is stopped", async () => {
+  const result = await play(async (step) => {
+    for (let round = 0; ; round++) {
+      await keyed(step, `poll-${round}`);
+      await step.sleep(`pause-${round}`, DAY);
+    }
+  });
+  assert.deepEqual([result.effects.length, result.isSampled], [30, true]);
+});
+
+test("each value of a signal and its timeout are rehearsed", async () => {
+  const approve = (expire) => async (step) => {
+    const answer = await step.waitFor("approved", DAY);
+    await (answer === null ? expire(step) : keyed(step, answer ? "ship" : "decline"));
+  };
+  const correct = approve((step) => keyed(step, "expire"));
+  const result = await play(correct, { signals: [["approved", true], ["approved", false]] });
+  assert.deepEqual([result.steps, result.effects], [["approved", "ship", "decline", "expire"], ["ship"]]);
+  await failsWith(play(approve((step) => step("expire", () => call("expire"))), { signals: { approved: true } }), /during `expire`,\n/);
+  await failsWith(play(correct, { signals: { aproved: true } }), /never waits for the signal `aproved`/);
+});
+
+test("a signal may come during a second wait, or too late between two", async () => {
+  const endings = new Set();
+  const remind = async (step) => {
+    const first = await step.waitFor("paid", DAY);
+    if (!first) await keyed(step, "remind");
+    await keyed(step, first || (await step.waitFor("paid", DAY)) ? "ship" : "expire");
+    endings.add(effects.join());
+  };
+  const result = await play(remind, { signals: { paid: 1 } });
+  assert.deepEqual([result.steps, [...endings]], [["paid", "ship", "remind", "expire"], ["ship", "remind,expire", "remind,ship"]]);
+});
+
+test("effects that depend on a signal's timing are found", () =>
+  failsWith(
+    play(async (step) => (call("mail"), await step.waitFor("paid", DAY)), { signals: { paid: 1 } }),
+    /without a fault, with the signal `paid` before the event,.*must not depend on when/s,
+  ));
+
+test("what the handler sends through the proxy counts, and an event only once for its id", async () => {
+  const fake = new FakeProxy();
+  await play(async (step) => [await step.publish("announce", "sales", 1), await step.cancel("trials", 1), await signal("trials", 2, "paid")]);
+  await failsWith(play((step) => step.publish("announce", "sales", step.run.attempt)), /extra:\s+.*published.*data: 2/);
+  await failsWith(play(async (step) => [await keyed(step, "a"), await step.signal("trials", 1, "paid", step.run.attempt)]), /signalled.*value: 2/);
+  await signal("trials", 3, "paid");
+  assert.equal(fake.signalled.length, 1);
+});
+
+test("a signal or a cancel that a retry repeats is not extra, and the first value counts", async () => {
+  const result = await play(async (step) => {
+    await step.signal("trials", ["acme", 1], "paid", step.run.attempt);
+    await step.cancel("reminders", 1);
+    await step("tell", () => step.signal("trials", 2, "paid"));
+    await step.sleep("rest", DAY);
+    await step.signal("trials", 3, "paid");
+  });
+  assert.deepEqual(result.steps, ["tell", "rest"]);
+});
+
+test("effects may be rows that are read later, in any order of keys, and reset can't change the result", async () => {
+  const [row, lines] = [{}, []];
+  const save = (step) => step("save", () => void Object.assign(row, step.run.attempt > 1 ? { lines, id: 1n } : { id: 1n, lines }, { size: (lines[0] = 7) }));
+  let resets = 0;
+  const clear = async () => {
+    await setImmediate();
+    resets++;
+    for (const key of Object.keys(row)) delete row[key];
+  };
+  const result = await play(save, { effects: async () => [row], reset: clear });
+  await clear();
+  lines.length = 0;
+  assert.deepEqual([result.effects, resets], [[{ id: 1n, lines: [7], size: 7 }], result.histories + 2]);
+});
+
+test("effects may be the calls of a mock", async () => {
+  const mail = mock.fn(async () => {});
+  const options = { effects: () => mail.mock.calls, reset: () => mail.mock.resetCalls() };
+  const handler = (step) => step("mail", () => mail({ to: "ada" }));
+  await play(handler, { ...options, tolerate: "ada" });
+  await failsWith(play(handler, options), /extra:\s+\[ \{ to: 'ada' \} \]/);
+});
+
+test("the route's settings apply", async (context) => {
+  const ignores = (step) => keyed(step, "ship").catch(() => {});
+  const routes = writeRoutes('path = "/orders"\nstrict = true');
+  await play(ignores, { routes });
+  await failsWith(play(ignores, { routes, strict: false }), /ignored the step's error/);
+  await failsWith(play((step) => step.sleep("trial", DAY), { routes }), /set `timers`/);
+  await failsWith(play((step) => step.publish("announce", "sales", 1), { routes }), /no such topic/);
+  assert.equal((await play(() => call("mail"), { routes: writeRoutes('path = "/orders"\nat-most-once = true') })).histories, 1);
+
+  const [folder, other] = [process.cwd(), writeRoutes('path = "/other"\nstrict = true')];
+  context.after(() => process.chdir(folder));
+  await assert.rejects(play(ignores, { routes: other }), /no route for \/orders/);
+  process.chdir(dirname(routes));
+  await play(ignores);
+  process.chdir(dirname(other));
+  await failsWith(play(ignores), /ignored the step's error/);
+});
+
+test("once gets the data of an envelope, and the request has the envelope and the headers", async () => {
+  const handler = once(async ({ data, step }, request) => call([data, await request.json(), request.headers.get("x-shop")], step.run.effectId));
+  const envelope = { message: { data: btoa("7") } };
+  const result = await rehearse(handler, "/", envelope, { effects, reset, headers: { "X-Shop": "acme" } });
+  assert.deepEqual(result.effects, [[7, envelope, "acme"]]);
+});
+
+/** Each builds an app from a handler of `once`, and one from a function of the request's headers and body. */
+const FRAMEWORKS = {
+  Hono: [
+    (handler) => new Hono().post("/orders", handler),
+    (work) => new Hono().post("/orders", async (c) => c.json(await work(c.req.raw.headers, await c.req.json()))),
+  ],
+  Fastify: [
+    (handler, logger) => fastify({ logger }).post("/orders", handler),
+    (work) => fastify().post("/orders", (request) => work(request.headers, request.body)),
+  ],
+  Express: [
+    (handler) => express().post("/orders", handler),
+    (work) => express().post("/orders", express.json(), async (request, response) => response.json(await work(request.headers, request.body))),
+  ],
+  "Next.js": [(handler) => handler, (work) => async (request) => Response.json(await work(request.headers, await request.json()))],
+};
+
+for (const [name, [withOnce, withoutOnce]] of Object.entries(FRAMEWORKS)) {
+  test(`${name} is rehearsed with once, and logs nothing`, async (context) => {
+    const log = context.mock.method(console, "error", () => {});
+    const build = (work) => withOnce(once(({ data, step }) => step("charge", (id) => work(data.id, id))), { stream: { write: log } });
+    assert.deepEqual((await rehearseApp(build(call))).effects, ["po-1"]);
+    await failsWith(rehearseApp(build((order) => call(order))), /crash during `charge`/);
+    assert.equal(log.mock.callCount(), 0);
+  });
+
+  test(`${name} gets a new delivery if a crashed run retries its step without limit`, async () => {
+    const ship = (step) => insist(() => keyed(step, "ship")).then(() => "shipped");
+    for (const app of [withOnce(once(({ step }) => ship(step))), withoutOnce((headers) => ship(steps(headers)))]) {
+      const { errorHandler } = app;
+      assert.deepEqual((await rehearseApp(app)).effects, ["ship"]);
+      assert.deepEqual([app.errorHandler, hasSubscribers("tracing:fastify.request.handler:error")], [errorHandler, false]);
+    }
+  });
+
+  test(`${name} is rehearsed without once`, async () => {
+    const build = (handler) => withoutOnce((headers, body) => handler(steps(headers), body));
+    const slow = (step) => step("slow", (id) => setImmediate().then(() => call("slow", id)));
+    const result = await rehearseApp(build((step, { id }) => Promise.all([keyed(step, id), slow(step)])));
+    assert.deepEqual(result.effects, ["po-1", "slow"]);
+    await failsWith(rehearseApp(build(BUGS["an uncaught permanent failure"][0])), /Every retry gets/);
+    await failsWith(rehearseApp(build(BUGS["a rejection after any error"][0])), /dead-lettered/);
+  });
+}
+
+test("a path that the app doesn't serve fails with its status", async () => {
+  for (const app of [new Hono(), fastify(), express()]) await failsWith(rehearseApp(app), /the response is 404/);
+});
+
+test("an early response doesn't end the run", async () => {
+  const handler = once(async ({ step }, _, response) => {
+    response.end();
+    await step("first", () => setImmediate());
+    await step("second", (id) => setImmediate().then(() => call("second", id)));
+  });
+  assert.deepEqual((await rehearseApp(express().post("/orders", handler))).effects, ["second"]);
+});
+
+test("a response before a step's end fails without once", () => {
+  const handler = async (request) => {
+    const step = steps(request.headers);
+    await new Promise((begin) => void step(`mail ${step.run.attempt}`, () => (begin(), setImmediate())));
+    return new Response();
+  };
+  return failsWith(rehearseApp(handler), /is an `await` missing/);
+});
+
+test("a wrong argument is named", async () => {
+  await assert.rejects(rehearseApp({}), /takes an app of Hono/);
+  await assert.rejects(rehearse(once(String), "/", {}), /`effects` and `reset`/);
+});
