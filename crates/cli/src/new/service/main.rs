@@ -1,6 +1,8 @@
 //! Charges each order once.
 
-use axum::{Router, routing::post};
+use std::sync::Arc;
+
+use axum::{Router, extract::State, routing::post};
 use pushonce::{Ack, IdempotentLayer, Lease, PubSub, Store};
 use serde::Deserialize;
 
@@ -9,17 +11,19 @@ struct Order {
     id: String,
 }
 
-async fn charge(lease: Lease, PubSub(order): PubSub<Order>) -> pushonce::Result {
-    // Give this id to your vendor. It is the same if the order runs again, so the vendor can drop the repeat.
-    let id = lease.effect_id("charge");
-    tracing::info!(order = order.id, id, "charging");
+/// Calls your payment provider, with an idempotency key. The test passes a fake.
+type Pay = Arc<dyn Fn(&Order, String) + Send + Sync>;
+
+async fn charge(State(pay): State<Pay>, lease: Lease, PubSub(order): PubSub<Order>) -> pushonce::Result {
+    // This id is the same if the order runs again, so the provider can drop the repeat.
+    pay(&order, lease.effect_id("charge"));
     Ok(Ack)
 }
 
-fn app(store: impl Into<Store>) -> pushonce::Result<Router> {
+fn app(store: impl Into<Store>, pay: Pay) -> pushonce::Result<Router> {
     let once = IdempotentLayer::new("%name%", store).strict().key("/id");
     once.check()?;
-    Ok(Router::new().route("/", post(charge).layer(once)))
+    Ok(Router::new().route("/", post(charge).layer(once)).with_state(pay))
 }
 
 #[tokio::main]
@@ -28,27 +32,24 @@ async fn main() -> pushonce::Result<()> {
     let store = pushonce::store::from_env()?;
     // A wrong password or a missing permission fails startup here.
     store.ready().await?;
-    pushonce::serve(app(store)?).await?;
+    let pay: Pay = Arc::new(|order, id| tracing::info!(order = order.id, id, "charging"));
+    pushonce::serve(app(store, pay)?).await?;
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pushonce::Outcome;
-    use pushonce_testing::{Push, PushFault, PushSimulator};
+    use pushonce_testing::{Effects, Push, rehearse};
 
-    /// Pub/Sub misses every second answer and sends those orders again. The test skips its pauses.
-    #[tokio::test(start_paused = true)]
-    async fn each_order_is_charged_once() {
-        let mut pubsub = PushSimulator::new(app(Store::memory()).unwrap()).fault_rate(PushFault::LostAnswer, 0.5);
-        for number in 0..50 {
-            pubsub.publish(Push::json(&serde_json::json!({ "id": format!("po-{number}") })));
-        }
-        let report = pubsub.run().await;
-        let answers = || report.deliveries.iter().filter_map(|delivery| delivery.answer.as_ref());
-        assert!(report.all_acked() && answers().count() > 50, "{report}");
-        let charged = answers().filter(|answer| answer.outcome == Some(Outcome::Ran));
-        assert_eq!(charged.count(), 50, "{report}");
+    /// Plays a duplicate and crashes against the handler, and fails if an effect is extra or missing.
+    #[tokio::test]
+    async fn an_order_is_charged_once() {
+        let order = Push::json(&serde_json::json!({ "id": "po-1" }));
+        let with_fakes = async |effects: Effects| {
+            let pay: Pay = Arc::new(move |order, id| effects.record_once(id, format!("charge {}", order.id)));
+            app(Store::memory(), pay).unwrap()
+        };
+        assert_eq!(rehearse(order, with_fakes).await.effects, ["charge po-1"]);
     }
 }
