@@ -1,13 +1,17 @@
-"""The Python program of each task guide, as it is printed, behind `pushonce run`."""
+"""The Python program of each task guide, as it is printed, behind `pushonce run` and in a rehearsal."""
 
 import json
 import re
 import sqlite3
+import sys
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta, timezone
+from types import ModuleType
+from unittest.mock import ANY
 
 import httpx
 import pytest
+from pushonce import testing
 from service import PROJECT, WHEEL, wait_until
 from test_manual import find_sample, run, serving
 
@@ -58,7 +62,48 @@ def start(tmp_path, monkeypatch):
     return start
 
 
-def test_an_order_runs_once_and_its_correction_can_be_replayed(start):
+@pytest.fixture
+def rehearse(tmp_path_factory, monkeypatch):
+    """The effects are the printed lines and the rows. A function with an `idempotency_key` prints once for each key."""
+
+    def rehearse(page, path, data, tolerate=(), **options):
+        printed, keyless = {}, set()
+
+        def record(*words):
+            if (key := sys._getframe(1).f_locals.get("idempotency_key")) is None:
+                keyless.add(words[0])
+            printed.setdefault(key or object(), " ".join(map(str, words)))
+
+        def on_each_table(statement):
+            with closing(sqlite3.connect("shop.db")) as db, db:
+                tables = db.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
+                return [row for (table,) in tables for row in db.execute(f"{statement} FROM {table}")]
+
+        def effects():
+            return [*printed.values(), *on_each_table("SELECT *")]
+
+        def reset():
+            printed.clear()
+            on_each_table("DELETE")
+
+        monkeypatch.chdir(folder := tmp_path_factory.mktemp("rehearsal"))
+        (folder / "routes.toml").write_text(find_sample(page, "toml"))
+        monkeypatch.setitem(sys.modules, "app", program := ModuleType("app"))
+        program.print = record
+        exec(find_sample(page, "python"), vars(program))
+        options |= {"effects": effects, "reset": reset, "tolerate": tolerate, "routes": "routes.toml"}
+        rehearsed = testing.rehearse(program.app, path, data, **options)
+        assert keyless == set(tolerate)
+        return rehearsed
+
+    return rehearse
+
+
+def test_an_order_runs_once_and_its_correction_can_be_replayed(start, rehearse):
+    rehearsed = rehearse("order.md", "/orders", {"id": "po-1", "cents": 5}, tolerate=["mailing"])
+    assert rehearsed.steps == ["charge", "save", "mail"]
+    assert rehearsed.effects == ["charging po-1 5", "mailing po-1", ("po-1", ANY)]
+
     with start("order.md", "uvicorn") as app:
         orders = [("po-1", 5), ("po-1", 5), ("po-2", 0), ("po-2", 7)]
         for id, cents in orders:
@@ -68,7 +113,11 @@ def test_an_order_runs_once_and_its_correction_can_be_replayed(start):
         assert app.query("SELECT order_id FROM sales") == ["po-1", "po-2"]
 
 
-def test_the_table_has_the_newest_status(start):
+def test_the_table_has_the_newest_status(start, rehearse):
+    event = {"created": 7, "data": {"object": {"object": "subscription", "id": "sub_1", "status": "active"}}}
+    rehearsed = rehearse("newest.md", "/stripe", event)
+    assert (rehearsed.steps, rehearsed.effects) == ([], [("sub_1", "active", 7)])
+
     with start("newest.md") as app:
         objects = [{"object": "subscription", "id": "sub_1", "status": status} for status in ("active", "incomplete")]
         events = zip([2, 1, 3], [*objects, {"object": "balance"}], strict=True)
@@ -76,7 +125,12 @@ def test_the_table_has_the_newest_status(start):
         assert (outcomes, app.query("SELECT status FROM subscriptions")) == (["ran", "stale", "ran"], ["active"])
 
 
-def test_only_a_user_who_has_not_paid_is_reminded(start):
+def test_only_a_user_who_has_not_paid_is_reminded(start, rehearse):
+    rehearsed = rehearse("signals.md", "/trials", {"tenant": "a", "user": 1}, signals={"paid": None})
+    assert (rehearsed.steps, rehearsed.effects) == (["welcome", "paid", "reminder"], ["welcome a 1"])
+    rehearsed = rehearse("signals.md", "/payments", {"tenant": "a", "user": 1, "payment": 1})
+    assert (rehearsed.steps, rehearsed.effects) == (["thanks"], ["thanks a 1"])
+
     with start("signals.md") as app:
         for path, tenant, user in [("/payments", "a", 1), ("/trials", "a", 1), ("/trials", "a", 2), ("/trials", "z", 2)]:
             app.push(path, tenant=tenant, user=user, payment=user)
@@ -86,23 +140,34 @@ def test_only_a_user_who_has_not_paid_is_reminded(start):
         assert app.printed() == "thanks a 1, welcome a 1, welcome a 2, welcome z 2, thanks a 2, reminder z 2, thanks z 2"
 
 
-def test_a_booking_gets_only_its_last_reminder(start):
+def test_a_booking_gets_only_its_last_reminder(start, rehearse):
+    starts_at = (datetime.now(timezone.utc) + timedelta(days=1)).isoformat()
+    booking = {"id": 7, "version": 1, "starts_at": starts_at, "is_cancelled": False}
+    rehearsed = rehearse("reminders.md", "/bookings", booking, tolerate=["confirmation", "reminder"])
+    assert (rehearsed.steps, rehearsed.effects) == (["confirm", "due", "remind"], ["confirmation 1", "reminder 1"])
+
     with start("reminders.md") as app:
-        starts_at = (datetime.now(timezone.utc) + timedelta(days=1)).isoformat()
         for version in 1, 2, 3, 4, 5:
             app.push("/bookings", id=7, version=version, starts_at=starts_at, is_cancelled=version == 4)
         app.skip_wait()
         assert app.printed() == "confirmation 1, confirmation 2, confirmation 3, confirmation 5, reminder 5"
 
 
-def test_a_build_runs_once_after_its_ack(start):
+def test_a_build_runs_once_after_its_ack(start, rehearse):
+    rehearsed = rehearse("slow-job.md", "/github", {"after": "c0ffee"}, tolerate=["building"])
+    assert (rehearsed.steps, rehearsed.effects) == (["build"], ["building c0ffee"])
+
     with start("slow-job.md") as app:
         assert app.cli("push", "/github", '{"after": "c0ffee"}', "--times", "2").count("202 ") >= 1
         wait_until(lambda: "builds:" in app.cli("list", "--status", "done"))
         assert (app.printed(), httpx.get(app.url).text) == ("building c0ffee", "a page")
 
 
-def test_a_job_is_polled_until_its_callback(start):
+def test_a_job_is_polled_until_its_callback(start, rehearse):
+    rehearsed = rehearse("vendor-job.md", "/renders", {"id": 1}, tolerate=["publishing"], signals={"finished": "done.mp4"})
+    assert rehearsed.steps == ["submit", "finished", "publish", *(f"poll/{turn}" for turn in range(29))]
+    assert (rehearsed.effects, rehearsed.is_sampled) == (["submit 1", "publishing done.mp4"], True)
+
     with start("vendor-job.md") as app:
         app.push("/renders", id=1)
         app.skip_wait()

@@ -11,9 +11,14 @@ import pytest
 from service import NPM, PROJECT, WHEEL, wait_until
 
 
-def find_sample(page, language, text=""):
+def find_samples(page, language):
     samples = re.findall(rf"```{language}\n(.*?)```", (PROJECT / "docs" / page).read_text(), re.DOTALL)
-    return next(sample for sample in samples if text in sample)
+    assert samples
+    return samples
+
+
+def find_sample(page, language, text=""):
+    return next(sample for sample in find_samples(page, language) if text in sample)
 
 
 @pytest.fixture
@@ -95,19 +100,19 @@ def test_the_express_app_runs(folder):
     assert log.read_text().count("mailing po-1") == 1
 
 
-def test_the_order_guide_passes_the_unit_test(folder):
+def test_the_order_guide_passes_the_python_unit_tests(folder):
     (folder / "app.py").write_text(find_sample("order.md", "python"))
-    (folder / "test_app.py").write_text(find_sample("testing.md", "python", "FakeProxy("))
-    status, output = run(folder, "python", "-m", "pytest", "test_app.py")
-    assert status == 0, output
+    (folder / "routes.toml").write_text(find_sample("order.md", "toml"))
+    samples = find_samples("testing.md", "python")
+    for index, sample in enumerate(samples):
+        (folder / f"test_{index}.py").write_text(sample)
+    status, output = run(folder, "python", "-m", "pytest")
+    assert status == 0 and f"{len(samples)} passed" in output, output
 
 
-def test_the_typescript_unit_test_passes(folder):
-    app = """
-import assert from "node:assert/strict";
-import { once } from "pushonce";
-
-const orders = once(({ data, step }) => step("charge", () => console.log("charging", data.id)));
-"""
-    (folder / "test.mjs").write_text(app + find_sample("testing.md", "ts"))
-    assert run(folder, "node", "test.mjs") == (0, "charging po-1\n")
+def test_the_typescript_unit_tests_pass(folder):
+    for sample in find_samples("testing.md", "ts"):
+        (folder / "test.mts").write_text(sample)
+        options = ["--strict", "--skipLibCheck", "--module", "node16", "--target", "es2022", "--types", "node"]
+        assert run(folder, "tsc", *options, "test.mts") == (0, "")
+        assert run(folder, "node", "test.mjs") == (0, "")
