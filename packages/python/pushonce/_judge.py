@@ -12,10 +12,13 @@ _FAILS = "A retry skips finished steps, so a step must return what later code ne
 _GIVES_UP = "A transient error must fail the run, so that it is retried. Reject a message only if no retry can help."
 _COMPENSATES = (
     "The handler took a transient error for a final one. Let that error propagate, and compensate only for the "
-    "`PermanentFailure` of a step whose `permanent` names final errors. If the other step is meant to run, such as an "
-    "alert, call `allow_skip` for it."
+    "`PermanentFailure` of a step whose `permanent` names only final errors. If the other step is meant to run, such as "
+    "an alert, call `allow_skip` for it."
 )
 _IGNORES = "The handler ignored the step's error. Let it propagate, set `strict`, or call `accept_failure`."
+_SWALLOWS = (
+    "The provider's error was lost. A step's work must let it propagate, and a transient error must not count as permanent."
+)
 _DIVERGES = (
     "The retry ran other steps. Their names and conditions must be the same in each run, so read the time, random values "
     "and changing data inside a step."
@@ -30,16 +33,18 @@ _RETURNS_EARLY = (
 )
 _NO_KEY = (
     "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or `step.run.effect_id` "
-    "outside steps, and not a random one. If the effect can't have a key, `tolerate` it."
+    "outside steps, and not a random one. Guard a database write with a unique row. If the effect can't have a key, "
+    "`tolerate` it."
 )
 _OUTSIDE_STEP = "Code outside steps runs in every retry, so move the effect into a step of its own."
 _SIGNAL_TIMING = "The effects must not depend on when the signal arrives."
-_NOT_PERMANENT = "A transient error must fail the run, so that it is retried. Let `permanent` name only final errors."
 
 
 class Failure(NamedTuple):
     story: str
     remedy: str
+    effects: set[str]
+    """Those that were extra or missing."""
 
 
 def find_mistake(clean: Played, again: Played) -> str | None:
@@ -58,8 +63,8 @@ def find_mistake(clean: Played, again: Played) -> str | None:
         )
     if differences := _list_differences(_find_surplus(again, clean), _find_surplus(clean, again)):
         return (
-            f"a second run differed from the first.{differences}\n  An idempotency key must not be random. Otherwise leave "
-            "times and random values out of the effects, and make `reset` clear every fake"
+            f"a second run differed from the first.{differences}\n  Leave times and short random values out of the "
+            "effects, and make `reset` clear every fake"
         )
     return None
 
@@ -79,37 +84,41 @@ def judge(history: History, clean: Played, played: Played, tolerated: list[str])
     has_other_end = played.outcome != clean.outcome and (not has_given_up or played.outcome == "failed")
     if not extra and not missing and not has_other_end:
         return None
-    has_other_steps, has_failed = not played.steps <= clean.steps, history.fault == "transient failure of"
+    has_other_steps, has_failed = not played.steps <= clean.steps, history.fault in ("transient failure of", "call")
     remedies = [
         (not history.fault, _SIGNAL_TIMING),
         (has_failed and played.outcome == "dead-lettered" and has_other_end, _GIVES_UP),
         (has_failed and has_other_steps, _COMPENSATES),
-        (has_failed and history.step in played.refused, _NOT_PERMANENT),
+        (has_failed and not played.refused <= clean.refused, _SWALLOWS),
         (has_failed and played.has_ignored_error and not has_other_end, _IGNORES),
         (has_other_end, _FAILS),
         (has_other_steps, _DIVERGES),
+        (history.fault == "call" and not played.has_failed_run and bool(missing), _SWALLOWS),
         (not extra, _RETURNS_EARLY),
+        (history.fault == "crash during", _NO_KEY),
         (not extra <= repeats, _OTHER_VALUES),
-        (history.fault == "crash during" or (has_repeated_work and not has_failed), _NO_KEY),
+        (has_repeated_work and history.fault != "transient failure of", _NO_KEY),
     ]
     end = f"\n  {played.describe_end()}" if has_other_end else ""
     story = f"{describe_history(history)}{end}{_list_differences(extra, missing)}"
-    return Failure(story, next((remedy for applies, remedy in remedies if applies), _OUTSIDE_STEP))
+    return Failure(story, next((remedy for applies, remedy in remedies if applies), _OUTSIDE_STEP), extra | missing)
 
 
 def tell_stories(failures: list[Failure]) -> str:
-    """One mistake fails many histories, so this tells only the first story for each remedy."""
-    stories: dict[str, str] = {}
-    for story, remedy in failures:
-        stories.setdefault(remedy, f"\n\n{story}\n  {remedy}")
-    return "".join(list(stories.values())[:_MAX_STORIES])
+    """One mistake fails many histories, so this tells only the first story for each remedy and each effect."""
+    stories = [
+        f"\n\n{story}\n  {remedy}"
+        for index, (story, remedy, effects) in enumerate(failures)
+        if not any(other.remedy == remedy or other.effects & effects for other in failures[:index])
+    ]
+    return "".join(stories[:_MAX_STORIES])
 
 
 def describe_history(history: History) -> str:
-    if history.fault == "crash at end":
-        fault = "after a crash at the handler's end"
-    else:
-        fault = f"after a {history.fault} `{history.step}`" if history.fault else "without a fault"
+    step = f" `{history.step}`" if history.step else ""
+    fault = f"after a {history.fault}{step}" if history.fault else "without a fault"
+    if history.fault == "call":
+        fault = f"after a provider's transient error{step and ' at'}{step}"
     return fault + "".join(f", with the signal `{signal.name}` {signal.timing}" for signal in history.signals) + ","
 
 

@@ -25,7 +25,7 @@ _OPEN_STEP_TIMEOUT = 10
 # The client raises `Waiting` for it, so the handler's `except Exception` doesn't run, as after a real crash.
 _CRASHED = TOO_EARLY, b"a rehearsed crash"
 
-Fault = Literal["crash before", "crash during", "crash at end", "transient failure of"]
+Fault = Literal["crash before", "crash during", "crash at the handler's end", "transient failure of", "call"]
 Timing = Literal["before the event", "during its wait", "during its second wait", "between two waits"]
 _DURING_WAIT: dict[int, Timing] = {1: "during its wait", 2: "during its second wait"}
 
@@ -39,7 +39,6 @@ class Script:
     headers: dict[str, str]
     route: Route | None
     is_strict: bool
-    error: Exception | type[Exception]
 
     @property
     def is_at_most_once(self) -> bool:
@@ -66,6 +65,8 @@ class History:
     signals: tuple[Signal, ...]
     fault: Fault | None = None
     step: str = ""
+    call: int | None = None
+    """The call of `may_fail` that fails, counted from 0."""
 
 
 class Begun(NamedTuple):
@@ -78,6 +79,10 @@ class Begun(NamedTuple):
 @dataclass
 class Played:
     effects: list[str] = field(default_factory=list)
+    """With random values masked, once they are compared."""
+    fixed_words: set[str] | None = None
+    calls: list[str] = field(default_factory=list)
+    """For each call of `may_fail`, the step that had begun last."""
     recorded: list[object] = field(default_factory=list)
     """The effects as the fakes gave them."""
     begun: list[Begun] = field(default_factory=list)
@@ -97,6 +102,7 @@ class Played:
     reused: str | None = None
     """A step that was skipped because its run had already used the name."""
     has_ignored_error: bool = False
+    has_failed_run: bool = False
 
     @property
     def steps(self) -> set[str]:
@@ -109,8 +115,20 @@ class Played:
         return f"the event ended as {self.outcome}: {self.error}"
 
 
+def may_fail(error: Exception | type[Exception]) -> None:
+    """Call it at the start of a fake's method, with the transient error that the real provider raises. For each such call,
+    one history of `rehearse` raises that error once. This finds an error that a step swallows, or takes for a permanent one.
+
+    Outside a rehearsal it does nothing. It works in any thread, so a process must run one rehearsal at a time.
+    """
+    if (player := Player.current) and player.count_call():
+        raise error
+
+
 class Player(FakeProxy):
     """A fake that strikes with the history's fault, sees responses, and delivers until the event is over."""
+
+    current: "Player | None" = None
 
     def __init__(self, script: Script, history: History) -> None:
         self._earlier_fake = FAKE_RUNS.get(FAKE_SIGNALS)
@@ -118,10 +136,12 @@ class Player(FakeProxy):
         self._id, self._route, self._is_strict = script.id, script.route, script.is_strict
         self._script, self._signals_to_send, self._played = script, history.signals, Played()
         self._faults: set[tuple[Fault, str | None]] = {(history.fault, history.step)} if history.fault else set()
-        self._step_ended = Condition(self._lock)
+        self._step_ended, self._failing_call, self._last_step = Condition(self._lock), history.call, ""
+        Player.current = self
 
     def close(self) -> None:
         """Gives `pushonce.signal` back to the test's own fake."""
+        Player.current = None
         del FAKE_RUNS[FAKE_SIGNALS]
         if self._earlier_fake:
             FAKE_RUNS[FAKE_SIGNALS] = self._earlier_fake
@@ -142,8 +162,14 @@ class Player(FakeProxy):
                 played.outcome = "failed"
                 return played
             else:
-                failures += 1
+                failures, played.has_failed_run = failures + 1, True
                 self._send_signals_between_waits()
+
+    def count_call(self) -> bool:
+        """Returns whether this call of `may_fail` fails."""
+        with self._lock:
+            self._played.calls.append(self._last_step)
+            return len(self._played.calls) - 1 == self._failing_call
 
     def list_sent(self) -> list[str]:
         """The next pushonce handler drops an event whose id it has seen."""
@@ -167,7 +193,7 @@ class Player(FakeProxy):
             # As in the proxy. Otherwise the step's effect could land in the next history.
             self._step_ended.wait_for(lambda: not self._open, _OPEN_STEP_TIMEOUT)
             if self.outcome == "ran":
-                self._crash_if_planned("crash at end", "")
+                self._crash_if_planned("crash at the handler's end", "")
             self._note_run(response)
 
     def _note_response(self, response: Response) -> None:
@@ -234,9 +260,9 @@ class Player(FakeProxy):
 
     def _fail_if_planned(self, step: str) -> None:
         with self._lock:
+            self._last_step = step
             if self._strikes("transient failure of", step):
-                error = self._script.error
-                raise error.with_traceback(None) if isinstance(error, Exception) else error
+                raise ConnectionError("a rehearsed transient failure")
 
     def _respond(self, attempt: int, method: str, name: str, query: str, body: bytes) -> tuple[int, bytes]:
         with self._step_ended:

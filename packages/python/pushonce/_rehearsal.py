@@ -5,6 +5,7 @@ The Rust kit has the same histories and rules, in `crates/testing/src/rehearsal`
 
 import asyncio
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -20,6 +21,7 @@ from ._effects import copy_effect, write_effect
 from ._encode import encode
 from ._judge import describe_history, find_mistake, judge, tell_stories
 from ._play import Begun, History, Played, Player, Script, Signal
+from ._random import find_words, mask
 from ._route import find_route, read_route
 
 _MAX_ALIKE = 5
@@ -53,7 +55,6 @@ def rehearse(
     reset: Callable[[], object],
     signals: Mapping[str, object] | Iterable[tuple[str, object]] = (),
     tolerate: str | Iterable[str] = (),
-    error: Exception | type[Exception] | None = None,
     headers: Mapping[str, str] | None = None,
     routes: str | PathLike[str] | None = None,
     strict: bool | None = None,
@@ -62,9 +63,9 @@ def rehearse(
     any order, as a run without faults: `rehearse(app, "/orders", {"id": "po-1"}, effects=fakes.calls, reset=fakes.reset)`.
 
     The histories are a crash before and during each step, a crash at the handler's end, and one transient failure of each
-    step. Sleeps take no time. If a step's failure is accepted, or an at-most-once step is lost, only a repeated effect
-    fails the rehearsal. It is a test, not a proof: each history has one fault, and follows the branches that this message
-    and these fakes lead to.
+    step and of each call of `may_fail`. Sleeps take no time. If a step's failure is accepted, or an at-most-once step is
+    lost, only a repeated effect fails the rehearsal. It is a test, not a proof: each history has one fault, and follows the
+    branches that this message and these fakes lead to.
 
     In an async test it blocks the loop and works in another thread, so the handler can't use that loop's objects.
 
@@ -74,14 +75,13 @@ def rehearse(
         data: The request's body: bytes, or a value that is sent as JSON. If it is a Pub/Sub envelope, which a CloudEvent
             function needs, `once` gets its data.
         effects: The list that the fakes append to, or a function that returns one. Record what a user would notice, with
-            its arguments, and leave out reads, times and random values. A fake provider must drop a call whose
-            idempotency key it has seen. The handler's events, signals and cancels count too.
+            its arguments, and leave out reads and times. A fake provider must drop a call whose idempotency key it has
+            seen. The handler's events, signals and cancels count too.
         reset: Empties the fakes and the database. It is called before each history.
         signals: Values by name, or pairs, which allow two values for one name. Each is sent before its wait, during it,
             between two waits and never.
         tolerate: An effect that contains such a text may repeat if its step is interrupted. Use it for a provider that has
             no idempotency keys.
-        error: What a transient failure raises in place of a step's work. The default is a `ConnectionError`.
         headers: Added to each request.
         routes: The proxy's file, which must have a route for `path`. By default `./routes.toml` is used if it has one.
         strict: Overrides the route's `strict`. Without a route the default is False.
@@ -98,7 +98,6 @@ def rehearse(
         headers={name.lower(): value for name, value in (headers or {}).items()},
         route=route,
         is_strict=bool(route and route.is_strict) if strict is None else strict,
-        error=ConnectionError("a rehearsed transient failure") if error is None else error,
     )
     pairs = signals.items() if isinstance(signals, Mapping) else signals
     given = tuple(Signal(name, encode(value)) for name, value in pairs)
@@ -141,7 +140,7 @@ def _rehearse(play: Play, signals: tuple[Signal, ...], tolerated: list[str], *, 
     failures, count, is_sampled = [], 0, False
     for branch, clean in branches:
         steps = _sample(clean.begun)
-        faults = _list_faults(branch, steps) if may_rerun else []
+        faults = _list_faults(branch, steps, clean.calls) if may_rerun else []
         histories = faults + _list_timings(branch, clean, may_rerun)
         is_sampled |= (may_rerun and len(steps) < len(clean.steps)) or clean.outcome == "waiting"
         count += len(histories) + 1
@@ -150,6 +149,7 @@ def _rehearse(play: Play, signals: tuple[Signal, ...], tolerated: list[str], *, 
             # The sender of a late signal is told so, and the handler must then act as if it had never been sent.
             counted = tuple(it for it in branch.signals if it.name in played.sent or it.name not in clean.sent)
             expected = next((run for other, run in branches if not history.fault and other.signals == counted), clean)
+            played.effects = mask(played.effects, expected.fixed_words)
             if failure := judge(history, expected, played, tolerated):
                 failures.append(failure)
     if failures:
@@ -182,8 +182,11 @@ def _play_branches(play: Play, signals: tuple[Signal, ...]) -> list[tuple[Histor
 def _play_clean(play: Play, signals: tuple[Signal, ...]) -> tuple[History, Played]:
     """Plays a run without faults twice, because a difference between those two would be blamed on a fault."""
     history = History(signals)
-    clean = play(history)
-    if mistake := find_mistake(clean, play(history)):
+    clean, again = play(history), play(history)
+    if Counter(again.effects) - Counter(clean.effects):
+        clean.fixed_words = fixed = find_words(*clean.effects) & find_words(*again.effects)
+        clean.effects, again.effects = mask(clean.effects, fixed), mask(again.effects, fixed)
+    if mistake := find_mistake(clean, again):
         raise _Failed(f"failed: {describe_history(history)} {mistake}") from clean.exception
     return history, clean
 
@@ -196,14 +199,16 @@ def _sample(begun: list[Begun]) -> list[Begun]:
     return sorted((step for sample in samples for step in sample), key=begun.index)
 
 
-def _list_faults(branch: History, steps: list[Begun]) -> list[History]:
+def _list_faults(branch: History, steps: list[Begun], calls: list[str]) -> list[History]:
     """Those whose failure has the fewest causes come first."""
     work = [step.name for step in steps if not step.wait]
+    numbers = [it for it, name in enumerate(calls) if name in ("", *work) and calls[:it].count(name) < _MAX_ALIKE]
     return [
         *(replace(branch, fault="crash before", step=step.name) for step in steps),
-        replace(branch, fault="crash at end"),
+        replace(branch, fault="crash at the handler's end"),
         *(replace(branch, fault="crash during", step=name) for name in work),
         *(replace(branch, fault="transient failure of", step=name) for name in work),
+        *(replace(branch, fault="call", step=calls[number], call=number) for number in numbers),
     ]
 
 

@@ -325,7 +325,10 @@ class Steps:
         retry_after(self._transport, wait)
 
     def accept_failure(self, name: str) -> None:
-        """Declares that the run may succeed although this step fails. Call it before `each`, which then goes on."""
+        """Declares that the run may succeed although this step fails. The handler still has to catch the step's error.
+
+        Call it before `each`, which then runs the other items and raises the first error afterwards. Catch that too.
+        """
         self._accepted.add(name)
 
     def allow_skip(self, name: str) -> None:

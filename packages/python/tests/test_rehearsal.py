@@ -1,8 +1,12 @@
 import asyncio
 import gc
 import inspect
+import secrets
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import datetime, timedelta
+from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock, call
 from uuid import uuid4
@@ -12,10 +16,14 @@ import pytest
 from flask import Flask
 from pushonce import PermanentFailure, dead_letter, once
 from pushonce._effects import write_effect
-from pushonce.testing import FakeProxy, rehearse
+from pushonce.testing import FakeProxy, may_fail, rehearse
 
 
 class Refused(Exception):
+    pass
+
+
+class Busy(Exception):
     pass
 
 
@@ -42,6 +50,11 @@ def do(step, name, **options):
 
 def refuse(_):
     raise Refused("no such street")
+
+
+def call_carrier(id):
+    may_fail(Busy("try later"))
+    shop.call("ship", id)
 
 
 @pytest.fixture(autouse=True)
@@ -97,8 +110,29 @@ def random_name(step):
     step.do(f"charge-{uuid4()}", lambda id: shop.call("charge", id))
 
 
-def random_effect(step):
-    step.do("charge", lambda id: shop.call(f"charge {uuid4()}", id))
+def random_row(step):
+    step.do("save", lambda _: shop.call(f"save {uuid4()}"))
+
+
+def numbered_row(step):
+    step.do("save", lambda _: shop.call(f"save {len(shop.calls)}"))
+
+
+def swallowed_error(step):
+    def ship(id):
+        with suppress(Busy):
+            call_carrier(id)
+
+    step.do("ship", ship)
+
+
+def swallowed_error_without_steps(step):
+    with suppress(Busy):
+        call_carrier(step.run.effect_id)
+
+
+def permanent_for_providers_error(step):
+    step.do("ship", call_carrier, permanent=Busy)
 
 
 def refund_for_any_error(step):
@@ -150,11 +184,15 @@ def original_class_caught(step):
         (variable_set_in_step, "a crash before `mail`,\n  these effects were extra:\n    mail None\n", "used other values"),
         (missing_variable, "`mail`,\n  the event ended as failed: KeyError: 'charge' (test_", "set no variable"),
         (random_name, "without a fault, only one of two runs had the step `charge-", "must be the same in each run"),
-        (random_effect, "without a fault, a second run differed", "leave times and random values out"),
+        (random_row, "a crash during `save`,\n  these effects were extra:\n    save <random>\n", "a unique row"),
+        (numbered_row, "a crash during `save`,\n  these effects were extra:\n    save 1\n", "a unique row"),
+        (swallowed_error, "a provider's transient error at `ship`,\n  these effects were missing:\n    ship\n", "was lost"),
+        (swallowed_error_without_steps, "after a provider's transient error,\n", "was lost"),
+        (permanent_for_providers_error, "error at `ship`,\n  the event ended as failed", "must not count as permanent"),
         (refund_for_any_error, "failure of `ship`,\n  these effects were extra:\n    refund\n", "for a final one"),
         (ignored_error, "failure of `charge`,\n  these effects were missing:\n    charge\n", "call `accept_failure`"),
         (rejected_for_any_error, "`charge`,\n  the event ended as dead-lettered: no charge", "only if no retry can help"),
-        (permanent_for_any_error, "a transient failure of `charge`", "Let `permanent` name only final errors"),
+        (permanent_for_any_error, "a transient failure of `charge`", "must not count as permanent"),
         (changing_condition, "the handler's end,\n  these effects were extra:\n    update\n", "ran other steps"),
         (reused_name, "without a fault, one run used the name `mail` twice", "use `step.each`"),
         (original_class_caught, "ended as failed: PermanentFailure: no such street", "catch `PermanentFailure`"),
@@ -172,8 +210,18 @@ def test_a_story_names_only_the_first_effects():
         "the rehearsal failed in 1 of 5 histories:\n\nafter a crash during `mail`,\n  these effects were extra:\n"
         "    a\n    b\n    c\n    d\n    e\n    and 2 more\n"
         "  Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or "
-        "`step.run.effect_id` outside steps, and not a random one. If the effect can't have a key, `tolerate` it."
+        "`step.run.effect_id` outside steps, and not a random one. Guard a database write with a unique row. If the "
+        "effect can't have a key, `tolerate` it."
     )
+
+
+def test_an_effect_gets_only_one_story():
+    def order(step):
+        shop.call("mail")
+        unused_id(step)
+
+    assert story(order).count("\n\n") == 1
+    assert story(lambda step: unused_id(step) or swallowed_error(step)).count("\n\n") == 2
 
 
 def test_the_result_has_the_steps_and_the_effects():
@@ -214,16 +262,80 @@ def test_compensation_for_a_permanent_failure_passes(ship, effects):
     assert play(order).effects == effects
 
 
-def test_the_transient_error_can_be_the_providers():
-    def order(step):
+def test_a_providers_transient_error_must_not_be_permanent():
+    def order(step, permanent):
         try:
-            do(step, "ship")
-        except Refused:
+            step.do("ship", call_carrier, permanent=permanent)
+        except PermanentFailure:
             do(step, "refund")
 
-    assert play(order).effects == ["ship"]
-    for error in Refused, Refused("busy"):
-        assert "took a transient error for a final one" in story(order, error=error)
+    text = story(lambda step: order(step, Busy))
+    assert "extra:\n    refund\n" in text and "only final errors" in text
+    assert play(lambda step: order(step, Refused)).histories == 6
+
+
+@pytest.mark.parametrize("place", ["async", "thread"])
+def test_each_call_of_may_fail_raises_once_in_one_history(place):
+    raised = []
+
+    def request(name):
+        try:
+            may_fail(Busy)
+        except Busy:
+            raised.append(name)
+            raise
+
+    async def order(step):
+        async def ship(id):
+            for name in "label", "pickup":
+                await asyncio.sleep(0)
+                request(name) if place == "async" else pool.submit(request, name).result()
+            shop.call("ship", id)
+
+        await step.do("ship", ship)
+
+    with ThreadPoolExecutor(1) as pool:
+        assert play(order, reset=lambda: request("reset") or shop.reset()).histories == 7
+    request("afterwards")
+    assert raised == ["label", "pickup"]
+
+
+def test_the_calls_of_may_fail_are_sampled():
+    assert play(lambda step: step.each("ship", range(20), lambda _, id: call_carrier(id), key=int) and None).histories == 14
+    assert play(lambda step: step.do("ship", lambda id: [call_carrier(id) for _ in range(20)]) and None).histories == 10
+
+
+def draw_code():
+    return 100_000 + secrets.randbelow(900_000)
+
+
+@pytest.mark.parametrize("draw", [uuid4, secrets.token_urlsafe, secrets.token_hex, draw_code])
+@pytest.mark.parametrize(
+    "form",
+    [
+        lambda name, token: f"{name} {token}",
+        lambda name, token: (name, token),
+        lambda name, token: {"kind": name, "token": token},
+        lambda name, token: SimpleNamespace(kind=name, token=token),
+        lambda name, token: Mail([name, token]),
+    ],
+)
+def test_a_random_value_must_be_the_same_in_each_effect(draw, form):
+    def invite(step, token):
+        for name in "account", "mail":
+            step.do(name, lambda id, name=name: shop.call(form(name, token), id))
+
+    extra, missing = story(lambda step: invite(step, draw())).split("these effects were ")[1:]
+    assert "mail" in extra and "<random>" in extra and "<as in: " not in extra
+    assert "<as in: " in missing and "account" in missing and "used other values" in missing
+    assert "<" not in str(play(lambda step: invite(step, step.do("token", lambda _: draw()))).effects)
+
+
+@pytest.mark.parametrize("form", [lambda time: time, repr, str, datetime.isoformat, datetime.time, datetime.timestamp])
+def test_a_time_is_not_taken_for_a_random_value(form):
+    times = (datetime(2030, 1, 1) + timedelta(microseconds=number) for number in count(123_456))
+    text = story(lambda step: step.do("mail", lambda id: shop.call(("mail", uuid4(), form(next(times))), id)))
+    assert "a second run differed" in text and "Leave times and short random values out" in text
 
 
 def test_accepted_and_at_most_once_steps_may_be_missing():
