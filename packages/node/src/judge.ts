@@ -9,8 +9,8 @@ const GIVES_UP = "A transient error must fail the run, so that it is retried. Re
 const COMPENSATES =
   "The handler took a transient error for a final one. Rethrow that error, and compensate only for the `PermanentFailure` of a " +
   "step whose `permanent` matches only final errors. If the other step is meant to run, such as an alert, call `allowSkip` for it.";
-const NOT_PERMANENT = "A transient error must fail the run, so that it is retried. Let `permanent` match only final errors.";
 const IGNORES = "The handler ignored the step's error. Rethrow it, set `strict`, or call `acceptFailure`.";
+const SWALLOWS = "The provider's error was lost. A step's work must rethrow it, and a transient error must not count as permanent.";
 const DIVERGES =
   "The retry ran other steps. Their names and conditions must be the same in each run, so read the time, random values and " +
   "changing data inside a step.";
@@ -22,17 +22,19 @@ const RETURNS_EARLY =
   "of what an earlier run has saved. Within one step, the work must be safe to begin again.";
 const NO_KEY =
   "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or `step.run.effectId` outside " +
-  "steps, and not a random one. If the effect can't have a key, `tolerate` it.";
+  "steps, and not a random one. Guard a database write with a unique row. If the effect can't have a key, `tolerate` it.";
 const OUTSIDE_STEP = "Code outside steps runs in every retry, so move the effect into a step of its own.";
 const SIGNAL_TIMING = "The effects must not depend on when the signal arrives.";
 
-/** A history that has ended, with the text of each effect. */
-export type Played = Player & { effects: string[] };
+/** A history that has ended, with the text of each effect. In `effects`, random values are masked once they are compared. */
+export type Played = Player & { texts: string[]; effects: string[]; fixedWords?: Set<string> };
 
 /** What went wrong in a history, and the likely remedy. */
 export interface Failure {
   story: string;
   remedy: string;
+  /** The effects that were extra or missing. */
+  effects: string[];
 }
 
 function count(effects: string[]): Map<string, number> {
@@ -63,7 +65,7 @@ export function judge(history: History, clean: Played, played: Played, tolerated
   const missing = hasGivenUp ? [] : surplus(clean, played);
   const afterCrash = played.aroundCrashes.flatMap(([before, after]) => surplus({ effects: after }, { effects: before }));
   const extra = surplus(played, clean)
-    .filter((effect) => !afterCrash.includes(effect))
+    .filter((effect) => !afterCrash.some((text) => played.effects[played.texts.indexOf(text)] === effect))
     .filter((effect) => !(hasRepeatedWork && isRepeat(effect) && tolerated.some((text) => effect.includes(text))))
     .filter((effect) => isRepeat(effect) || (!hasGivenUp && areSame(played.optional, clean.optional)));
   const hasOtherEnd = played.outcome !== clean.outcome && (!hasGivenUp || played.outcome === "failed");
@@ -71,21 +73,25 @@ export function judge(history: History, clean: Played, played: Played, tolerated
 
   function findRemedy(): string {
     if (!history.fault) return SIGNAL_TIMING;
-    const isFailure = history.fault.kind === "a transient failure of";
+    const { kind, call } = history.fault;
+    const isFailure = kind === "a transient failure of" || call !== undefined;
     const hasOtherSteps = played.begun.some((step) => !clean.begun.includes(step));
     if (isFailure && played.outcome === "dead-lettered" && hasOtherEnd) return GIVES_UP;
     if (isFailure && hasOtherSteps) return COMPENSATES;
-    if (isFailure && played.refused.has(history.fault.step ?? "")) return NOT_PERMANENT;
+    if (isFailure && [...played.refused].some((step) => !clean.refused.has(step))) return SWALLOWS;
     if (isFailure && played.hasIgnoredError && !hasOtherEnd) return IGNORES;
     if (hasOtherEnd) return FAILS;
     if (hasOtherSteps) return DIVERGES;
+    if (call !== undefined && !played.hasFailedRun && missing.length) return SWALLOWS;
     if (!extra.length) return RETURNS_EARLY;
+    if (kind === "a crash during") return NO_KEY;
     if (!extra.every(isRepeat)) return OTHER_VALUES;
-    return history.fault.kind === "a crash during" || (hasRepeatedWork && !isFailure) ? NO_KEY : OUTSIDE_STEP;
+    return hasRepeatedWork && kind !== "a transient failure of" ? NO_KEY : OUTSIDE_STEP;
   }
 
   const end = hasOtherEnd ? `\n  ${describeEnd(played)}` : "";
-  return { story: `${describeHistory(history)}${end}${list("extra", extra)}${list("missing", missing)}`, remedy: findRemedy() };
+  const story = `${describeHistory(history)}${end}${list("extra", extra)}${list("missing", missing)}`;
+  return { story, remedy: findRemedy(), effects: [...extra, ...missing] };
 }
 
 export function describeEnd({ outcome, error }: Played): string {
@@ -93,6 +99,7 @@ export function describeEnd({ outcome, error }: Played): string {
 }
 
 export function describeHistory({ fault, signals }: History): string {
-  const start = fault ? `after ${fault.kind}${fault.step === undefined ? "" : ` \`${fault.step}\``}` : "without a fault";
+  const step = fault?.step === undefined ? "" : `${fault.call === undefined ? "" : " at"} \`${fault.step}\``;
+  const start = fault ? `after ${fault.kind}${step}` : "without a fault";
   return `${start}${signals.map(({ name, timing }) => `, with the signal \`${name}\` ${timing}`).join("")},`;
 }

@@ -19,9 +19,11 @@ export interface Signal {
 }
 
 export interface Fault {
-  kind: "a crash before" | "a crash during" | "a transient failure of" | "a crash at the handler's end";
+  kind: "a crash before" | "a crash during" | "a transient failure of" | "a crash at the handler's end" | "a provider's transient error";
   /** A crash before a step without a name strikes the next one. */
   step?: string;
+  /** The call of `mayFail` that fails, counted from 0. */
+  call?: number;
 }
 
 export interface History {
@@ -32,10 +34,18 @@ export interface History {
 export interface Setup {
   app: Connection;
   headers: Record<string, string>;
-  /** What a transient failure throws. */
-  error: unknown;
   isAtMostOnce: boolean;
   readEffects(): Promise<string[]>;
+}
+
+/**
+ * Call it at the start of a fake's method, with the transient error that the real provider throws. For each such call, one
+ * history of `rehearse` throws that error once. This finds an error that a step swallows, or takes for a permanent one.
+ *
+ * Outside a rehearsal it does nothing. It works in any callback, so a process must run one rehearsal at a time.
+ */
+export function mayFail(error: unknown): void {
+  if ([...fakeRuns.values()].some((run) => run.countCall?.())) throw error;
 }
 
 /** What one run has told the proxy. */
@@ -75,9 +85,12 @@ export class Player {
   readonly refused = new Set<string>();
   /** The effects at each crash, and at its run's end. Those between them, such as of a `catch` block, can't follow a real crash. */
   readonly aroundCrashes: [before: string[], after: string[]][] = [];
+  /** For each call of `mayFail`, the step that had begun last. */
+  readonly calls: (string | undefined)[] = [];
   /** A step whose second call in one run was skipped. */
   reused: string | undefined;
   hasIgnoredError = false;
+  hasFailedRun = false;
   outcome: FakeProxy["outcome"];
   error = "";
   readonly #setup: Setup;
@@ -85,6 +98,7 @@ export class Player {
   /** The outer step of each step that has one. */
   readonly #outer = new Map<string, string>();
   #fault: Fault | undefined;
+  #lastStep: string | undefined;
   #unsent: Signal[];
 
   constructor(setup: Setup, fake: FakeProxy, { fault, signals }: History) {
@@ -103,6 +117,7 @@ export class Player {
       } else if (!hasCrashed && (this.outcome === "ran" || this.outcome === "dead-lettered")) {
         return;
       } else if (failures++ < MAX_FAILURES && !this.#setup.isAtMostOnce) {
+        this.hasFailedRun = true;
         this.#sendSignals(({ name, timing }) => timing === "between two waits" && !this.#fault && this.countWaitsFor(name) > 0);
       } else {
         this.outcome = "failed";
@@ -141,10 +156,12 @@ export class Player {
     const url = headers["pushonce-steps"] ?? "";
     const direct = findTransport(url);
     const beforeWork = (step: string) => {
-      if (this.#strikes("a transient failure of", step)) throw this.#setup.error;
+      this.#lastStep = step;
+      if (this.#strikes("a transient failure of", step)) throw Object.assign(new Error("a rehearsed transient failure"), { code: "ECONNRESET" });
     };
+    const countCall = () => this.calls.push(this.#lastStep) - 1 === this.#fault?.call;
     const transport: Transport = (...request) => this.#forward(run, direct, ...request);
-    fakeRuns.set(url, Object.assign(transport, direct, { beforeWork }));
+    fakeRuns.set(url, Object.assign(transport, direct, { beforeWork, countCall }));
     let thrown: string | undefined;
     const response = await new Promise<AppResponse>((resolve, reject) => {
       run.onAbandon = () => resolve({ ...RUN_ENDED, headers: {} });

@@ -8,6 +8,7 @@ import { listSent, snapshot, toText } from "./effects.js";
 import { FakeProxy, toBytes } from "./fake.js";
 import { describeEnd, describeHistory, judge, list, surplus, type Failure, type Played } from "./judge.js";
 import { Player, type Fault, type History, type Signal } from "./play.js";
+import { findWords, mask } from "./random.js";
 import { findRoute, readRoute } from "./route.js";
 import { fakeRuns, NEWEST_FAKE } from "./transport.js";
 
@@ -19,7 +20,7 @@ const ROUTES = "routes.toml";
 export interface RehearseOptions<Effect = unknown> {
   /**
    * The list into which the fakes record, or a function that only reads it. Record what a user would notice, with its arguments.
-   * Leave out reads, times and random values. A fake provider drops a call whose idempotency key it has seen.
+   * Leave out reads and times. A fake provider drops a call whose idempotency key it has seen.
    */
   effects: readonly Effect[] | (() => readonly Effect[] | PromiseLike<readonly Effect[]>);
   /** Clears the fakes, including the keys that they have seen. It is called before each history. */
@@ -31,8 +32,6 @@ export interface RehearseOptions<Effect = unknown> {
   signals?: Readonly<Record<string, unknown>> | Iterable<readonly [name: string, value: unknown]>;
   /** Lets an effect that contains such a text repeat if its step is interrupted. Use it for a provider without idempotency keys. */
   tolerate?: string | readonly string[];
-  /** What a transient failure throws in place of a step's work, such as an error of your provider. The default is a connection error. */
-  error?: unknown;
   /** Further headers of each request. */
   headers?: Record<string, string>;
   /** The proxy's file, which must have a route for the path. The default is `routes.toml`, if it exists and has one. */
@@ -66,9 +65,9 @@ interface Branch {
  * order, as a run without faults. What the handler publishes, signals and cancels counts too.
  *
  * The histories are a crash before and during each step, a crash at the handler's end, and one transient failure of each
- * step. Sleeps take no time. If a step's failure is accepted, or an at-most-once step is lost, only a repeated effect fails
- * the rehearsal. It is a test, not a proof: each history has one fault, and follows the branches that this message and these
- * fakes lead to.
+ * step and of each call of `mayFail`. Sleeps take no time. If a step's failure is accepted, or an at-most-once step is lost,
+ * only a repeated effect fails the rehearsal. It is a test, not a proof: each history has one fault, and follows the branches
+ * that this message and these fakes lead to.
  *
  * @param app An app of Hono, Fastify or Express, or a function of `once` that takes a `Request`, as in a Next.js route.
  * @param data The request's body: bytes, or a value that is sent as JSON. If it is a Pub/Sub envelope, `once` gets its data.
@@ -84,7 +83,6 @@ export async function rehearse<Effect>(app: object, path: string, data: unknown,
   const given = Object.entries({ ...(body.length > 0 && { "content-type": "application/json" }), ...options.headers });
   const setup = {
     headers: { ...Object.fromEntries(given.map(([name, value]) => [name.toLowerCase(), value])), "content-length": String(body.length) },
-    error: options.error ?? Object.assign(new Error("a rehearsed transient failure"), { code: "ECONNRESET" }),
     isAtMostOnce: route?.isAtMostOnce ?? false,
     app: await connect(app, path, body),
   };
@@ -100,7 +98,8 @@ export async function rehearse<Effect>(app: object, path: string, data: unknown,
     }
     const player = new Player({ ...setup, readEffects }, fake, history);
     await player.play();
-    return Object.assign(player, { effects: await readEffects() });
+    const texts = await readEffects();
+    return Object.assign(player, { texts, effects: texts });
   }
 
   try {
@@ -142,12 +141,14 @@ async function playClean(play: Play, signals: Signal[]): Promise<Branch> {
   if (clean.reused) reject(`one run used the name \`${clean.reused}\` twice, so its second step was skipped. Name each step by its item's id, or use \`step.each\``);
   const step = clean.begun.find((name) => !again.begun.includes(name));
   if (step) reject(`only one of two runs had the step \`${step}\`. A step's name must be the same in each run, or a retry repeats it`);
+  if (surplus(again, clean).length) {
+    const words = findWords(again.texts);
+    clean.fixedWords = new Set([...findWords(clean.texts)].filter((word) => words.has(word)));
+    for (const run of [clean, again]) run.effects = mask(run.texts, clean.fixedWords);
+  }
   const difference = list("extra", surplus(again, clean)) + list("missing", surplus(clean, again));
   if (difference) {
-    reject(
-      `a second run differed from the first.${difference}\n  An idempotency key must not be random. Otherwise leave times and ` +
-        "random values out of the effects, and make `reset` clear every fake",
-    );
+    reject(`a second run differed from the first.${difference}\n  Leave times and short random values out of the effects, and make \`reset\` clear every fake`);
   }
   return { signals, clean };
 }
@@ -188,6 +189,7 @@ async function playFaults(play: Play, branches: Branch[], tolerated: string[], i
       // The sender of a late signal is told so, and the handler must then act as if it had never been sent.
       const counted = JSON.stringify(signals.filter(({ name }) => played.sent.has(name) || !clean.sent.has(name)));
       const expected = branches.find((other) => !history.fault && JSON.stringify(other.signals) === counted) ?? branch;
+      played.effects = mask(played.texts, expected.clean.fixedWords);
       const failure = judge(history, expected.clean, played, tolerated);
       if (failure) failures.push(failure);
     }
@@ -211,11 +213,13 @@ function sample(begun: string[]): string[] {
 /** The histories of one branch. Those whose failure has the fewest causes come first. */
 function listHistories({ signals, clean }: Branch, steps: string[]): History[] {
   const work = steps.filter((step) => !clean.waits.has(step));
+  const calls = clean.calls.map((step, call): Fault => ({ kind: "a provider's transient error", step, call }));
   const faults: Fault[] = [
     ...steps.map((step): Fault => ({ kind: "a crash before", step })),
     { kind: "a crash at the handler's end" },
     ...work.map((step): Fault => ({ kind: "a crash during", step })),
     ...work.map((step): Fault => ({ kind: "a transient failure of", step })),
+    ...calls.filter(({ step, call }) => (!step || work.includes(step)) && calls.slice(0, call).filter((other) => other.step === step).length < MAX_ALIKE),
   ];
   // Of two values for one name, only the first is sent.
   const sent = signals.filter((signal) => clean.sent.has(signal.name) && signals.find(({ name }) => name === signal.name) === signal);
@@ -226,9 +230,11 @@ function listHistories({ signals, clean }: Branch, steps: string[]): History[] {
   ];
 }
 
-/** One mistake fails many histories, so this tells only the first story for each remedy. */
+/** One mistake fails many histories, so this tells only the first story for each remedy and each effect. */
 function report(failures: Failure[], histories: number): void {
-  const firsts = failures.filter((failure) => failures.find(({ remedy }) => remedy === failure.remedy) === failure);
+  const firsts = failures.filter(({ remedy, effects }, index) =>
+    failures.slice(0, index).every((other) => other.remedy !== remedy && !other.effects.some((effect) => effects.includes(effect))),
+  );
   const stories = firsts.slice(0, MAX_STORIES).map(({ story, remedy }) => `\n\n${story}\n  ${remedy}`);
   if (stories.length) fail(`the rehearsal failed in ${failures.length} of ${histories} histories:${stories.join("")}`);
 }

@@ -101,7 +101,10 @@ export interface Steps extends Step {
   cancel(consumer: string, key: Key): Promise<Cancelled>;
   /** Fails the run by throwing `Waiting`, and has a timer retry it later. */
   retryAfter(wait: Wait): Promise<never>;
-  /** Declares that the run may succeed although this step fails. Call it before `each`, which then goes on. */
+  /**
+   * Declares that the run may succeed although this step fails. The handler still has to catch the step's error. Call it
+   * before `each`, which then runs the other items and throws the first error afterwards. Catch that too.
+   */
   acceptFailure(name: string): Promise<void>;
   /**
    * Declares that the run may leave out this step, or its items, although an earlier run has finished it. Otherwise such a

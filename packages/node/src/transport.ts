@@ -15,6 +15,8 @@ export interface Transport {
   (method: string, name: string, query: string, body: string): Promise<Reply>;
   /** Only a rehearsal has it. If it throws, the step fails with that error, and its work is not called. */
   beforeWork?: (step: string) => void;
+  /** Only a rehearsal has it. Returns whether this call of `mayFail` fails. */
+  countCall?: () => boolean;
 }
 
 const shared: Record<symbol, Map<string, Transport> | undefined> = globalThis as never;

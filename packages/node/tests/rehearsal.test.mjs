@@ -1,20 +1,22 @@
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomInt, randomUUID } from "node:crypto";
 import { hasSubscribers } from "node:diagnostics_channel";
 import { dirname } from "node:path";
 import { mock, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
+import { inspect } from "node:util";
 import express from "express";
 import fastify from "fastify";
 import { Hono } from "hono";
 import { deadLetter, once, PermanentFailure, signal, steps } from "pushonce";
-import { FakeProxy, rehearse } from "pushonce/testing";
+import { FakeProxy, mayFail, rehearse } from "pushonce/testing";
 import { writeRoutes } from "./fixture.mjs";
 
 const [effects, keys] = [[], new Set()];
 const DAY = { days: 1 };
 
 class Refused extends Error {}
+class Busy extends Error {}
 
 /** A provider that drops a call whose idempotency key it has seen. */
 function call(effect, key = randomUUID()) {
@@ -25,6 +27,11 @@ function call(effect, key = randomUUID()) {
 function reset() {
   effects.length = 0;
   keys.clear();
+}
+
+async function callCarrier(id) {
+  mayFail(new Busy("try later"));
+  call("ship", id);
 }
 
 const keyed = (step, name, options) => step(name, (id) => call(name, id), options);
@@ -39,7 +46,17 @@ const BUGS = {
     /^the rehearsal failed in 1 of 5 histories:\n\nafter a crash during `charge`,\n {2}these effects were extra:\n {4}charge\n {2}Work that is interrupted/,
   ],
   "a random key": [(step) => step("charge", () => call("charge", randomUUID())), /during `charge`.*not a random one/s],
-  "a random key in an effect": [(step) => step("charge", (id) => call(randomUUID(), id)), /second run differed.*must not be random/s],
+  "a row with a random id": [(step) => step("save", () => call(`save ${randomUUID()}`)), /during `save`.*extra:\s+save <random>.*a unique row/s],
+  "a numbered row": [(step) => step("save", () => call(`save ${effects.length}`)), /during `save`.*extra:\s+save 1\s.*a unique row/s],
+  "a swallowed error": [
+    (step) => step("ship", (id) => callCarrier(id).catch(() => {})),
+    /after a provider's transient error at `ship`,.*missing:\s+ship\s+The provider's error was lost/s,
+  ],
+  "a swallowed error without steps": [({ run }) => callCarrier(run.effectId).catch(() => {}), /after a provider's transient error,.*was lost/s],
+  "a `permanent` that matches the provider's transient error": [
+    (step) => step("ship", callCarrier, { permanent: (error) => error instanceof Busy }),
+    /error at `ship`,\s+the event ended as failed.*must not count as permanent/s,
+  ],
   "an effect outside a step": [
     async (step) => (call("mail"), await keyed(step, "charge")),
     /crash before `charge`.*extra:\s+mail\s+Code outside steps/s,
@@ -82,7 +99,7 @@ const BUGS = {
   "a rejection after any error": [(step) => keyed(step, "ship").catch(() => deadLetter("no")), /ended as dead-lettered.*A transient error must/s],
   "a `permanent` that matches any error": [
     (step) => keyed(step, "ship", { permanent: () => true }),
-    /transient failure of `ship`.*Let `permanent` match only final errors/s,
+    /transient failure of `ship`.*must not count as permanent/s,
   ],
   "an effect in a catch block": [
     (step) => keyed(step, "ship").catch((error) => Promise.reject((call("refund"), error))),
@@ -128,11 +145,54 @@ test("compensation for a permanent failure passes", async () => {
   assert.deepEqual(result.effects, ["charge", "refund"]);
 });
 
-test("a transient failure throws the given error inside the step", async () => {
-  const handler = (step) =>
-    keyed(step, "ship", { permanent: (error) => error instanceof Refused }).catch((error) => (error.type ? keyed(step, "refund") : Promise.reject(error)));
-  await play(handler);
-  await failsWith(play(handler, { error: new Refused("busy") }), /took a transient error for a final one/);
+test("a provider's transient error must not be permanent", async () => {
+  const handler = (Final) => (step) =>
+    step("ship", callCarrier, { permanent: (error) => error instanceof Final }).catch((error) => (error.type ? keyed(step, "refund") : Promise.reject(error)));
+  await failsWith(play(handler(Busy)), /extra:\s+refund.*only final errors/s);
+  assert.equal((await play(handler(Refused))).histories, 6);
+});
+
+test("each call of mayFail throws once in one history", async () => {
+  const thrown = [];
+  const request = (name) => setImmediate().then(() => mayFail(name)).catch((error) => Promise.reject((thrown.push(error), new Busy())));
+  const ship = async (id) => (await request("label"), await request("pickup"), call("ship", id));
+  const result = await play((step) => step("ship", ship), { reset: () => request("reset").then(reset) });
+  await request("afterwards");
+  assert.deepEqual([result.histories, thrown], [7, ["label", "pickup"]]);
+});
+
+test("the calls of mayFail are sampled", async () => {
+  const parcels = [...Array(20).keys()];
+  assert.equal((await play((step) => step.each("ship", parcels, (_, id) => callCarrier(id), { key: String }))).histories, 14);
+  assert.equal((await play((step) => step("ship", (id) => Promise.all(parcels.map(() => callCarrier(id)))))).histories, 10);
+});
+
+test("an effect gets only one story", async () => {
+  const countStories = (handler) => play(handler).catch(({ message }) => message.split("\n\n").length - 1);
+  const [[unusedId], [swallows]] = [BUGS["an unused idempotency id"], BUGS["a swallowed error"]];
+  assert.equal(await countStories((step) => (call("mail"), unusedId(step))), 1);
+  assert.equal(await countStories((step) => unusedId(step).then(() => swallows(step))), 2);
+});
+
+test("a random value must be the same in each effect", async () => {
+  const draws = [randomUUID, () => randomBytes(32).toString("base64url"), () => randomBytes(32).toString("hex"), () => randomInt(1e5, 1e6)];
+  const forms = [(kind, token) => `${kind} ${token}`, (...pair) => pair, (kind, token) => ({ kind, token }), (...pair) => new Map([pair])];
+  for (const [draw, form] of draws.flatMap((draw) => forms.map((form) => [draw, form]))) {
+    const invite = async (step, token) => {
+      for (const name of ["account", "mail"]) await step(name, (id) => call(form(name, token), id));
+    };
+    await failsWith(play((step) => invite(step, draw())), /extra:\n.*mail.*<random>.*\n.*missing:\n.*mail.*<as in: .*account.*\n.*used other values/);
+    const result = await play(async (step) => invite(step, await step("token", () => draw())));
+    assert.doesNotMatch(inspect(result.effects), /</);
+  }
+});
+
+test("a time is not taken for a random value", async () => {
+  let now = Date.UTC(2030, 0);
+  for (const form of [Number, BigInt, (time) => time / 1000, (time) => new Date(time), (time) => new Date(time).toISOString()]) {
+    const mail = (step) => step("mail", (id) => call(["mail", randomUUID(), form(++now)], id));
+    await failsWith(play(mail), /a second run differed.*Leave times and short random values out/s);
+  }
 });
 
 test("accepted and at-most-once steps may be missing, and a tolerated effect may repeat", async () => {
@@ -164,6 +224,10 @@ test("what a catch block does after a crash is not extra", async () => {
     await keyed(step, "track").catch(() => call("untracked"));
   };
   for (const read of [effects, () => effects, async () => effects]) await play(handler, { effects: read });
+  await play(async (step) => {
+    await step.acceptFailure("track");
+    await step("track", (id) => call(`track ${randomUUID()}`, id)).catch(() => call(`untracked ${randomUUID()}`));
+  });
 });
 
 test("a crashed run releases its lock, even if reading the effects needs it", async () => {
@@ -234,7 +298,7 @@ test("a signal may come during a second wait, or too late between two", async ()
 
 test("effects that depend on a signal's timing are found", () =>
   failsWith(
-    play(async (step) => (call("mail"), await step.waitFor("paid", DAY)), { signals: { paid: 1 } }),
+    play((step) => step.waitFor("paid", DAY).then(() => step("ship", (id) => call(step.run.attempt > 1, id))), { signals: { paid: 1 } }),
     /without a fault, with the signal `paid` before the event,.*must not depend on when/s,
   ));
 
