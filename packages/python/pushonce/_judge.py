@@ -4,6 +4,7 @@ from collections import Counter
 from typing import NamedTuple
 
 from ._play import History, Played
+from ._random import REFERENCE
 
 _MAX_NAMED_EFFECTS = 5
 _MAX_STORIES = 3
@@ -74,7 +75,7 @@ def judge(history: History, clean: Played, played: Played, tolerated: list[str])
     repeats = {effect for effect, count in Counter(played.effects).items() if count > 1}
     has_repeated_work = not played.begun or len(played.steps) < len(played.begun)
     if has_repeated_work:
-        extra -= {effect for effect in repeats if any(text in effect for text in tolerated)}
+        extra -= {effect for effect in repeats if any(text in effect.partition(REFERENCE)[0] for text in tolerated)}
     # A handler may take another way once it has given up on a step, so then only a repeat is a mistake.
     has_given_up = played.given_up != clean.given_up
     if has_given_up:

@@ -1,6 +1,8 @@
 import asyncio
 import gc
 import inspect
+import json
+import re
 import secrets
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -309,6 +311,17 @@ def draw_code():
     return 100_000 + secrets.randbelow(900_000)
 
 
+def assert_value_is_traced(draw, form):
+    def invite(step, token):
+        for name in "account", "mail":
+            step.do(name, lambda id, name=name: shop.call(form(name, token), id))
+
+    extra, missing = story(lambda step: invite(step, draw())).split("these effects were ")[1:]
+    assert "mail" in extra and "<random>" in extra and "with the value of" not in extra
+    assert re.search("mail.*, with the value of: .*account", missing) and "used other values" in missing
+    assert "<" not in str(play(lambda step: invite(step, step.do("token", lambda _: draw()))).effects)
+
+
 @pytest.mark.parametrize("draw", [uuid4, secrets.token_urlsafe, secrets.token_hex, draw_code])
 @pytest.mark.parametrize(
     "form",
@@ -321,14 +334,49 @@ def draw_code():
     ],
 )
 def test_a_random_value_must_be_the_same_in_each_effect(draw, form):
-    def invite(step, token):
-        for name in "account", "mail":
-            step.do(name, lambda id, name=name: shop.call(form(name, token), id))
+    assert_value_is_traced(draw, form)
 
-    extra, missing = story(lambda step: invite(step, draw())).split("these effects were ")[1:]
-    assert "mail" in extra and "<random>" in extra and "<as in: " not in extra
-    assert "<as in: " in missing and "account" in missing and "used other values" in missing
-    assert "<" not in str(play(lambda step: invite(step, step.do("token", lambda _: draw()))).effects)
+
+def test_a_short_token_without_a_digit_is_a_random_value():
+    # A rare token has neither a digit nor a capital, so the second character is always a capital here.
+    assert_value_is_traced(lambda: re.sub(r"\d|(?<=^.).", "X", secrets.token_urlsafe(8)), "{} {}".format)
+
+
+@pytest.mark.parametrize(
+    ("draw", "form"),
+    [
+        (uuid4, lambda name, token: f"{name} user:{token}"),
+        (draw_code, lambda name, token: json.dumps({"kind": name, "token": token}, separators=(",", ":"))),
+        (uuid4, lambda name, token: f"mail Your token is {token}." if name == "mail" else f"account {token}"),
+    ],
+    ids=["prefix", "compact JSON", "full stop"],
+)
+def test_punctuation_is_not_part_of_a_random_value(draw, form):
+    assert_value_is_traced(draw, form)
+
+
+def test_an_alert_may_have_the_random_value_of_another_effect():
+    def order(step):
+        step.allow_skip("alert")
+        token = step.do("token", lambda _: str(uuid4()))
+        try:
+            step.do("ship", lambda id: shop.call(f"ship {token}", id))
+        except Exception:
+            step.do("alert", lambda id: shop.call(f"alert {token}", id))
+            raise
+
+    assert play(order).steps == ["token", "ship"]
+
+
+def test_an_effect_is_not_tolerated_for_sharing_a_random_value():
+    def order(step):
+        token = step.do("token", lambda _: str(uuid4()))
+        for name in "account", "charge":
+            step.do(name, lambda _, name=name: shop.call(f"{name} {token}"))
+
+    repeat = "during `charge`,\n  these effects were extra:\n    charge <random>, with the value of: account <random>\n"
+    assert repeat in story(order, tolerate="account")
+    assert play(order, tolerate=["account", "charge"]).steps == ["token", "account", "charge"]
 
 
 @pytest.mark.parametrize("form", [lambda time: time, repr, str, datetime.isoformat, datetime.time, datetime.timestamp])
