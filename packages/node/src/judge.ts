@@ -1,6 +1,7 @@
 /** Compares a history of a rehearsal with the run that had no faults, and tells the story of a difference. */
 
 import type { History, Player } from "./play.js";
+import { REFERENCE } from "./random.js";
 
 const MAX_NAMED_EFFECTS = 5;
 
@@ -59,6 +60,7 @@ function areSame(one: Set<string>, other: Set<string>): boolean {
 export function judge(history: History, clean: Played, played: Played, tolerated: readonly string[]): Failure | undefined {
   const counts = count(played.effects);
   const isRepeat = (effect: string) => (counts.get(effect) ?? 0) > 1;
+  const isTolerated = (effect: string) => tolerated.some((text) => effect.split(REFERENCE)[0]?.includes(text));
   const hasRepeatedWork = !played.begun.length || new Set(played.begun).size < played.begun.length;
   // A handler may take another way once it has given up on a step, so then only a repeat is a mistake.
   const hasGivenUp = !areSame(played.givenUp, clean.givenUp);
@@ -66,7 +68,7 @@ export function judge(history: History, clean: Played, played: Played, tolerated
   const afterCrash = played.aroundCrashes.flatMap(([before, after]) => surplus({ effects: after }, { effects: before }));
   const extra = surplus(played, clean)
     .filter((effect) => !afterCrash.some((text) => played.effects[played.texts.indexOf(text)] === effect))
-    .filter((effect) => !(hasRepeatedWork && isRepeat(effect) && tolerated.some((text) => effect.includes(text))))
+    .filter((effect) => !(hasRepeatedWork && isRepeat(effect) && isTolerated(effect)))
     .filter((effect) => isRepeat(effect) || (!hasGivenUp && areSame(played.optional, clean.optional)));
   const hasOtherEnd = played.outcome !== clean.outcome && (!hasGivenUp || played.outcome === "failed");
   if (!extra.length && !missing.length && !hasOtherEnd) return undefined;

@@ -174,17 +174,57 @@ test("an effect gets only one story", async () => {
   assert.equal(await countStories((step) => unusedId(step).then(() => swallows(step))), 2);
 });
 
+async function assertValueIsTraced(draw, form) {
+  const invite = async (step, token) => {
+    for (const name of ["account", "mail"]) await step(name, (id) => call(form(name, token), id));
+  };
+  const story = /extra:\n.*mail.*<random>.*\n.*missing:\n.*mail.*, with the value of: .*account.*\n.*used other values/;
+  await failsWith(play((step) => invite(step, draw())), story);
+  const result = await play(async (step) => invite(step, await step("token", () => draw())));
+  assert.doesNotMatch(inspect(result.effects), /</);
+}
+
 test("a random value must be the same in each effect", async () => {
   const draws = [randomUUID, () => randomBytes(32).toString("base64url"), () => randomBytes(32).toString("hex"), () => randomInt(1e5, 1e6)];
   const forms = [(kind, token) => `${kind} ${token}`, (...pair) => pair, (kind, token) => ({ kind, token }), (...pair) => new Map([pair])];
-  for (const [draw, form] of draws.flatMap((draw) => forms.map((form) => [draw, form]))) {
-    const invite = async (step, token) => {
-      for (const name of ["account", "mail"]) await step(name, (id) => call(form(name, token), id));
-    };
-    await failsWith(play((step) => invite(step, draw())), /extra:\n.*mail.*<random>.*\n.*missing:\n.*mail.*<as in: .*account.*\n.*used other values/);
-    const result = await play(async (step) => invite(step, await step("token", () => draw())));
-    assert.doesNotMatch(inspect(result.effects), /</);
-  }
+  for (const draw of draws) for (const form of forms) await assertValueIsTraced(draw, form);
+});
+
+test("a short token without a digit is a random value", async () => {
+  // A rare token has neither a digit nor a capital, so the second character is always a capital here.
+  const draw = () => randomBytes(8).toString("base64url").replace(/\d|(?<=^.)./g, "X");
+  await assertValueIsTraced(draw, (kind, token) => `${kind} ${token}`);
+});
+
+for (const [place, draw, form] of [
+  ["after a prefix", randomUUID, (kind, token) => `${kind} user:${token}`],
+  ["in compact JSON", () => randomInt(1e5, 1e6), (kind, token) => JSON.stringify({ kind, token })],
+  ["before a full stop", randomUUID, (kind, token) => (kind === "mail" ? `mail Your token is ${token}.` : `account ${token}`)],
+]) {
+  test(`a random value is recognized ${place}`, () => assertValueIsTraced(draw, form));
+}
+
+test("an alert may have the random value of another effect", async () => {
+  const result = await play(async (step) => {
+    await step.allowSkip("alert");
+    const token = await step("token", () => randomUUID());
+    try {
+      await step("ship", (id) => call(`ship ${token}`, id));
+    } catch (error) {
+      await step("alert", (id) => call(`alert ${token}`, id));
+      throw error;
+    }
+  });
+  assert.deepEqual(result.steps, ["token", "ship"]);
+});
+
+test("an effect is not tolerated for sharing a random value", async () => {
+  const order = async (step) => {
+    const token = await step("token", () => randomUUID());
+    for (const name of ["account", "charge"]) await step(name, () => call(`${name} ${token}`));
+  };
+  await failsWith(play(order, { tolerate: "account" }), /during `charge`,\n.*extra:\n {4}charge <random>, with the value of: account <random>\n/);
+  await play(order, { tolerate: ["account", "charge"] });
 });
 
 test("a time is not taken for a random value", async () => {
