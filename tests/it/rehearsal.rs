@@ -1,5 +1,7 @@
 //! `rehearse` finds wrong handlers, and passes right ones.
 
+#![expect(clippy::unit_arg, reason = "it keeps each small handler on one line")]
+
 use std::io::{self, ErrorKind};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -210,8 +212,64 @@ async fn each_branch_of_a_wait_is_rehearsed() {
 async fn a_rehearsal_that_proves_nothing_fails() {
     assert_fails(of(async |_, _| Ok(())), &["the fakes recorded no effect"]).await;
     assert_fails(of(async |_, _| Err("no such table".into())), &["ended as failed", "no such table"]).await;
-    let random = async |_, fake: Effects| Ok(fake.record(random::id().to_string()));
-    assert_fails(of(random), &["a second run differed"]).await;
+    let time = async |_, fake: Effects| Ok(fake.record(format!("sent at 12:{}", random::number())));
+    assert_fails(of(time), &["a second run differed"]).await;
+}
+
+#[tokio::test]
+async fn a_random_value_must_be_the_same_in_each_effect() {
+    async fn invite(lease: Lease, fake: Effects, token: String) -> pushonce::Result<()> {
+        for name in ["account", "mail"] {
+            let effect = format!("{name} {token}");
+            lease.run_step(name, |id| call(&fake, id, &effect)).await?;
+        }
+        Ok(())
+    }
+    let outside = async |lease, fake| invite(lease, fake, random::id().to_string()).await;
+    assert_fails(
+        of(outside),
+        &[
+            "extra: mail <random>",
+            "missing: mail <random>, with the value of: account <random>",
+            "other values",
+        ],
+    )
+    .await;
+    let inside = async |lease: Lease, fake| {
+        let token = lease.run_step("token", async |_| io::Result::Ok(random::id().to_string())).await?;
+        invite(lease, fake, token).await
+    };
+    assert!(!of(inside).await.effects[1].contains('<'));
+}
+
+#[tokio::test]
+async fn a_providers_transient_error_must_not_be_swallowed_or_permanent() {
+    async fn ship(fake: &Effects, id: String) -> io::Result<()> {
+        fake.may_fail(io::Error::from(ErrorKind::ResourceBusy))?;
+        call(fake, id, "ship").await
+    }
+    let swallows = async |lease: Lease, fake: Effects| {
+        Ok(lease.run_step("ship", async |id| io::Result::Ok(drop(ship(&fake, id).await))).await?)
+    };
+    assert_fails(
+        of(swallows),
+        &["provider's transient error at `ship`", "missing: ship The provider's error was lost"],
+    )
+    .await;
+
+    async fn ship_or_refund(lease: Lease, fake: Effects, permanent: ErrorKind) -> pushonce::Result<()> {
+        if lease
+            .fallible_step("ship", |id| ship(&fake, id), |error| error.kind() == permanent)
+            .await?
+            .is_err()
+        {
+            step(&lease, &fake, "refund").await?;
+        }
+        Ok(())
+    }
+    let too_broad = of(|lease, fake| ship_or_refund(lease, fake, ErrorKind::ResourceBusy));
+    assert_fails(too_broad, &["extra: refund", "only final errors"]).await;
+    assert_eq!(of(|lease, fake| ship_or_refund(lease, fake, ErrorKind::NotFound)).await.histories, 7);
 }
 
 #[tokio::test]

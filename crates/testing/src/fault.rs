@@ -3,7 +3,7 @@
 use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pushonce::Lease;
+use pushonce::{Key, Lease};
 use pushonce_core::__private::{Point, Probe};
 use pushonce_core::store::BoxError;
 
@@ -13,6 +13,8 @@ pub(crate) enum Fault {
     CrashDuring(String),
     /// The step fails with a transient error, and its work is not called.
     Fail(String),
+    /// This call of `Effects::may_fail` fails, counted from 0. It has the step that had begun last.
+    FailCall(usize, Option<String>),
     CrashAtEnd,
     CrashBeforeNextStep,
 }
@@ -37,8 +39,8 @@ pub(crate) struct Faults(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     pending: Vec<Fault>,
-    /// The fencing token of the run that has crashed. Its steps in other tasks must end too.
-    crashed: Option<u64>,
+    /// The key and the fencing token of the run that has crashed. Its steps in other tasks must end too.
+    crashed: Option<(Key, u64)>,
 }
 
 impl Faults {
@@ -56,12 +58,12 @@ impl Faults {
     }
 
     pub(crate) fn pass(&self, lease: &Lease, point: Point<'_>) -> Result<(), BoxError> {
-        let mut state = lock(&self.0);
+        let (mut state, run) = (lock(&self.0), Some((lease.key().clone(), lease.fence())));
         let due = state.pending.iter().position(|fault| fault.strikes(point));
         match due.map(|index| state.pending.remove(index)) {
             Some(Fault::Fail(_)) => return Err(std::io::Error::other("a rehearsed transient failure").into()),
-            Some(_) => state.crashed = Some(lease.fence()),
-            None if state.crashed == Some(lease.fence()) => {}
+            Some(_) => state.crashed = run,
+            None if state.crashed == run => {}
             None => return Ok(()),
         }
         drop(state);

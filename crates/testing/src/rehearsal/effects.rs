@@ -10,7 +10,7 @@ use crate::fault::lock;
 
 /// The side effects of one history of a [`rehearse`](crate::rehearse). Give a clone to each fake.
 ///
-/// Record what a user would notice, with its arguments, such as `charge po-1 1999`. Leave out reads, times and random values.
+/// Record what a user would notice, with its arguments, such as `charge po-1 1999`. Leave out reads and times.
 #[derive(Clone, Default)]
 pub struct Effects(Arc<Mutex<Recorded>>);
 
@@ -19,6 +19,10 @@ struct Recorded {
     effects: Vec<String>,
     keys: HashSet<String>,
     queries: Vec<BoxFuture<'static, Vec<String>>>,
+    /// For each call of `may_fail`, the step that had begun last.
+    calls: Vec<Option<String>>,
+    step: Option<String>,
+    failing_call: Option<usize>,
 }
 
 impl Effects {
@@ -36,17 +40,38 @@ impl Effects {
         }
     }
 
+    /// Call it at the start of a fake's method, with the transient error that the real provider returns. For each such call,
+    /// one history gets that error once. This finds an error that a step swallows, or takes for a permanent one.
+    ///
+    /// # Errors
+    /// `error`, in that history.
+    pub fn may_fail<E>(&self, error: E) -> Result<(), E> {
+        let recorded = &mut *lock(&self.0);
+        let is_due = recorded.failing_call == Some(recorded.calls.len());
+        recorded.calls.push(recorded.step.clone());
+        if is_due { Err(error) } else { Ok(()) }
+    }
+
     /// Awaits `query` when the history has ended, and records what it returns, such as the rows of a table.
     pub fn record_afterwards(&self, query: impl Future<Output = Vec<String>> + Send + 'static) {
         lock(&self.0).queries.push(Box::pin(query));
     }
 
-    pub(super) async fn take(&self) -> Vec<String> {
-        let Recorded { mut effects, queries, .. } = std::mem::take(&mut *lock(&self.0));
+    pub(super) fn fail_call(&self, number: usize) {
+        lock(&self.0).failing_call = Some(number);
+    }
+
+    pub(super) fn note_step(&self, step: &str) {
+        lock(&self.0).step = Some(step.to_owned());
+    }
+
+    /// The effects, and the calls of `may_fail`.
+    pub(super) async fn take(&self) -> (Vec<String>, Vec<Option<String>>) {
+        let Recorded { mut effects, queries, calls, .. } = std::mem::take(&mut *lock(&self.0));
         for query in queries {
             effects.extend(query.await);
         }
-        effects
+        (effects, calls)
     }
 }
 

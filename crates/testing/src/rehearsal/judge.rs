@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use pushonce::Outcome;
 
 use super::play::{History, Played, Timing};
+use super::random::REFERENCE;
 use crate::fault::Fault;
 
 const MAX_NAMED_EFFECTS: usize = 5;
@@ -14,9 +15,12 @@ const FAILS: &str =
 const GIVES_UP: &str =
     "A transient error must fail the run, so that it is retried. Reject a message only if no retry can help.";
 const COMPENSATES: &str = "The handler took a transient error for a final one. Return that error, and compensate only for the \
-    permanent failure of a `fallible_step`. If the other step is meant to run, such as an alert, call `allow_skip` for it.";
+    permanent failure of a `fallible_step` whose predicate accepts only final errors. If the other step is meant to run, \
+    such as an alert, call `allow_skip` for it.";
 const IGNORES: &str =
     "The handler ignored the step's error. Return it, set `strict`, or call `accept_failure`.";
+const SWALLOWS: &str = "The provider's error was lost. A step's work must return it, and a transient error must not count as \
+    permanent.";
 const DIVERGES: &str = "The retry ran other steps. Their names and conditions must be the same in each run, so read the time, \
     random values and changing data inside a step.";
 const OTHER_VALUES: &str = "The retry used other values. It skips finished steps, so a step must return what later code needs, \
@@ -24,7 +28,8 @@ const OTHER_VALUES: &str = "The retry used other values. It skips finished steps
 const RETURNS_EARLY: &str = "The retry left work out. It skips finished steps, so don't decide by a variable that a step sets, \
     or return early because of what an earlier run has saved. Within one step, the work must be safe to begin again.";
 const NO_KEY: &str = "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or \
-    `Lease::effect_id` outside steps, and not a random one. If the effect can't have a key, `tolerate` it.";
+    `Lease::effect_id` outside steps, and not a random one. Guard a database write with a unique row. If the effect can't \
+    have a key, `tolerate` it.";
 const OUTSIDE_STEP: &str =
     "Code outside steps runs in every retry, so move the effect into a step of its own.";
 const NOT_DEDUPLICATED: &str =
@@ -35,6 +40,8 @@ const SIGNAL_TIMING: &str = "The effects must not depend on when the signal arri
 pub(super) struct Failure {
     pub(super) story: String,
     pub(super) remedy: &'static str,
+    /// The effects that were extra or missing.
+    pub(super) effects: Vec<String>,
 }
 
 fn count(effects: &[String]) -> BTreeMap<&str, usize> {
@@ -73,10 +80,12 @@ pub(super) fn judge(
     let (mut extra, mut missing, counts) =
         (surplus(played, clean), surplus(clean, played), count(&played.effects));
     let is_repeat = |effect: &&str| counts.get(effect) > Some(&1);
+    let is_tolerated = |effect: &str| {
+        let own = effect.split(REFERENCE).next().unwrap_or_default();
+        tolerated.iter().any(|text| own.contains(text))
+    };
     let has_repeated_work = played.begun.is_empty() || played.steps().len() < played.begun.len();
-    extra.retain(|effect| {
-        !(has_repeated_work && is_repeat(effect) && tolerated.iter().any(|text| effect.contains(text)))
-    });
+    extra.retain(|effect| !(has_repeated_work && is_repeat(effect) && is_tolerated(effect)));
     // A handler may take another way once it has given up on a step, so then only a repeat is a mistake.
     let has_given_up = played.given_up != clean.given_up || played.outcome == Some(Outcome::Lost);
     missing.retain(|_| !has_given_up);
@@ -88,23 +97,28 @@ pub(super) fn judge(
         return None;
     }
     let has_other_steps = !played.steps().is_subset(&clean.steps());
+    let has_failed = matches!(history.fault, Some(Fault::Fail(_) | Fault::FailCall(..)));
     let remedy = match &history.fault {
         None if history.has_duplicates => NOT_DEDUPLICATED,
         None => SIGNAL_TIMING,
-        Some(Fault::Fail(_)) if played.outcome == Some(Outcome::DeadLettered) && has_other_end => GIVES_UP,
-        Some(Fault::Fail(_)) if has_other_steps => COMPENSATES,
-        Some(Fault::Fail(_)) if played.has_ignored_error && !has_other_end => IGNORES,
+        _ if has_failed && played.outcome == Some(Outcome::DeadLettered) && has_other_end => GIVES_UP,
+        _ if has_failed && has_other_steps => COMPENSATES,
+        _ if has_failed && played.has_ignored_error && !has_other_end => IGNORES,
+        _ if has_failed && played.error.iter().any(|error| error.contains("has failed permanently")) => {
+            SWALLOWS
+        }
         _ if has_other_end => FAILS,
         _ if has_other_steps => DIVERGES,
+        Some(Fault::FailCall(..)) if !played.has_failed_run && !missing.is_empty() => SWALLOWS,
         _ if extra.is_empty() => RETURNS_EARLY,
-        _ if !extra.iter().all(is_repeat) => OTHER_VALUES,
         Some(Fault::CrashDuring(_)) => NO_KEY,
+        _ if !extra.iter().all(is_repeat) => OTHER_VALUES,
         _ if has_repeated_work && !matches!(history.fault, Some(Fault::Fail(_))) => NO_KEY,
         _ => OUTSIDE_STEP,
     };
-    let end = has_other_end.then(|| format!("\n  {}", describe_end(played))).unwrap_or_default();
+    let end = if has_other_end { format!("\n  {}", describe_end(played)) } else { String::new() };
     let story = format!("{}{end}{}{}", describe(history), list("extra", &extra), list("missing", &missing));
-    Some(Failure { story, remedy })
+    Some(Failure { story, remedy, effects: extra.into_iter().chain(missing).map(str::to_owned).collect() })
 }
 
 pub(super) fn describe_end(played: &Played) -> String {
@@ -117,6 +131,8 @@ pub(super) fn describe(history: &History) -> String {
         Some(Fault::CrashBefore(step)) => format!("after a crash before `{step}`"),
         Some(Fault::CrashDuring(step)) => format!("after a crash during `{step}`"),
         Some(Fault::Fail(step)) => format!("after a transient failure of `{step}`"),
+        Some(Fault::FailCall(_, Some(step))) => format!("after a provider's transient error at `{step}`"),
+        Some(Fault::FailCall(..)) => "after a provider's transient error".to_owned(),
         Some(_) => "after a crash at the handler's end".to_owned(),
         None if history.has_duplicates => "after a duplicate".to_owned(),
         None => "without a fault".to_owned(),

@@ -5,6 +5,7 @@
 mod effects;
 mod judge;
 mod play;
+mod random;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,6 +20,7 @@ use serde::Serialize;
 pub use self::effects::Effects;
 use self::judge::{Failure, describe, describe_end, judge, list, surplus};
 use self::play::{History, Played, Signal, Timing, play};
+use self::random::words;
 use crate::fault::Fault;
 use crate::{Push, fail_test};
 
@@ -53,7 +55,7 @@ const MAX_STORIES: usize = 3;
 /// ```
 ///
 /// The histories are a duplicate, a crash before and during each step, a crash at the handler's end, and one transient
-/// failure of each step. Sleeps take no time. If a step's failure is accepted, or an at-most-once step is lost, only a
+/// failure of each step and of each call of [`Effects::may_fail`]. Sleeps take no time. If a step's failure is accepted, or an at-most-once step is lost, only a
 /// repeated effect fails the rehearsal. It is a test, not a proof: each history has one fault, and follows the branches that
 /// this message and these fakes lead to.
 ///
@@ -121,7 +123,12 @@ impl Rehearsal<'_> {
     async fn play_clean(&self, signals: Vec<Signal>) -> (History, Played) {
         use Outcome::{DeadLettered, Ran, Unguarded, Waiting};
         let history = History { signals, ..History::default() };
-        let (clean, again) = (self.play(&history, None).await, self.play(&history, None).await);
+        let (mut clean, mut again) = (self.play(&history, None).await, self.play(&history, None).await);
+        let fixed =
+            (!surplus(&again, &clean).is_empty()).then(|| &words(&clean.effects) & &words(&again.effects));
+        clean.mask_random_values(fixed.as_ref());
+        again.mask_random_values(fixed.as_ref());
+        clean.fixed_words = fixed;
         let (extra, missing) = (surplus(&again, &clean), surplus(&clean, &again));
         let mistake = match clean.steps().difference(&again.steps()).next() {
             _ if !matches!(clean.outcome, Some(Ran | DeadLettered | Waiting | Unguarded)) => {
@@ -132,8 +139,8 @@ impl Rehearsal<'_> {
             ),
             None if extra.is_empty() && missing.is_empty() => return (history, clean),
             None => format!(
-                "a second run differed from the first.{}{}\n  An idempotency key must not be random. Otherwise leave times and \
-                 random values out of the effects, and build a new store and new fakes for each history",
+                "a second run differed from the first.{}{}\n  Leave times and short random values out of the effects, and build a \
+                 new store and new fakes for each history",
                 list("extra", &extra),
                 list("missing", &missing)
             ),
@@ -180,7 +187,7 @@ impl Rehearsal<'_> {
             result.is_sampled |= is_sampled || clean.outcome == Some(Outcome::Waiting);
             result.histories += histories.len() + 1;
             for history in histories {
-                let played = self.play(&history, clean.key.clone()).await;
+                let mut played = self.play(&history, clean.key.clone()).await;
                 // The sender of a late signal is told so, and the handler must then act as if it had never been sent.
                 let mut counted = branch.signals.clone();
                 counted.retain(|signal| {
@@ -188,12 +195,9 @@ impl Rehearsal<'_> {
                 });
                 let expected =
                     branches.iter().find(|(other, _)| history.fault.is_none() && other.signals == counted);
-                failures.extend(judge(
-                    &history,
-                    expected.map_or(clean, |(_, other)| other),
-                    &played,
-                    &self.tolerated,
-                ));
+                let expected = expected.map_or(clean, |(_, other)| other);
+                played.mask_random_values(expected.fixed_words.as_ref());
+                failures.extend(judge(&history, expected, &played, &self.tolerated));
             }
             let names =
                 clean.begun.iter().map(|(name, is_wait)| if *is_wait { signal_name(name) } else { name });
@@ -203,7 +207,7 @@ impl Rehearsal<'_> {
         let mut seen = std::collections::HashSet::new();
         result.steps.retain(|name| seen.insert(name.clone()));
         Rehearsed {
-            effects: branches.into_iter().next().map(|(_, clean)| clean.effects).unwrap_or_default(),
+            effects: branches.into_iter().next().map(|(_, clean)| clean.recorded).unwrap_or_default(),
             ..result
         }
     }
@@ -226,10 +230,15 @@ fn list_histories(branch: &History, clean: &Played) -> (Vec<History>, bool) {
     steps.sort_by_key(|step| clean.begun.iter().position(|other| other == *step));
     steps.dedup();
     let work = || steps.iter().filter(|(_, is_wait)| !is_wait).map(|(name, _)| name.clone());
+    let calls = clean.calls.iter().enumerate().filter(|(number, step)| {
+        step.as_ref().is_none_or(|step| work().any(|name| name == *step))
+            && clean.calls[..*number].iter().filter(|earlier| earlier == step).count() < MAX_ALIKE
+    });
     let faults = (steps.iter().map(|(name, _)| Fault::CrashBefore(name.clone())))
         .chain([Fault::CrashAtEnd])
         .chain(work().map(Fault::CrashDuring))
-        .chain(work().map(Fault::Fail));
+        .chain(work().map(Fault::Fail))
+        .chain(calls.map(|(number, step)| Fault::FailCall(number, step.clone())));
     let mut histories: Vec<_> =
         faults.map(|fault| History { fault: Some(fault), ..branch.clone() }).collect();
     histories.push(History { has_duplicates: true, ..branch.clone() });
@@ -248,14 +257,17 @@ fn list_histories(branch: &History, clean: &Played) -> (Vec<History>, bool) {
     (histories, is_sampled)
 }
 
-/// One mistake fails many histories, so this tells only the first story for each remedy.
+/// One mistake fails many histories, so this tells only the first story for each remedy and each effect.
 fn report(failures: &[Failure], histories: usize) {
     let is_first = |(index, failure): &(usize, &Failure)| {
-        failures[..*index].iter().all(|other| other.remedy != failure.remedy)
+        failures[..*index].iter().all(|other| {
+            other.remedy != failure.remedy
+                && !other.effects.iter().any(|effect| failure.effects.contains(effect))
+        })
     };
     let stories = failures.iter().enumerate().filter(is_first).take(MAX_STORIES);
     let stories: Vec<_> =
-        stories.map(|(_, Failure { story, remedy })| format!("\n\n{story}\n  {remedy}")).collect();
+        stories.map(|(_, Failure { story, remedy, .. })| format!("\n\n{story}\n  {remedy}")).collect();
     if !stories.is_empty() {
         fail_test(format_args!(
             "the rehearsal failed in {} of {histories} histories:{}",

@@ -12,6 +12,7 @@ use pushonce_core::__private::{Point, Probe, StepEnd, signal_name};
 use serde_json::Value;
 
 use super::Effects;
+use super::random::mask;
 use crate::fault::{Fault, Faults, lock};
 use crate::push::forward;
 use crate::timer::read_all;
@@ -46,7 +47,13 @@ pub(super) struct History {
 
 #[derive(Debug, Default)]
 pub(super) struct Played {
+    /// With random values masked, once they are compared.
     pub(super) effects: Vec<String>,
+    pub(super) recorded: Vec<String>,
+    /// Set if the effects have random values: the words that are the same in each run without faults.
+    pub(super) fixed_words: Option<BTreeSet<String>>,
+    /// For each call of `may_fail`, the step that had begun last.
+    pub(super) calls: Vec<Option<String>>,
     /// Each step whenever its work began, and each wait once. The flag is true for a wait.
     pub(super) begun: Vec<(String, bool)>,
     /// That of the last delivery or wake.
@@ -60,9 +67,16 @@ pub(super) struct Played {
     /// The steps that have run, and that the handler may leave out.
     pub(super) optional: BTreeSet<String>,
     pub(super) has_ignored_error: bool,
+    pub(super) has_failed_run: bool,
 }
 
 impl Played {
+    pub(super) fn mask_random_values(&mut self, fixed_words: Option<&BTreeSet<String>>) {
+        if let Some(fixed) = fixed_words {
+            self.effects = mask(&self.recorded, fixed);
+        }
+    }
+
     pub(super) fn steps(&self) -> BTreeSet<&str> {
         self.begun.iter().map(|(name, _)| name.as_str()).collect()
     }
@@ -109,7 +123,7 @@ pub(super) async fn play(
     history: &History,
     key: Option<Key>,
 ) -> Played {
-    let mut player = Player::new(app, history, key);
+    let mut player = Player::new(app, history, key, effects.clone());
     player.send_signals(|signal, _| signal.timing == Timing::BeforeEvent).await;
     let (mut next, mut is_acked, mut failures) = (Some(push.send(&player.app).await), false, 0);
     while let Some(answer) = next {
@@ -129,7 +143,7 @@ pub(super) async fn play(
             (Some(Outcome::Failed | Outcome::Waiting | Outcome::Unavailable), _)
                 if failures < MAX_FAILURES =>
             {
-                failures += 1;
+                (failures, player.played.has_failed_run) = (failures + 1, true);
                 player.send_signals_between_waits().await;
             }
             (Some(Outcome::Waiting), _) => {
@@ -149,18 +163,25 @@ pub(super) async fn play(
     }
     // The lease holds the probe, which holds this.
     lock(&player.seen).0 = None;
-    Played { effects: effects.take().await, ..player.played }
+    let (effects, calls) = effects.take().await;
+    Played { recorded: effects.clone(), effects, calls, ..player.played }
 }
 
 impl Player {
-    fn new(app: Router, history: &History, key: Option<Key>) -> Self {
+    fn new(app: Router, history: &History, key: Option<Key>, effects: Effects) -> Self {
+        if let Some(Fault::FailCall(number, _)) = history.fault {
+            effects.fail_call(number);
+        }
         let (faults, seen) = (Faults::default(), Seen::default());
         history.fault.iter().for_each(|fault| faults.add(fault.clone()));
         let (striking, seeing) = (faults.clone(), seen.clone());
         let probe = Probe(Arc::new(move |lease, point| {
             match point {
                 Point::Start => lock(&seeing).0 = Some(lease.clone()),
-                Point::Work(step) => lock(&seeing).1.push((step.to_owned(), false)),
+                Point::Work(step) => {
+                    effects.note_step(step);
+                    lock(&seeing).1.push((step.to_owned(), false));
+                }
                 Point::BeforeWait(step) => lock(&seeing).1.push((step.to_owned(), true)),
                 _ => {}
             }
