@@ -15,7 +15,7 @@ use pushonce_core::store::{Store, StoreError};
 
 /// A key keeps this many findings, and drops the oldest.
 const MAX_FINDINGS: usize = 8;
-const MAX_TEXT_BYTES: usize = 1000;
+const MAX_TEXT_CHARS: usize = 500;
 
 /// A sign that a run has repeated or missed work although it succeeded, such as after a step was renamed.
 ///
@@ -77,7 +77,7 @@ pub(crate) async fn read(store: &Store, key: &Key) -> Result<Vec<Finding>, Store
 
 /// Adds those of the remarks that the key doesn't have yet.
 pub(crate) async fn add(store: &Store, key: &Key, remarks: &[Remark]) -> Result<(), StoreError> {
-    let cut = |text: &str| text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
+    let cut = |text: &str| text.chars().take(MAX_TEXT_CHARS).collect::<String>();
     change(store, key, First::Nothing, |entries, at_us| {
         for Remark { step, text, .. } in remarks {
             if entries.iter().all(|known| known.detail != cut(text)) {

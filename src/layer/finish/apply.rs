@@ -134,7 +134,7 @@ impl Executor {
             (Write::SweepSignals, Some(key), _) => {
                 let Some(signals) = Mailbox::of(store, key)?.sweep().await? else { return Ok(Next::Stop) };
                 if let Some(lease) = &self.lease {
-                    report_remarks(store, key, lease.audit_signals(&signals)).await;
+                    report_remarks(store, event, lease.audit_signals(&signals)).await;
                 }
             }
             (Write::SweepLeftoverSignals, _, Some(own)) => {

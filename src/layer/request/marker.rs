@@ -43,9 +43,11 @@ pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &E
 }
 
 /// Logs what the audit has noticed, and stores the findings among it.
-pub(in crate::layer) async fn report_remarks(store: &Store, key: &Key, mut remarks: Vec<Remark>) {
+pub(in crate::layer) async fn report_remarks(store: &Store, event: &Event, mut remarks: Vec<Remark>) {
+    let Some(key) = event.key() else { return };
+    let hide = |text| hidden([key].into_iter().chain(event.entity()), text);
     for Remark { event, step, text } in &remarks {
-        let (step, text) = (hidden([key], step), hidden([key], text));
+        let (step, text) = (hide(step), hide(text));
         tracing::warn!(target: "pushonce::layer::handler", event, %key, step, "{}", OneLine(&text));
     }
     remarks.retain(Remark::is_listed);

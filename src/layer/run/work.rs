@@ -71,7 +71,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             let has_failed = !matches!(result, Ok(_) | Err(Unsuccessful::SliceEnded));
             match park::reached_sleep(run, lease, has_failed) {
                 Some(Ok(next)) => {
-                    Box::pin(audit(config, lease)).await;
+                    Box::pin(audit(config, event, lease)).await;
                     Box::pin(lease.forget_failures()).await;
                     return Err(notes.stop(Box::pin(park::pause(run, lease, next)).await));
                 }
@@ -81,7 +81,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
         }
         if let Some(lease) = lease.filter(|lease| lease.may_have_steps() && result.is_ok()) {
             lease.pass(Point::End);
-            Box::pin(audit(config, lease)).await;
+            Box::pin(audit(config, event, lease)).await;
         }
         match result {
             Ok(mut response) => match response.extensions_mut().remove::<UnfinishedStep>() {
@@ -129,8 +129,8 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
 }
 
 /// This comes before the key is completed or parked, so that after a crash the next run finds the same.
-async fn audit(config: &Config, lease: &Lease) {
-    report_remarks(&config.store, lease.key(), lease.audit().await).await;
+async fn audit(config: &Config, event: &Event, lease: &Lease) {
+    report_remarks(&config.store, event, lease.audit().await).await;
 }
 
 /// Writes the dead letter, timer or marker of an unsuccessful run. The returned error releases or rejects the key.

@@ -77,6 +77,25 @@ async fn erasure_removes_the_findings_and_the_story() {
 }
 
 #[tokio::test]
+async fn a_refund_is_listed_if_an_operator_has_the_refused_step_tried_again() {
+    let (world, diary) = (World::new(), Diary::default());
+    let handler = async move |lease: Lease| -> pushonce::Result {
+        let ship = async |_| if diary.count("refused") == 0 { Err("refused") } else { Ok(()) };
+        if lease.fallible_step("ship", ship, |_| true).await?.is_err() {
+            diary.note("refused");
+            lease.run_step("refund", succeed).await?;
+            return Err(pushonce::DeadLetter::new("refused").into());
+        }
+        Ok(Ack)
+    };
+    let app = app(post(handler), world.layer().strict());
+    push(&app, "m").await;
+    let _ = world.inbox().rerun_step(&key("m"), "ship", Force::No).await.unwrap();
+    assert_eq!(push(&app, "m").await.outcome(), "ran");
+    assert_eq!(world.inbox().findings_of(&key("m")).await.unwrap()[0].step, "refund");
+}
+
+#[tokio::test]
 async fn a_story_costs_no_call_and_does_not_outlive_its_work() {
     let world = World::new();
     push(&app(post(two_steps), world.layer()), "m").await;

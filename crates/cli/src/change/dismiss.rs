@@ -16,7 +16,7 @@ use crate::{BoxError, Output};
 ///
 /// Nothing else changes: a done key stays done, and a waiting event keeps waiting.
 #[derive(Debug, Args)]
-#[command(after_long_help = HELP)]
+#[command(after_long_help = HELP, mut_arg("statuses", |status| status.hide(true)))]
 pub(crate) struct Dismiss {
     #[command(flatten)]
     store: StoreArgs,

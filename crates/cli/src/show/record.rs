@@ -84,6 +84,9 @@ struct StepReport {
     at: Option<DateTime<Utc>>,
     /// Whether it ended. Only a step of `run_step_at_most_once` can be recorded before its end.
     finished: bool,
+    /// Whether it has ended in a permanent failure.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_failed: bool,
     /// The deadline of a sleep or a wait, which is recorded when that begins.
     #[serde(skip_serializing_if = "Option::is_none")]
     sleep_until: Option<DateTime<Utc>>,
@@ -201,6 +204,7 @@ impl StepReport {
             name: step.name.clone(),
             at: time(step.at),
             finished: step.value.is_some(),
+            has_failed: step.has_failed(),
             sleep_until: step.deadline().map(|(deadline, _)| deadline),
             is_signalled: step.deadline().is_some_and(|(_, is_signalled)| is_signalled),
             value: None,
@@ -215,6 +219,9 @@ impl StepReport {
             Some(_) if awaited == Some(&self.name) => format!("waits for its signal until {until}"),
             Some(deadline) if deadline > Utc::now() => format!("sleeps until {until}"),
             Some(_) => format!("waited until {until}"),
+            None if self.has_failed => {
+                format!("failed permanently at {at}, so a replay doesn't try it again")
+            }
             None if self.finished => format!("finished at {at}"),
             None => format!("began at {at}, with an unknown end"),
         };

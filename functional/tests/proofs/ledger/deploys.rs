@@ -10,7 +10,7 @@ use crate::simulation::rng::Rng;
 const PAGE: &str = include_str!("../../../../crates/core/src/lease/steps/audit/findings.md");
 
 /// Each case has its runs and signals, between semicolons.
-const CASES: [(&str, &str); 30] = [
+const CASES: [(&str, &str); 34] = [
     ("a step is renamed while the event sleeps", "charge @day; pay @day ship"),
     ("the same, and the run sleeps again", "charge @day; pay @day @week"),
     ("the same, and the first new run fails", "charge @day; pay @day ship!; pay @day ship"),
@@ -26,12 +26,16 @@ const CASES: [(&str, &str); 30] = [
     ("a refund after a permanent failure", "#ship refund !; #ship refund"),
     ("a wait is renamed", "$paid; $payment"),
     ("the same, and the old signal comes", "$paid; send paid; $payment; $payment expire"),
+    ("a wait is renamed after its signal", "$paid; send paid; $paid @day; $payment; $payment expire"),
+    ("a step and the sleep after it are renamed", "charge @day; pay @trial"),
     ("a signal is mistyped", "$paid; send payed; $paid expire"),
     ("the same, and the handler declares it", "$paid; send payed; -payed $paid expire"),
     ("a rejection comes before an approval", "$approved; send rejected; send approved; $approved pay"),
     ("a rejection comes after an approval", "$approved; send approved; send rejected; $approved pay"),
     ("a poll is faster than the callback", "$done; $done $done; send done; $done publish"),
     ("every item fails, and that is accepted", "bill/1~ bill/2~"),
+    ("the same, and the handler declares it", "-bill bill/1~ bill/2~"),
+    ("the same, and the wake finishes them", "bill/1~ bill/2~ @day; bill/1 bill/2 @day"),
     ("one item fails, and that is accepted", "bill/1 bill/2~"),
     ("the retry never reaches the failed step", "charge mail!; charge"),
     ("a step is added", "charge @day; check charge @day"),

@@ -43,7 +43,8 @@ function recordedStep(step) {
     const time = step.at ? ` · ${formatTime(new Date(step.at))}` : '';
     return stepLine(step.name, STEP_TONES[step.end] ?? '', step.detail + time);
   }
-  const { name, finished, json, sleep_until: until, is_signalled: isSignalled } = step;
+  const { name, finished, has_failed: hasFailed, json, sleep_until: until, is_signalled: isSignalled } = step;
+  if (hasFailed) return stepLine(name, 'failing', 'failed permanently', json);
   if (isSignalled) return stepLine(name, 'good', 'got its signal', json);
   if (until) {
     const isOver = Date.parse(until) <= Date.now();

@@ -85,6 +85,7 @@ export interface Step {
   name: string;
   at: string | null;
   finished: boolean;
+  has_failed?: boolean;
   sleep_until?: string;
   is_signalled?: boolean;
   /** With `--values`, as JSON. */

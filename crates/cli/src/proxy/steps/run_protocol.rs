@@ -103,7 +103,7 @@ fn report_failure(runs: &Runs, token: &str, body: &[u8]) -> Result<StatusCode, E
             lock(&run.reported).accepted_steps.insert(step);
         }
         (Report { step: Some(step), may_skip: true, .. }, lease) => {
-            lease.iter().for_each(|lease| lease.allow_skip(&step))
+            lease.iter().for_each(|lease| lease.allow_skip(&step));
         }
         (Report { step: Some(step), error: Some(error), .. }, _) => run.note_failed_step(&step, &error),
         (Report { error: Some(error), .. }, _) => lock(&run.reported).error = Some(error),

@@ -24,6 +24,14 @@ pub struct Step {
     pub value: Option<Box<RawValue>>,
 }
 
+impl Step {
+    /// Whether it has failed permanently.
+    #[doc(hidden)]
+    pub fn has_failed(&self) -> bool {
+        self.value.as_ref().is_some_and(|value| value.get().starts_with(r#"{"no_value":{"failed":"#))
+    }
+}
+
 /// Reads `null` as the value of a step that returned nothing.
 fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::<RawValue>::deserialize(deserializer).map(Some)

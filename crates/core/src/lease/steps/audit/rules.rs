@@ -39,7 +39,10 @@ pub(super) fn audit(lines: &[Line], trail: &Trail, last_failed: Option<&str>) ->
     let departure =
         needless_compensation(lines, trail, &missed).or_else(|| renamed_step(lines, trail, &missed));
     let abandoned = last_failed.and_then(|failed| abandoned_step(lines, failed));
-    [departure, renamed_wait(lines, trail), abandoned].into_iter().flatten().chain(outages(lines)).collect()
+    // The wake of a parked run tries its accepted failures again, so they are judged only at the end.
+    let is_parked = lines.iter().any(|line| line.step.end == StepEnd::Waiting && line.visit.is_some());
+    let outages = outages(lines).filter(|_| !is_parked);
+    [departure, renamed_wait(lines, trail, &missed), abandoned].into_iter().flatten().chain(outages).collect()
 }
 
 fn renamed_step(lines: &[Line], trail: &Trail, missed: &[&str]) -> Option<Remark> {
@@ -63,15 +66,19 @@ fn needless_compensation(lines: &[Line], trail: &Trail, missed: &[&str]) -> Opti
     })
 }
 
-fn renamed_wait(lines: &[Line], trail: &Trail) -> Option<Remark> {
+fn renamed_wait(lines: &[Line], trail: &Trail, missed: &[&str]) -> Option<Remark> {
     let old = trail.stop.as_ref().filter(|_| trail.is_parked && trail.place_of_stop(lines).is_none())?;
     let new = lines
         .iter()
         .find(|line| line.step.end.is_wait() && line.visit.as_ref().is_some_and(|visit| visit.is_new))?;
     let text = format!(
-        "began to wait in `{}`, and never reached `{old}`, in which it was waiting. If that was renamed, its time starts \
-         over, and it gets no signal with the old name",
-        new.step.name
+        "began to wait in `{}`, and never reached `{old}`, in which it was waiting{}. If the deploy has renamed a wait, its \
+         time starts over, and it gets no signal with the old name",
+        new.step.name,
+        missed
+            .first()
+            .map(|step| format!(", nor the finished `{step}`, whose work may have happened twice"))
+            .unwrap_or_default()
     );
     let is_declared = lines.iter().any(|line| line.may_skip && line.step.name == *old);
     (!is_declared).then(|| Remark::new("renamed-wait", old, text))
@@ -91,14 +98,15 @@ fn abandoned_step(lines: &[Line], failed: &str) -> Option<Remark> {
 /// The fan-outs of which several items have failed, and none has finished.
 fn outages(lines: &[Line]) -> impl Iterator<Item = Remark> {
     let mut fan_outs = BTreeMap::<_, (usize, bool)>::new();
-    for line in lines {
+    for line in lines.iter().filter(|line| !line.may_skip) {
         let Some((name, _)) = line.step.name.split_once('/') else { continue };
         let (accepted, has_finished) = fan_outs.entry(name).or_default();
         *accepted += usize::from(line.step.end == StepEnd::Accepted);
         *has_finished |= line.step.end == StepEnd::Finished;
     }
     fan_outs.into_iter().filter(|(_, (accepted, has_finished))| *accepted > 1 && !has_finished).map(|(name, (count, _))| {
-        let text = format!("accepted the failure of {count} items of `{name}`, and finished none. That work may not have happened");
+        let text = format!("accepted the failure of {count} items of `{name}`, and finished none. That work may not have happened, \
+             and is not retried. The run's log line has an error");
         Remark::new(FINDING, name, text)
     })
 }
@@ -111,9 +119,13 @@ pub(super) fn audit_signals(lines: &[Line], signals: &[(&str, u64)]) -> Vec<Rema
         .map(|line| (slot_name(signal_name(&line.step.name)), line))
         .collect();
     let sent_at = |name: &str| signals.iter().find(|(own, _)| *own == name).map(|(_, at_us)| *at_us);
+    // If a wait is renamed after it took its signal, the run starts that wait over, and never reaches the later one.
+    let has_left_wait = waits
+        .iter()
+        .any(|(_, line)| line.visit.is_none() && matches!(line.step.end, StepEnd::Slept | StepEnd::Waiting));
     let judge = |(name, at_us): &(&str, u64)| {
         let own = || waits.iter().filter(|(own, _)| own == name).map(|(_, line)| line);
-        if own().any(|line| line.step.end == StepEnd::Signalled) {
+        if own().any(|line| line.step.end == StepEnd::Signalled && (line.visit.is_some() || !has_left_wait)) {
             return None;
         }
         let instead = waits.iter().filter(|(_, line)| line.visit.is_some()).find_map(|(other, line)| {

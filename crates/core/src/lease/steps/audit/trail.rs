@@ -31,7 +31,7 @@ pub(in crate::lease) struct Trail {
 
 /// The name as a trail stores it.
 pub(super) fn cut(name: &str) -> &str {
-    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
+    (0..=MAX_NAME_BYTES.min(name.len())).rev().find_map(|end| name.get(..end)).unwrap_or_default()
 }
 
 /// The same for all items of a fan-out, because the item at which a run stopped may have left the list since.
@@ -96,11 +96,16 @@ impl Trail {
                 .collect()
         };
         let finished = lines.iter().filter(|line| line.is_fixed_work() && line.step.end == StepEnd::Finished);
+        let place_of = |line: &Line| Some(line.visit.as_ref()?.place);
+        // An operator can have a permanent failure tried again, which then leaves its compensation behind.
+        let refused: Vec<_> =
+            lines.iter().filter(|line| line.step.end == StepEnd::Failed && line.visit.is_some()).collect();
         self.after_failure.extend(finished.filter_map(|line| {
-            Some((
-                cut(line.visit.as_ref()?.after_failure.as_ref()?).to_owned(),
-                cut(&line.step.name).to_owned(),
-            ))
+            let visit = line.visit.as_ref().filter(|visit| visit.is_new)?;
+            let refusal =
+                || Some(&refused.iter().rfind(|failed| place_of(failed) < Some(visit.place))?.step.name);
+            let failed = visit.after_failure.as_ref().or_else(refusal)?;
+            Some((cut(failed).to_owned(), cut(&line.step.name).to_owned()))
         }));
         self.after_failure.truncate(MAX_NAMES);
         // A run that fails before the last stop knows less than the run that got there.
