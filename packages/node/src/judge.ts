@@ -11,7 +11,9 @@ const COMPENSATES =
   "The handler took a transient error for a final one. Rethrow that error, and compensate only for the `PermanentFailure` of a " +
   "step whose `permanent` matches only final errors. If the other step is meant to run, such as an alert, call `allowSkip` for it.";
 const IGNORES = "The handler ignored the step's error. Rethrow it, set `strict`, or call `acceptFailure`.";
-const SWALLOWS = "The provider's error was lost. A step's work must rethrow it, and a transient error must not count as permanent.";
+const SWALLOWS =
+  "The provider's error was lost. A step's work must await the call and rethrow its error, and a transient error must not count " +
+  "as permanent.";
 const DIVERGES =
   "The retry ran other steps. Their names and conditions must be the same in each run, so read the time, random values and " +
   "changing data inside a step.";
@@ -20,7 +22,7 @@ const OTHER_VALUES =
   "Read the time, random values and changing data inside a step.";
 const RETURNS_EARLY =
   "The retry left work out. It skips finished steps, so don't decide by a variable that a step sets, or return early because " +
-  "of what an earlier run has saved. Within one step, the work must be safe to begin again.";
+  "of what an earlier run has saved. Read changing data inside a step. Within one step, the work must be safe to begin again.";
 const NO_KEY =
   "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or `step.run.effectId` outside " +
   "steps, and not a random one. Guard a database write with a unique row. If the effect can't have a key, `tolerate` it.";

@@ -30,7 +30,8 @@ _OTHER_VALUES = (
 )
 _RETURNS_EARLY = (
     "The retry left work out. It skips finished steps, so don't decide by a variable that a step sets, or return early "
-    "because of what an earlier run has saved. Within one step, the work must be safe to begin again."
+    "because of what an earlier run has saved. Read changing data inside a step. Within one step, the work must be safe "
+    "to begin again."
 )
 _NO_KEY = (
     "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or `step.run.effect_id` "

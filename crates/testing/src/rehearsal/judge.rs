@@ -26,7 +26,8 @@ const DIVERGES: &str = "The retry ran other steps. Their names and conditions mu
 const OTHER_VALUES: &str = "The retry used other values. It skips finished steps, so a step must return what later code needs, \
     and set no variable. Read the time, random values and changing data inside a step.";
 const RETURNS_EARLY: &str = "The retry left work out. It skips finished steps, so don't decide by a variable that a step sets, \
-    or return early because of what an earlier run has saved. Within one step, the work must be safe to begin again.";
+    or return early because of what an earlier run has saved. Read changing data inside a step. Within one step, the \
+    work must be safe to begin again.";
 const NO_KEY: &str = "Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or \
     `Lease::effect_id` outside steps, and not a random one. Guard a database write with a unique row. If the effect can't \
     have a key, `tolerate` it.";
