@@ -34,6 +34,7 @@ functional::on_servers! {
         the_current_build_signals_and_replaces_waiting_events
         the_release_signals_and_replaces_waiting_events
         requests_whose_ids_hash_bytes_are_found
+        the_release_ignores_findings
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
     }
@@ -294,6 +295,17 @@ async fn signal_and_replace(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     let emptied = async { while !operate_with(site, &writer, "list").await.is_empty() {} };
     tokio::time::timeout(proxy::TIMEOUT, emptied).await.expect("the replaced event ends");
     assert_eq!(outcome(&start_one(site, &writer, routes).await.send(booking(1)).await), (204, "stale"));
+}
+
+async fn the_release_ignores_findings(site: &Site) {
+    let [old, current] = start(site, [release(), program("pushonce")]).await;
+    assert_eq!(outcome(&current.rename_step("po-1").await.finish(200).await), (200, "ran"));
+    assert_eq!(outcome(&old.send(push("2", "po-1")).await), (204, "duplicate"));
+    let release = release();
+    let cleared = async { while !operate_with(site, &release, "failures").await.is_empty() {} };
+    tokio::time::timeout(proxy::TIMEOUT, cleared).await.expect("the first run's failure ends");
+    assert_eq!(operate_with(site, &release, "dead-letters list").await, [Value::Null; 0]);
+    assert_eq!(operate(site, "list --findings").await[0]["step"], "charge");
 }
 
 async fn requests_whose_ids_hash_bytes_are_found(site: &Site) {

@@ -10,6 +10,7 @@ mod erase;
 mod errors;
 mod failures;
 mod find;
+mod findings;
 pub(crate) mod fixture;
 mod keys;
 mod lists;

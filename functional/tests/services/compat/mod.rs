@@ -4,7 +4,7 @@ mod aliases;
 mod cli;
 mod environment;
 mod proxied;
-mod proxy;
+pub(crate) mod proxy;
 mod recording;
 mod routes;
 mod shop;

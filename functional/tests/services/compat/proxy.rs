@@ -73,6 +73,19 @@ impl Proxy {
         };
         Run { request, status, response }
     }
+
+    /// Fails an order's first run in `ship`, and holds its retry, which has finished `pay` in place of `charge`.
+    pub(crate) async fn rename_step(&self, order: &str) -> Run {
+        let run = self.hold(push(order, order)).await;
+        run.finish_step("charge").await;
+        assert_eq!(run.step("POST", "ship", "").await.0, 201);
+        assert_eq!(outcome(&run.finish(500).await), (500, "failed"));
+
+        let run = self.hold(push(order, order)).await;
+        run.finish_step("pay").await;
+        run.finish_step("ship").await;
+        run
+    }
 }
 
 /// Returns the effect id as the body, or with `x-echo` the request's body. A request with `x-reject` becomes a dead
@@ -111,6 +124,11 @@ impl Run {
     }
 
     /// Lets the service return this status, and returns what the sender gets.
+    async fn finish_step(&self, name: &str) {
+        assert_eq!(self.step("POST", name, "").await.0, 201);
+        assert_eq!(self.step("PUT", name, "7").await.0, 204);
+    }
+
     pub(crate) async fn finish(self, status: u16) -> Response<Bytes> {
         self.status.send(status).unwrap();
         self.response.await.unwrap().unwrap()
