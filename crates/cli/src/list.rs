@@ -61,8 +61,13 @@ struct Handler {
 impl List {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         if self.findings {
-            let (_, mut findings) =
-                self.filter.failures_and_findings(&Inbox::new(self.store.open()?)).await?;
+            let store = self.store.open()?;
+            let (_, mut findings) = self.filter.failures_and_findings(&Inbox::new(&store)).await?;
+            if findings.is_empty()
+                && let Some(refusal) = refuse_unknown_consumer(&store, &self.filter).await?
+            {
+                return Ok(refusal);
+            }
             findings.truncate(self.limit.get());
             return print_many(self.store.json, &FindingRow::all(findings), "No finding matches.\n");
         }

@@ -53,6 +53,12 @@ impl Target {
             if retry(async || store.read(&key).await).await?.is_some() {
                 return Ok(Self::Key(key));
             }
+            // A finding can outlive its key's record.
+            for key in full_readings(text) {
+                if !inbox.findings_of(&key).await?.is_empty() {
+                    return Ok(Self::Key(key));
+                }
+            }
             mistyped = describe_unknown_consumer(store, key.consumer().as_str()).await?;
             if mistyped.is_none() {
                 return Ok(only(text, Self::by_event_id(args, store, &key).await?)?.unwrap_or(Self::Key(key)));

@@ -75,14 +75,13 @@ pub(crate) async fn read(store: &Store, key: &Key) -> Result<Vec<Finding>, Store
     Ok(found.map(|marker| marker.findings()).unwrap_or_default())
 }
 
-/// Adds those of the remarks that the key doesn't have yet.
+/// Adds the remarks. One that the key has already only gets the current time.
 pub(crate) async fn add(store: &Store, key: &Key, remarks: &[Remark]) -> Result<(), StoreError> {
     let cut = |text: &str| text.chars().take(MAX_TEXT_CHARS).collect::<String>();
     change(store, key, First::Nothing, |entries, at_us| {
         for Remark { step, text, .. } in remarks {
-            if entries.iter().all(|known| known.detail != cut(text)) {
-                entries.push(Entry { step: cut(step), detail: cut(text), at_us });
-            }
+            entries.retain(|known| known.detail != cut(text));
+            entries.push(Entry { step: cut(step), detail: cut(text), at_us });
         }
         entries.drain(..entries.len().saturating_sub(MAX_FINDINGS));
     })

@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex};
 use axum::Router;
 use axum::routing::post;
 use pushonce::inbox::EventStatus;
-use pushonce::store::{AttemptOutcome, Force};
-use pushonce::{Ack, Lease, Outcome};
+use pushonce::store::{AttemptOutcome, Cached, Force};
+use pushonce::{Ack, IdempotentLayer, Lease, Outcome, Store};
 use pushonce_core::__private::StepEnd;
+use pushonce_testing::chaos::Trips;
 use pushonce_testing::own::log::Log;
 use pushonce_testing::{ManualTimer, Push};
 use tracing::Level;
@@ -106,6 +107,17 @@ async fn a_story_costs_no_call_and_does_not_outlive_its_work() {
     let _ = world.inbox().reset(&key("m"), Force::No).await.unwrap();
     push(&app(post(async || ()), world.layer()), "m").await;
     assert!(!world.record(key("m")).await.unwrap().unknown.contains_key("story"));
+}
+
+#[tokio::test]
+async fn a_key_with_a_story_is_cached() {
+    let world = World::new();
+    let store: Store = Arc::new(Cached::new(world.chaos.clone())).into();
+    let app = app(post(two_steps), IdempotentLayer::new("orders", store));
+    push(&app, "m").await;
+    world.chaos.take();
+    assert_eq!(push(&app, "m").await.outcome(), "duplicate");
+    assert_eq!(world.chaos.take(), Trips::default());
 }
 
 #[tokio::test]

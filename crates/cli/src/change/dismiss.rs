@@ -7,7 +7,6 @@ use pushonce::inbox::{Finding, Inbox, KeyEvents};
 
 use super::{CONCURRENT_CHANGES, Change, FILTERS_NEED_ALL, HELP, Outcome, print_all};
 use crate::filter::Filter;
-use crate::key_text::full_readings;
 use crate::store::StoreArgs;
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
@@ -61,13 +60,6 @@ impl Dismiss {
 
     async fn findings_of(&self, store: &Store, text: &str) -> Result<Result<Vec<Finding>, Change>, BoxError> {
         let inbox = Inbox::new(store);
-        // A finding can outlive its key's record, without which the target would be taken for an event's id.
-        for key in full_readings(text) {
-            let own = inbox.findings_of(&key).await?;
-            if !own.is_empty() {
-                return Ok(Ok(own));
-            }
-        }
         let key = match Box::pin(Target::resolve(&self.store, store, text)).await?.into_key() {
             Ok(key) => key,
             Err(unknown) => return Ok(Err(Change::refusal(unknown))),

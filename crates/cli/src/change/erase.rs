@@ -66,8 +66,8 @@ pub(crate) async fn erase(
 ) -> Result<Vec<(Erased, Change)>, BoxError> {
     let (inbox, before) = (Inbox::new(store), read_all(store, keys).await?);
     let erased = if forgets { inbox.forget(keys).await? } else { inbox.erase(keys).await? };
-    let describe = |(erased, (_, change)): (Erased, (KeyEvents, Change))| {
-        let mut change = describe(change, erased.found, forgets, false);
+    let describe = |(erased, before): (Erased, Before)| {
+        let mut change = describe(before, erased.found, forgets, false);
         if forgets && erased.has_record && erased.found != Cancelled::Running {
             change.detail +=
                 " This store or role can't delete, so the key's text stays until its empty record expires.";
@@ -85,19 +85,25 @@ pub(crate) async fn erase(
 }
 
 async fn predict_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Change>, BoxError> {
-    let predict_one = |(found, change): (KeyEvents, Change)| {
-        let found = match predict(&found) {
-            Cancelled::NotBegun if change.deleted_requests > 0 => Cancelled::Unfinished,
-            Cancelled::NotBegun if found.stored.is_some() => Cancelled::AlreadyDone,
+    let predict_one = |before: Before| {
+        let found = match predict(&before.found) {
+            Cancelled::NotBegun if before.change.deleted_requests > 0 => Cancelled::Unfinished,
+            Cancelled::NotBegun if before.found.stored.is_some() => Cancelled::AlreadyDone,
             found => found,
         };
-        describe(change, found, forgets, true)
+        describe(before, found, forgets, true)
     };
     Ok(read_all(store, keys).await?.into_iter().map(predict_one).collect())
 }
 
-/// What each key has before its erasure.
-async fn read_all(store: &Store, keys: &[Key]) -> Result<Vec<(KeyEvents, Change)>, BoxError> {
+/// What a key has before its erasure.
+struct Before {
+    found: KeyEvents,
+    change: Change,
+    has_findings: bool,
+}
+
+async fn read_all(store: &Store, keys: &[Key]) -> Result<Vec<Before>, BoxError> {
     let (inbox, mut all) = (Inbox::new(store), Vec::new());
     let requests = inbox.requests_of(keys).await?;
     for key in keys {
@@ -110,13 +116,15 @@ async fn read_all(store: &Store, keys: &[Key]) -> Result<Vec<(KeyEvents, Change)
                 .count(),
             ..Change::of_key(key, &found)
         };
-        all.push((found, change));
+        all.push(Before { found, change, has_findings: !inbox.findings_of(key).await?.is_empty() });
     }
     Ok(all)
 }
 
-fn describe(change: Change, found: Cancelled, forgets: bool, is_dry_run: bool) -> Change {
+fn describe(before: Before, found: Cancelled, forgets: bool, is_dry_run: bool) -> Change {
+    let Before { change, has_findings, .. } = before;
     let (done, rest) = match found {
+        Cancelled::NotBegun if has_findings => ("erased", "It had only findings of the audit."),
         Cancelled::NotBegun => {
             return change
                 .with(Outcome::Refused, "it has nothing stored. `pushonce show` checks its spelling.");

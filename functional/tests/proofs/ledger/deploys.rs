@@ -10,7 +10,7 @@ use crate::simulation::rng::Rng;
 const PAGE: &str = include_str!("../../../../crates/core/src/lease/steps/audit/findings.md");
 
 /// Each case has its runs and signals, between semicolons.
-const CASES: [(&str, &str); 34] = [
+const CASES: [(&str, &str); 36] = [
     ("a step is renamed while the event sleeps", "charge @day; pay @day ship"),
     ("the same, and the run sleeps again", "charge @day; pay @day @week"),
     ("the same, and the first new run fails", "charge @day; pay @day ship!; pay @day ship"),
@@ -32,6 +32,8 @@ const CASES: [(&str, &str); 34] = [
     ("the same, and the handler declares it", "$paid; send payed; -payed $paid expire"),
     ("a rejection comes before an approval", "$approved; send rejected; send approved; $approved pay"),
     ("a rejection comes after an approval", "$approved; send approved; send rejected; $approved pay"),
+    ("a signal's name ends like a round", "$ok#1; send ok#1; send paid; $ok#1 $paid"),
+    ("a stray signal with a quote is declared", "$paid; send a\"b; -a\"b $paid expire"),
     ("a poll is faster than the callback", "$done; $done $done; send done; $done publish"),
     ("every item fails, and that is accepted", "bill/1~ bill/2~"),
     ("the same, and the handler declares it", "-bill bill/1~ bill/2~"),

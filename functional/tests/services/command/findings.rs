@@ -13,7 +13,7 @@ const FINDING: &str = "ran `pay`, and never reached the finished `charge`";
 async fn findings_are_listed_and_dismissed_without_changing_their_events() {
     let asked = Asked::sqlite().await;
     let proxy = Proxy::start(&program("pushonce"), &[], &asked.env(&[("PUSHONCE_ROUTES", ROUTES)])).await;
-    for order in ["done", "erased"] {
+    for order in ["done", "erased", "expired"] {
         assert_eq!(outcome(&proxy.rename_step(order).await.finish(200).await), (200, "ran"));
     }
     let run = proxy.rename_step("waiting").await;
@@ -23,7 +23,7 @@ async fn findings_are_listed_and_dismissed_without_changing_their_events() {
 
     let groups = asked.lines(&["failures"]).await;
     assert_eq!(groups.len(), 1, "{groups:?}");
-    assert_fields(&groups[0], &json!({ "kind": "finding", "step": "charge", "count": 3, "replayable": 0 }));
+    assert_fields(&groups[0], &json!({ "kind": "finding", "step": "charge", "count": 4, "replayable": 0 }));
     let page = asked.stdout(&["show", "orders:done"]).await;
     for text in [FINDING, "finished; the last run left it out", "pushonce dismiss orders:done"] {
         assert!(page.contains(text), "{page}");
@@ -31,7 +31,10 @@ async fn findings_are_listed_and_dismissed_without_changing_their_events() {
     let url = format!("http://127.0.0.1:{}", proxy.port);
     assert_eq!(asked.replay(&url, &["--all"]).await, [Value::Null; 0]);
 
-    asked.stdout(&["erase", "orders:erased"]).await;
+    assert_eq!(asked.run(&["list", "--findings", "--consumer", "odrers"]).await.code, 1);
+    assert_eq!(asked.execute("DELETE FROM pushonce WHERE name LIKE '%expired'").await, 1);
+    asked.run(&["erase", "orders:expired", "--dry-run"]).await.assert_out(0, "only findings");
+    asked.stdout(&["erase", "orders:erased", "orders:expired"]).await;
     let page = asked.stdout(&["show", "orders:erased"]).await;
     assert!(!page.contains("charge"), "{page}");
     assert_eq!(

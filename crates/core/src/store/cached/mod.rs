@@ -56,13 +56,16 @@ impl Cached {
         Self { places: Places::new(entries.get()), ..self }
     }
 
-    /// Remembers a record if its work has succeeded. Returns whether it did.
+    /// Remembers a record if its work has succeeded, without its story, which no claim needs. Returns whether it did.
     fn remember(&self, key: &Key, stored: &Stored, since: Stopwatch, ticket: Ticket) -> bool {
         let age = stored.record.aged.saturating_add(stored.age);
         let keep = stored.record.ttl.saturating_sub(age).min(MAX_AGE);
-        is_finished(&stored.record)
-            && fits(key, &stored.record)
-            && self.places.remember(key, stored.clone(), since, keep, ticket)
+        if !is_finished(&stored.record) || !fits(key, &stored.record) {
+            return false;
+        }
+        let mut stored = stored.clone();
+        stored.record.remove(Member::Story);
+        self.places.remember(key, stored, since, keep, ticket)
     }
 
     fn writing<'a>(&'a self, key: &'a Key) -> Writing<'a> {
@@ -138,8 +141,8 @@ fn is_finished(record: &Record) -> bool {
 fn fits(key: &Key, record: &Record) -> bool {
     let names = record.receipt.iter().flat_map(|receipt| [&receipt.message, &receipt.delivery]).flatten();
     let room = key.text().len() + record.data.len() + names.map(|name| name.len()).sum::<usize>();
-    let is_known = |name: &String| name == Member::CanonicalDigest.name() || name == Member::Windows.name();
-    room <= MAX_ENTRY_BYTES && record.unknown.keys().all(is_known)
+    let known = [Member::CanonicalDigest, Member::Windows, Member::Story].map(Member::name);
+    room <= MAX_ENTRY_BYTES && record.unknown.keys().all(|name| known.contains(&name.as_str()))
 }
 
 impl Backend for Cached {

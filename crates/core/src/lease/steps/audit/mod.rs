@@ -17,6 +17,7 @@ use super::format::{Checkpoint, NoValue};
 use super::progress::Steps;
 use super::sleep::Deadline;
 use super::unfinished::is_step_or_item;
+use crate::lease::mailbox::slot_name;
 use crate::lease::{Claim, History, Lease, WaitEnd};
 use crate::store::members::Member;
 use crate::time::micros;
@@ -155,7 +156,8 @@ impl Lease {
         let steps = self.steps();
         let signals: Vec<_> = signals.iter().map(|(name, at_us)| (name.as_str(), *at_us)).collect();
         let mut remarks = rules::audit_signals(&steps.audit.lines, &signals);
-        remarks.retain(|remark| !steps.may_skip(&remark.step));
+        let is_declared = |slot: &str| steps.audit.may_skip.iter().any(|name| slot_name(name) == slot);
+        remarks.retain(|remark| !steps.may_skip(&remark.step) && !is_declared(&remark.step));
         remarks
     }
 

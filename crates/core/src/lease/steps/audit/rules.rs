@@ -113,12 +113,18 @@ fn outages(lines: &[Line]) -> impl Iterator<Item = Remark> {
 
 /// Judges the signals of a key whose run has succeeded. Each has its stored name and its time.
 pub(super) fn audit_signals(lines: &[Line], signals: &[(&str, u64)]) -> Vec<Remark> {
+    let sent_at = |name: &str| signals.iter().find(|(own, _)| *own == name).map(|(_, at_us)| *at_us);
+    // A signal's own name may end like a later round of a wait, as in `order#12`.
+    let slot_of = |step: &str| {
+        Some(slot_name(step))
+            .filter(|own| sent_at(own).is_some())
+            .unwrap_or_else(|| slot_name(signal_name(step)))
+    };
     let waits: Vec<_> = lines
         .iter()
         .filter(|line| line.step.end.is_wait())
-        .map(|line| (slot_name(signal_name(&line.step.name)), line))
+        .map(|line| (slot_of(&line.step.name), line))
         .collect();
-    let sent_at = |name: &str| signals.iter().find(|(own, _)| *own == name).map(|(_, at_us)| *at_us);
     // If a wait is renamed after it took its signal, the run starts that wait over, and never reaches the later one.
     let has_left_wait = waits
         .iter()
