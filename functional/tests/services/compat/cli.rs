@@ -46,7 +46,15 @@ async fn commands_print_the_recorded_json_for_old_records() {
             if recorded.arguments == "replay trials:to-wake --json" {
                 recorded.stdout[0]["outcome"] = "waiting".into();
             }
-            let current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
+            let mut current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
+            // A crash now names its last step. The recorded pattern is a prefix, so `--error` still matches it.
+            for pattern in current.stdout.iter_mut().filter_map(|printed| printed.get_mut("pattern")) {
+                if let Some((start, _)) =
+                    pattern.as_str().and_then(|text| text.split_once(" after the step `"))
+                {
+                    *pattern = start.into();
+                }
+            }
             assert_eq!(current.effects, recorded.effects, "{}", recorded.arguments);
             breaks.extend(find_breaks(&recorded.arguments, &json!(recorded), &json!(current), VOLATILE));
         }
