@@ -59,10 +59,11 @@ impl From<Finding> for Group {
 /// The groups, newest first.
 pub(super) fn group(failures: Vec<Failure>, findings: Vec<Finding>) -> Vec<Group> {
     let mut groups = BTreeMap::new();
-    for one in failures.into_iter().map(Group::from).chain(findings.into_iter().map(Group::from)) {
+    let failures = failures.into_iter().map(|one| (Some((one.kind, one.status)), Group::from(one)));
+    for (kind, one) in failures.chain(findings.into_iter().map(|one| (None, Group::from(one)))) {
         // A finding's text names its step, which differs for each key if the name has a random part.
-        let step = one.step.clone().filter(|_| one.event_status.is_some());
-        let name = (one.consumer.clone(), one.kind.to_string(), one.event_status, step, one.pattern.clone());
+        let step = one.step.clone().filter(|_| kind.is_some());
+        let name = (one.consumer.clone(), kind, step, one.pattern.clone());
         let first = || (Group { count: 0, replayable: 0, ..one.clone() }, Shared::default());
         let (group, shared) = groups.entry(name).or_insert_with(first);
         shared.add(&one.error);
