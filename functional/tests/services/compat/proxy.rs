@@ -79,6 +79,7 @@ impl Proxy {
         let run = self.hold(push(order, order)).await;
         run.finish_step("charge").await;
         assert_eq!(run.step("POST", "ship", "").await.0, 201);
+        assert_eq!(run.step("DELETE", "ship", "").await.0, 204);
         assert_eq!(outcome(&run.finish(500).await), (500, "failed"));
 
         let run = self.hold(push(order, order)).await;
@@ -123,12 +124,12 @@ impl Run {
         step(&self.request, method, name, body).await
     }
 
-    /// Lets the service return this status, and returns what the sender gets.
     async fn finish_step(&self, name: &str) {
         assert_eq!(self.step("POST", name, "").await.0, 201);
         assert_eq!(self.step("PUT", name, "7").await.0, 204);
     }
 
+    /// Lets the service return this status, and returns what the sender gets.
     pub(crate) async fn finish(self, status: u16) -> Response<Bytes> {
         self.status.send(status).unwrap();
         self.response.await.unwrap().unwrap()
