@@ -51,9 +51,6 @@ def start(tmp_path, monkeypatch):
     def start(page, server="gunicorn --threads 8"):
         (tmp_path / "app.py").write_text(find_sample(page, "python"))
         (tmp_path / "routes.toml").write_text(find_sample(page, "toml"))
-        check = ["python", "-m", "mypy", "--strict", f"--cache-dir={PROJECT}/.mypy_cache", "app.py"]
-        status, output = run(tmp_path, *check)
-        assert status == 0, output
         with serving(tmp_path, WHEEL, "run", "--pass-through", "--", "python", "-m", *server.split(), "app:app") as log:
             guide = Guide(tmp_path, log)
             yield guide
@@ -97,6 +94,13 @@ def rehearse(tmp_path_factory, monkeypatch):
         return rehearsed
 
     return rehearse
+
+
+@pytest.mark.parametrize("page", ["order", "newest", "signals", "reminders", "slow-job", "vendor-job"])
+def test_a_guide_passes_strict_mypy(tmp_path, page):
+    (tmp_path / "app.py").write_text(find_sample(f"{page}.md", "python"))
+    status, output = run(tmp_path, "python", "-m", "mypy", "--strict", f"--cache-dir={PROJECT}/.mypy_cache", "app.py")
+    assert status == 0, output
 
 
 def test_an_order_runs_once_and_its_correction_can_be_replayed(start, rehearse):
