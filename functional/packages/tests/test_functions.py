@@ -70,6 +70,24 @@ awaited(event)
     assert "never awaited" not in output
 
 
+def test_a_blocking_function_starts_without_asyncio(tmp_path):
+    program = """
+import sys
+from cloudevents.http import CloudEvent
+import pushonce
+
+event = CloudEvent({"source": "s", "type": "t"})
+pushonce.once(consumer="mails")(lambda step: step.do("mail", lambda _: print("RAN")))(event)
+assert "AsyncSteps" in dir(pushonce) and not hasattr(pushonce, "Missing")
+assert "asyncio" not in sys.modules
+
+from pushonce import *
+assert AsyncSteps is pushonce.AsyncSteps
+"""
+    status, output = run(tmp_path, "python", "-c", program)
+    assert (status, output.splitlines().count("RAN")) == (0, 1), output
+
+
 def test_a_cancelled_caller_frees_its_key(tmp_path):
     program = """
 import asyncio

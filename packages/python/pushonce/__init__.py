@@ -1,6 +1,7 @@
 """The client for a service behind `pushonce run` or `pushonce proxy`."""
 
-from ._async_steps import AsyncSteps
+from typing import TYPE_CHECKING
+
 from ._batch import ItemResult
 from ._errors import NotGuarded, OpenTransaction, PermanentFailure, StepFailed, Waiting
 from ._headers import Headers, History, Run, dead_letter, is_guarded, require_guard
@@ -8,6 +9,23 @@ from ._message import Message
 from ._once import once
 from ._signal import signal, signal_existing
 from ._steps import Steps
+
+# Importing asyncio would double what this package adds to a blocking function's cold start. So `AsyncSteps` loads at its
+# first use, and the modules above import asyncio only in the functions that need it.
+if TYPE_CHECKING:
+    from ._async_steps import AsyncSteps
+else:
+
+    def __getattr__(name: str) -> object:
+        if name != "AsyncSteps":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from ._async_steps import AsyncSteps
+
+        return AsyncSteps
+
+    def __dir__() -> list[str]:
+        return [*globals(), "AsyncSteps"]
+
 
 __all__ = [
     "AsyncSteps",

@@ -1,6 +1,5 @@
 """`step.batch`: takes items as it needs them, continues after a failure, and keeps only their results."""
 
-import asyncio
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import aclosing, contextmanager
@@ -85,6 +84,8 @@ class Batch:
                 queue.put(None)
 
     async def run_async(self, items: Iterable[Any] | AsyncIterable[Any], do: Callable[[str, Any], Awaitable[Any]]) -> None:
+        import asyncio
+
         async def run_item(step: str, item: object) -> None:
             with self._noting_error(step):
                 if self._stopped_by is None:

@@ -1,19 +1,21 @@
 """`once` with a route: hands a function's event to a child proxy, which says whether to run the handler."""
 
-import asyncio
 import json
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from inspect import unwrap
-from typing import Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from ._child import find_child
 from ._errors import StepFailed
 from ._event import is_event, read_attributes, write_event
 from ._http import Reply
 from ._transport import Exchange, Listener, run_async, run_blocking
+
+if TYPE_CHECKING:
+    from asyncio import Task
 
 Rule = str | list[str]
 Duration = str | int | timedelta
@@ -80,6 +82,8 @@ class Function:
             run_blocking(child, self._end(begun["id"], None))
 
     async def call_async(self, args: tuple[Any, ...], run: Callable[[dict[str, str]], Awaitable[object]]) -> None:
+        import asyncio
+
         event_type, body = self._read(args)
         if Function.rehearsal:
             if headers := Function.rehearsal(body, self._route):
@@ -159,8 +163,10 @@ class Function:
         raise error or StepFailed(f"the event must be retried: {why}")
 
 
-def _release_key(handover: "asyncio.Task[tuple[Listener, Reply]]") -> None:
+def _release_key(handover: "Task[tuple[Listener, Reply]]") -> None:
     """Ends a run whose caller was cancelled. Otherwise the child would hold its key until the time limit."""
+    import asyncio
+
     with suppress(StepFailed, asyncio.CancelledError):
         child, (status, body) = handover.result()
         if status == 201:

@@ -4,10 +4,10 @@ A request has its connection to itself, and an idle one belongs to no thread, gr
 because the proxy has its own, and giving up earlier could lose a checkpoint.
 """
 
-import asyncio
 import atexit
 import os
 import socket
+import sys
 from collections import defaultdict, deque
 from contextlib import suppress
 
@@ -39,6 +39,8 @@ def send(address: Address, method: str, target: str, body: bytes) -> Reply:
 
 async def send_async(address: Address, method: str, target: str, body: bytes) -> Reply:
     """If it is cancelled, the proxy still completes the request."""
+    import asyncio
+
     request, loop = _write_request(method, target, body), asyncio.get_running_loop()
     with _Exchange(address, is_blocking=False) as exchange:
         while True:
@@ -78,7 +80,7 @@ class _Exchange:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is asyncio.CancelledError:
+        if not self._is_blocking and kind is sys.modules["asyncio"].CancelledError:
             _ABANDONED.append(self.connection)
             if len(_ABANDONED) > _MAX_IDLE:
                 _ABANDONED.popleft().close()

@@ -1,6 +1,5 @@
 """`@once`: guards a handler of any framework, and tells the proxy if it fails."""
 
-import asyncio
 import json
 import logging
 import re
@@ -11,7 +10,6 @@ from functools import partial, wraps
 from inspect import getsource, iscoroutine, iscoroutinefunction, unwrap
 from typing import TYPE_CHECKING, Any, overload
 
-from ._async_steps import AsyncSteps
 from ._django import exempt_class_from_csrf
 from ._errors import OpenTransaction, Retrying, StepFailed, Waiting
 from ._fastapi import BACKGROUND_TASKS, InvalidBody, RequestEnd, find_background_tasks
@@ -26,6 +24,8 @@ from ._view import View
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+    from ._async_steps import AsyncSteps
 
 _UNCOMMITTED = (
     "the handler has ended with writes that are not committed, which are lost if nothing commits them, or repeated by a "
@@ -68,6 +68,8 @@ def once(handler: Callable[..., Any] | None = None, **route: object) -> Callable
 def _wrap(handler: Callable[..., Any], route: Mapping[str, object]) -> Callable[..., Any]:
     view, function = View(handler), Function(handler, route) if route else None
     is_async = iscoroutinefunction(handler) or _hides_async_steps(handler, view)
+    if is_async:
+        from ._async_steps import AsyncSteps
     if is_async and view.find_parameter("Steps") == "step":
         remedy = "declare `step: AsyncSteps`, and await each step"
         warnings.warn(f"`{handler.__name__}` is async, so its steps don't run where they are called: {remedy}", stacklevel=3)
@@ -79,7 +81,7 @@ def _wrap(handler: Callable[..., Any], route: Mapping[str, object]) -> Callable[
             with run.watching():
                 result = handler(**run.bind(step, run_blocking(run.transport, run.read_data())))
             # FastAPI looks through a plain decorator, and awaits it.
-            if iscoroutine(result) and (function or not asyncio._get_running_loop()):
+            if iscoroutine(result) and (function or not _is_loop_running()):
                 result.close()
                 raise TypeError("the handler returned a coroutine, which has not run: make its decorator an `async def`")
             return run.respond(result)
@@ -120,12 +122,20 @@ def _hides_async_steps(handler: Callable[..., Any], view: View) -> bool:
     return False
 
 
+def _is_loop_running() -> bool:
+    import asyncio
+
+    return asyncio._get_running_loop() is not None
+
+
 class _AsyncFunction(partial[Any]):
     """Counts as an `async def`, but runs by itself outside a loop. Firebase would drop a coroutine, and ack its event."""
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        import asyncio
+
         coroutine = self.func(*args, **kwargs)
-        if asyncio._get_running_loop():
+        if _is_loop_running():
             return coroutine
         asyncio.run(coroutine)
         # The caller may pass the result to `asyncio.run`, or drop it. A coroutine that has started allows both.
@@ -153,7 +163,7 @@ class _Run:
         self._reply: dict[str, Any] = json.loads(body)
         return self._view.read_data(self._reply, self._kwargs)
 
-    def bind(self, step: Steps | AsyncSteps, data: dict[str, Any]) -> dict[str, Any]:
+    def bind(self, step: "Steps | AsyncSteps", data: dict[str, Any]) -> dict[str, Any]:
         return self._view.bind(self._source, self._args, self._kwargs, {"step": step, **data}, self._reply)
 
     @contextmanager

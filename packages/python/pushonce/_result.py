@@ -1,6 +1,5 @@
 """Looks into what a step's work returns, so that work that has failed or not begun is never recorded as done."""
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, ValuesView
 from contextlib import suppress
@@ -37,6 +36,8 @@ async def wait_for_awaitables(value: object) -> Any:
     # An ORM's object may be awaitable, and return itself.
     seen: dict[int, object] = {}
     while parts := {id(it): it for it in _walk(value) if id(it) not in seen and (isawaitable(it) or _is_future(it))}:
+        import asyncio
+
         seen |= parts
         results, errors = {}, list[Exception]()
         for key, part in parts.items():
@@ -81,6 +82,8 @@ class NeedsAsync(TypeError):
 
 
 def _abandon(awaitable: Any) -> None:
+    import asyncio
+
     stop: Callable[[], object] | None = getattr(awaitable, "cancel" if asyncio.isfuture(awaitable) else "close", None)
     with suppress(RuntimeError):
         if stop:

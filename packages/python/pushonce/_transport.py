@@ -1,6 +1,5 @@
 """Requests to the proxy's local listener."""
 
-import asyncio
 import os
 import re
 from collections.abc import Callable, Generator
@@ -127,6 +126,8 @@ async def run_async(transport: Transport, exchange: Exchange[T]) -> T:
 
 async def _call_fake(transport: Transport, *request: Any) -> Reply:
     """Lets other tasks run, as a real request does."""
+    import asyncio
+
     reply = transport(*request)
     await asyncio.sleep(0)
     return reply
