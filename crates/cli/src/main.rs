@@ -62,7 +62,7 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("PUSHONCE_COMMIT")
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Shows and changes the events in a store of pushonce, and deduplicates requests for services in any language.
+/// Inspects and repairs the events in your store, and deduplicates requests for services in any language.
 ///
 /// Exit codes: 0 success; 1 a failed check, or something is refused or not found; 2 an error (invalid arguments, unreadable input, a failing
 /// store).

@@ -34,7 +34,7 @@ Exit codes: 0 success; 1 the task is unknown, or has ended (`cancel`); 2 an erro
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Lists tasks in storage order
+    /// Lists submitted tasks, unsorted
     List {
         /// Filters by state
         #[arg(long, value_parser = ["processing", "completed", "failed"])]
@@ -48,7 +48,7 @@ enum Command {
         /// The task's id
         id: TaskId,
     },
-    /// Cancels a task before its work begins
+    /// Cancels a submitted task that has not started
     ///
     /// The task's message stays in its queue, and is acked without a run. Work that has already begun continues, and
     /// completes the task if it succeeds.

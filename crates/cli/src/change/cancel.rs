@@ -15,7 +15,7 @@ use crate::store::StoreArgs;
 use crate::target::{Target, reject_lookalike};
 use crate::{BoxError, Output};
 
-/// Stops the work of a key for good, including its sender's retries
+/// Ends a key's unfinished work, and skips its later deliveries
 ///
 /// The key's steps and stored requests are deleted, and its events are skipped as duplicates until its TTL ends. A key
 /// without a record is cancelled for 7 days. A run in flight can't record another step.

@@ -11,7 +11,7 @@ use crate::store::StoreArgs;
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
 
-/// Removes findings of the audit, once you have checked them
+/// Removes the audit's reports of repeated or missed work
 ///
 /// Nothing else changes: a done key stays done, and a waiting event keeps waiting.
 #[derive(Debug, Args)]

@@ -31,7 +31,7 @@ use crate::{BoxError, Output, duration, output};
 /// Leaves time for the runtime's shutdown within a minute.
 const MAX_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Checks a real store, subscription, service and timer queue
+/// Finds deployed settings that can lose or repeat messages
 ///
 /// Writes a few short-lived records to the store, under the consumer `pushonce-doctor`. Only reads the subscription
 /// and the service, with Application Default Credentials. What it can't read is reported as not checked.

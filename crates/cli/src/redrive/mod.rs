@@ -23,7 +23,7 @@ use crate::store::{StoreArgs, retry};
 use crate::target::{Target, is_request_id};
 use crate::{BoxError, Output};
 
-/// Publishes dead letters to a topic again, each once
+/// Republishes dead letters to a topic
 ///
 /// It is for messages that came through a dead-letter topic, which `replay` can't run. It first resets a rejected key,
 /// and skips messages that were redriven before. It stops at an error that would affect the rest too, such as a missing

@@ -28,7 +28,7 @@ use crate::store::StoreArgs;
 use crate::target::{self, refuse_unknown_consumer};
 use crate::{BoxError, Output, progress};
 
-/// Runs stored events again, after their finished steps
+/// Runs stored events again, skipping their finished steps
 ///
 /// The route must allow replays, and the CLI needs write access to the store. It is safe to interrupt, to run twice,
 /// and to race with the sender's retry. A request stays stored until it is done.

@@ -28,7 +28,7 @@ use crate::{BoxError, Output};
 
 const MAX_SIMILAR: usize = 100;
 
-/// Shows an event or a key: whether it came, and what happened to it
+/// Shows an event's status, steps and failed attempts
 ///
 /// It takes a key with or without its consumer. If nothing has that name, it lists the keys that contain the text.
 #[derive(Debug, Args)]
