@@ -61,8 +61,8 @@ def runbook(plan, path):
     with open(path, encoding="utf-8") as file:
         text = file.read()
     headings = {slug(heading) for heading in re.findall(r"^#+ (.+)$", text, re.M)}
-    # The section of an alert begins with "Means". Subsections are left out, because they belong to log warnings.
-    meant = {slug(heading) for heading in re.findall(r"^## (.+)\n+\*\*Means\.\*\*", text, re.M)}
+    # The section of an alert begins with "This alert means". Subsections are left out, because they belong to log warnings.
+    meant = {slug(heading) for heading in re.findall(r"^## (.+)\n+This alert means", text, re.M)}
     for address, anchor in alerts.items():
         if anchor not in headings:
             yield f"{address} links #{anchor}, but {path} has no such heading"

@@ -29,7 +29,7 @@ def start(project: Project, command: list[str]) -> tuple[float, float, float]:
 
 def measure(project: Project, table: list[str]) -> Iterator[str]:
     """Fills the table, and yields the missed bounds."""
-    table += ["| | import, ms | first event, ms | the child, MiB |", "|---" * 4 + "|"]
+    table += ["| | import, ms | first event, ms | proxy's peak RSS, MiB |", "|---" * 4 + "|"]
     for language, command in {"Python": [project.python, "cold.py"], "Node.js": [project.node, "cold.cjs"]}.items():
         # The first rounds warm the emulator up.
         rounds = [start(project, command) for _ in range(2 * ROUNDS)][ROUNDS:]

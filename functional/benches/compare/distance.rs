@@ -177,9 +177,8 @@ async fn features(scale: f64) -> String {
 }
 
 async fn throughput(scale: f64) -> String {
-    let mut table = head(
-        "round trip | in flight | throughput, of the pipelined handler | p50, pushonce | p50, pipelined",
-    );
+    let mut table =
+        head("round trip | in flight | pushonce's relative throughput | p50, pushonce | p50, pipelined");
     for (millis, in_flight, target) in THROUGHPUTS {
         let field = Field::start(POSTGRES, millis, ["pushonce", "pipelined"], scale).await;
         let [ours, theirs] = field.measure(in_flight, 7, LONG_TURN).await;
