@@ -23,7 +23,7 @@ use crate::store::StoreArgs;
 use crate::target::refuse_unknown_consumer;
 use crate::{BoxError, Output};
 
-/// Lists events that are running, waiting or need attention
+/// Lists running and waiting events, and those that need attention
 ///
 /// Failures come first, the newest at the top, then waiting events, the next one at the top. Done and other closed keys
 /// have no index, so only --scan finds all of them in a large store.

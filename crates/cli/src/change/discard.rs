@@ -12,7 +12,7 @@ use crate::store::StoreArgs;
 use crate::target::{NO_REQUEST, Target};
 use crate::{BoxError, Output};
 
-/// Deletes stored requests; a retry by their sender still runs
+/// Deletes stored requests, without stopping their sender's retries
 ///
 /// For a key, it discards each of its stored events. A late copy of a dead letter is then skipped. The sender of an event
 /// that is only failing may still retry it, which `cancel` rules out. The key keeps its steps and attempts, which `erase`
