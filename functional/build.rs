@@ -29,9 +29,11 @@ fn main() {
     let docs = fs::read_dir(root.join("docs")).expect("the docs").map(|entry| entry.expect("a page").path());
     let pages =
         docs.chain([root.join("README.md")]).filter(|path| path.extension().is_some_and(|is| is == "md"));
-    println!("cargo::rerun-if-changed=../docs");
-    println!("cargo::rerun-if-changed=../README.md");
-    for page in pages {
+    // A new page with samples is listed there.
+    println!("cargo::rerun-if-changed=src/pages.rs");
+    // A benchmark writes its page, which must not rebuild every other benchmark.
+    for page in pages.filter(|path| !path.to_string_lossy().ends_with("benchmarks.md")) {
+        println!("cargo::rerun-if-changed={}", page.display());
         let text = fs::read_to_string(&page).expect("a page");
         let name = page.file_name().expect("a name");
         fs::write(Path::new(&out).join(name), completed(&text)).expect("a place for the page");
