@@ -8,11 +8,15 @@ from pathlib import Path
 
 import functions_framework
 import functions_framework.aio
+from firebase_admin import initialize_app
 from firebase_functions import firestore_fn, pubsub_fn, storage_fn
 from pushonce import dead_letter, once
 
 OPTIONS = {"consumer": "mails", **json.loads(os.environ["OPTIONS"])}
 LEDGER = Path(os.environ["LEDGER"])
+
+# Otherwise Firebase does this at the first Firestore event, and fails one of two events that race to do it.
+initialize_app()
 
 
 def note(name, line):
