@@ -10,8 +10,8 @@ from ._once import once
 from ._signal import signal, signal_existing
 from ._steps import Steps
 
-# Importing asyncio would double what this package adds to a blocking function's cold start. So `AsyncSteps` loads at its
-# first use, and the modules above import asyncio only in the functions that need it.
+# Importing asyncio would slow a blocking function's cold start. So `AsyncSteps` loads at its first use, and
+# the modules above import asyncio only in the functions that need it.
 if TYPE_CHECKING:
     from ._async_steps import AsyncSteps
 else:
