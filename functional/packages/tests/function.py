@@ -3,7 +3,6 @@
 import base64
 import json
 import os
-import socket
 import subprocess
 from contextlib import suppress
 from datetime import datetime, timezone
@@ -13,6 +12,7 @@ from uuid import uuid4
 import httpx
 import pytest
 from google.events.cloud import firestore
+from ports import free_port, is_listening
 from service import APPS, PROJECT, WHEEL, is_running, wait_until
 from test_manual import run
 
@@ -34,8 +34,7 @@ class Function:
         self.language, self.folder, self.processes = language, folder, []
 
     def start(self, target, *, source=None, variables=(), **options):
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
+        self.port = free_port()
         if self.language == "python":
             command, own = ["python", "-m", "functions_framework", "--host", "127.0.0.1"], "main.py"
         else:
@@ -46,12 +45,8 @@ class Function:
         with (self.folder / "log").open("a") as log:
             process = subprocess.Popen(command, cwd=self.folder, env=env, stdout=log, stderr=log, start_new_session=True)
         self.processes.append(process)
-        wait_until(lambda: process.poll() is not None or self.is_listening())
+        wait_until(lambda: process.poll() is not None or is_listening(self.port))
         assert process.poll() is None, self.log()
-
-    def is_listening(self):
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def stop(self):
         children = self.children()

@@ -3,12 +3,12 @@
 import base64
 import json
 import os
-import socket
 import subprocess
 import time
 from pathlib import Path
 
 import httpx
+from ports import free_port
 
 APPS = Path(__file__).parent / "apps"
 PROJECT = Path(__file__).parents[1]
@@ -46,11 +46,11 @@ class Service:
     def start(self):
         if self.process and self.process.poll() is None:
             return
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        port = free_port()
         self.client.base_url = f"http://127.0.0.1:{port}"
         variables = {"PORT": str(port), "LEDGER": str(self.folder), "PUSHONCE_STORE": f"sqlite://{self.folder}/keys.db"}
-        command = [self.cli, "run", "--routes", self.routes, "--pass-through", "--", "sh", "-c", f"exec {self.command}"]
+        command = [self.cli, "run", "--routes", self.routes, "--pass-through", "--service-port", str(free_port())]
+        command += ["--", "sh", "-c", f"exec {self.command}"]
         with (self.folder / "log").open("a") as log:
             self.process = subprocess.Popen(command, cwd=APPS, env=os.environ | variables, stdout=log, stderr=log)
         wait_until(lambda: self.process.poll() is not None or self.is_healthy())

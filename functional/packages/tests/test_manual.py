@@ -8,6 +8,7 @@ import subprocess
 from contextlib import contextmanager
 
 import pytest
+from ports import free_port
 from service import NPM, PROJECT, WHEEL, wait_until
 
 
@@ -37,8 +38,7 @@ def run(folder, *command, **options):
 
 @contextmanager
 def serving(folder, *command):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     log = folder / "log"
     with log.open("w") as output:
         process = subprocess.Popen(command, cwd=folder, env=os.environ | {"PORT": str(port)}, stdout=output, stderr=output)

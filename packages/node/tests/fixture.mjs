@@ -1,7 +1,7 @@
 // A message on the real proxy, with the `deliver` of the fake.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { randomUUID } from "node:crypto";
+import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -14,6 +14,13 @@ export async function listen() {
   return server;
 }
 
+/** Below the range from which the kernel serves other processes, and apart from those of the Python and Rust tests. */
+export function freePort() {
+  const port = randomInt(15_000, 20_000);
+  const probe = createServer().listen(port, "127.0.0.1");
+  return once(probe, "listening").then(() => once(probe.close(), "close").then(() => port), freePort);
+}
+
 /** Returns the path of a new `routes.toml` with one route. */
 export function writeRoutes(settings) {
   const file = `${mkdtempSync(`${tmpdir()}/routes-`)}/routes.toml`;
@@ -22,9 +29,7 @@ export function writeRoutes(settings) {
 }
 
 export async function startProxy() {
-  const [service, free] = [await listen(), await listen()];
-  const { port } = free.address();
-  await once(free.close(), "close");
+  const [service, port] = [await listen(), await freePort()];
   const to = `http://127.0.0.1:${service.address().port}`;
   const folder = mkdtempSync(`${tmpdir()}/store-`);
   const env = { ...process.env, PORT: port, PUSHONCE_BIND: "127.0.0.1", PUSHONCE_STORE: `sqlite://${folder}/keys.db` };

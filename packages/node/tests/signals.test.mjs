@@ -1,19 +1,11 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { once as event } from "node:events";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import express from "express";
 import { NotGuarded, once, signal, signalExisting, steps, Waiting } from "pushonce";
 import { FakeProxy } from "pushonce/testing";
-import { listen, writeRoutes } from "./fixture.mjs";
-
-async function freePort() {
-  const free = await listen();
-  const { port } = free.address();
-  await event(free.close(), "close");
-  return port;
-}
+import { freePort, listen, writeRoutes } from "./fixture.mjs";
 
 // This comes before the first fake exists.
 test("a signal needs a proxy", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));

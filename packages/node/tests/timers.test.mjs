@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { once as event } from "node:events";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import express from "express";
 import { once, steps, Waiting } from "pushonce";
 import { FakeProxy } from "pushonce/testing";
-import { listen, startProxy } from "./fixture.mjs";
+import { freePort, listen, startProxy } from "./fixture.mjs";
 
 const onboard = (effects, wait) =>
   once(async ({ step }) => {
@@ -30,9 +29,7 @@ test("the fake skips a sleep at the next delivery", async () => {
 });
 
 test("the proxy wakes an Express handler", async (t) => {
-  const [effects, service, free] = [[], await listen(), await listen()];
-  const { port } = free.address();
-  await event(free.close(), "close");
+  const [effects, service, port] = [[], await listen(), await freePort()];
   service.on("request", express().post("/", onboard(effects, { milliseconds: 500 })));
   const args = `proxy --to http://127.0.0.1:${service.address().port} --store memory: --consumer c --key /id --timers --strict`;
   const env = { ...process.env, PORT: port, PUSHONCE_BIND: "127.0.0.1" };

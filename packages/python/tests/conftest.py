@@ -8,6 +8,7 @@ from http.client import HTTPConnection, parse_headers
 from uuid import uuid4
 
 import pytest
+from ports import free_port, is_listening
 from pushonce.testing import FakeProxy
 
 
@@ -50,8 +51,7 @@ class RealMessage:
 def proxy(tmp_path_factory):
     with socket.create_server(("127.0.0.1", 0)) as service:
         service.settimeout(60)
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        port = free_port()
         to, store = f"http://127.0.0.1:{service.getsockname()[1]}", f"sqlite://{tmp_path_factory.mktemp('store')}/keys.db"
         command = ["pushonce", "proxy", "--to", to, "--store", store, "--consumer", "tests", "--sender", "header:x-id"]
         command.append("--keep-requests")
@@ -64,11 +64,6 @@ def proxy(tmp_path_factory):
                 yield port, service, store
             finally:
                 process.kill()
-
-
-def is_listening(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @pytest.fixture(params=["fake", "real"])

@@ -1,6 +1,5 @@
 import asyncio
 import os
-import socket
 import subprocess
 import threading
 import time
@@ -11,8 +10,9 @@ import fastapi
 import flask
 import pytest
 import requests
-from conftest import RealMessage, is_listening
+from conftest import RealMessage
 from fastapi.testclient import TestClient
+from ports import free_port, is_listening
 from pushonce import AsyncSteps, StepFailed, Steps, Waiting, once
 from pushonce.testing import FakeProxy
 from werkzeug.serving import make_server
@@ -50,8 +50,7 @@ def test_the_proxy_wakes_a_flask_handler():
     effects = []
     server = make_server("127.0.0.1", 0, shop(effects, 0.5), threaded=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     command = f"pushonce proxy --to http://127.0.0.1:{server.port} --store memory: --consumer c --key /id --timers --strict"
     with subprocess.Popen(command.split(), env=os.environ | {"PORT": str(port), "PUSHONCE_BIND": "127.0.0.1"}) as proxy:
         try:
