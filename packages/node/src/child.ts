@@ -5,7 +5,7 @@ import { existsSync } from "node:fs";
 import type { Socket } from "node:net";
 import { machine, type } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
+import type { Readable } from "node:stream";
 import { setTimeout } from "node:timers/promises";
 import { StepFailed } from "./errors.js";
 import { connect, type Reply, type Transport } from "./transport.js";
@@ -48,7 +48,7 @@ function start(line: string): Child {
   proxy.stdin.on("error", () => {}).write(`${line}\n`);
 
   async function readGreeting(): Promise<Transport> {
-    const first = new Promise<string>((resolve) => createInterface(proxy.stdout).once("line", resolve));
+    const first = readFirstLine(proxy.stdout);
     const { url, error } = JSON.parse(await Promise.race([first, exited.then(() => "{}")])) as { url?: string; error?: string };
     if (!url) {
       forget();
@@ -63,6 +63,19 @@ function start(line: string): Child {
   const child = { transport: readGreeting(), exited };
   children.set(line, child);
   return child;
+}
+
+/** Loading `node:readline` would slow a cold start down. */
+function readFirstLine(stream: Readable): Promise<string> {
+  return new Promise((resolve) => {
+    let text = "";
+    stream.setEncoding("utf8").on("data", function collect(chunk: string) {
+      text += chunk;
+      if (!text.includes("\n")) return;
+      stream.off("data", collect);
+      resolve(text.slice(0, text.indexOf("\n")));
+    });
+  });
 }
 
 function findBinary(): string {
