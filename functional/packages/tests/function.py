@@ -13,7 +13,7 @@ import httpx
 import pytest
 from google.events.cloud import firestore
 from ports import free_port, is_listening
-from service import APPS, PROJECT, WHEEL, is_running, wait_until
+from service import APPS, CLIENT, PROJECT, WHEEL, is_running, wait_until
 from test_manual import run
 
 PUBLISHED = "google.cloud.pubsub.topic.v1.messagePublished"
@@ -72,7 +72,7 @@ class Function:
         """Returns whether the event was acked."""
         headers, body = event
         with suppress(httpx.TransportError):
-            return httpx.post(f"http://127.0.0.1:{self.port}/", headers=headers, content=body, timeout=60).is_success
+            return CLIENT.post(f"http://127.0.0.1:{self.port}/", headers=headers, content=body).is_success
         return False
 
     def switch(self, name, is_on=True):

@@ -13,6 +13,8 @@ from ports import free_port
 APPS = Path(__file__).parent / "apps"
 PROJECT = Path(__file__).parents[1]
 WHEEL, NPM = PROJECT / "venv/bin/pushonce", PROJECT / "node_modules/.bin/pushonce"
+# Each new client would load all certificates.
+CLIENT = httpx.Client(timeout=60, headers={"connection": "close"})
 COMMANDS = {
     "fastapi": (WHEEL, "python -m uvicorn --port $PORT fastapi_app:app"),
     "django": (WHEEL, "python -m gunicorn --bind 127.0.0.1:$PORT --workers 2 django_app:app"),

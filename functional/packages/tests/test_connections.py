@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import httpx
 import pytest
-from service import PROJECT, WHEEL
+from service import CLIENT, PROJECT, WHEEL
 from test_manual import run
 
 PYTHON = "import asyncio, json, os, sys, threading, pushonce\nheaders = json.loads(sys.argv[1])\n"
@@ -95,7 +95,7 @@ def url(tmp_path_factory):
 @contextmanager
 def delivery(url, event_id, fault=None):
     """Yields the headers of a run that then fails, and its relay."""
-    begun = httpx.post(url, json={"specversion": "1.0", "id": event_id, "source": "s", "type": "t"}).json()
+    begun = CLIENT.post(url, json={"specversion": "1.0", "id": event_id, "source": "s", "type": "t"}).json()
     relay = Relay(httpx.URL(url).port, fault)
     with relay.listener:
         steps = httpx.URL(begun["headers"]["pushonce-steps"]).copy_with(port=relay.listener.getsockname()[1])

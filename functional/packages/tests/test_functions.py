@@ -7,10 +7,9 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 
-import httpx
 import pytest
 from function import OFFLINE, document, provide_function, published, uploaded  # noqa: F401
-from service import PROJECT, is_running, wait_until
+from service import CLIENT, PROJECT, is_running, wait_until
 from test_manual import find_sample, run
 
 DONE = ["charge", "mail"]
@@ -232,7 +231,7 @@ def test_the_child_takes_nothing_without_its_secret_and_a_sleep_fails(function):
     assert function.log().count("Firebase doesn't retry") == 1
     url = re.search(r"steps use (127\.0\.0\.1:\d+)", function.log())[1]
     for path in "", "events", "events/x", "signals", ".function/unretried":
-        assert httpx.post(f"http://{url}/{path}", json={}).status_code == 404
+        assert CLIENT.post(f"http://{url}/{path}", json={}).status_code == 404
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,9 @@ from datetime import datetime, timedelta, timezone
 from types import ModuleType
 from unittest.mock import ANY
 
-import httpx
 import pytest
 from pushonce import testing
-from service import PROJECT, WHEEL, wait_until
+from service import CLIENT, PROJECT, WHEEL, wait_until
 from test_manual import find_sample, run, serving
 
 PAGES = ["order", "newest", "signals", "approval", "reminders", "slow-job", "vendor-job", "nightly-job", "import"]
@@ -190,7 +189,7 @@ def test_a_build_runs_once_after_its_ack(start):
     with start("slow-job.md") as app:
         assert app.cli("push", "/github", '{"after": "c0ffee"}', "--times", "2").count("202 ") >= 1
         wait_until(lambda: "builds:" in app.cli("list", "--status", "done"))
-        assert (app.printed(), httpx.get(app.url).text) == ("building c0ffee", "a page")
+        assert (app.printed(), CLIENT.get(app.url).text) == ("building c0ffee", "a page")
 
 
 def test_the_vendor_job_guide_passes_its_rehearsal(rehearse):
@@ -216,9 +215,9 @@ def test_an_expense_is_decided_or_escalates_and_expires(start):
     with start("approval.md") as app:
 
         def reject(id):
-            return httpx.post(f"{app.url}/decisions/{id}", data={"approved": "false"}).status_code
+            return CLIENT.post(f"{app.url}/decisions/{id}", data={"approved": "false"}).status_code
 
-        assert httpx.post(f"{app.url}/form", data={"id": "a"}).text == "Submitted"
+        assert CLIENT.post(f"{app.url}/form", data={"id": "a"}).text == "Submitted"
         assert reject("a") == 404
         app.push("/expenses", id="a")
         app.skip_wait()
