@@ -16,6 +16,7 @@ use super::{LIMIT, outcome, push_to, send, start_proxy};
 
 /// Short, so that a crashed message soon runs again.
 const LEASE: &str = "lease = '2s'\n";
+const JAVA_CLASSES: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/java-example");
 
 /// An example, the proxy in front of it, and the vendor that it calls.
 struct Example {
@@ -96,7 +97,13 @@ fn find_program(language: &str) -> PathBuf {
             stdout(go().args(["build", "-buildvcs=false", "-o"]).arg(&binary));
             binary
         }
-        "java" => Path::new(&find_tool("javac")).with_file_name("java"),
+        "java" => {
+            // `java App.java` would compile at each restart, which a busy machine can't do in time.
+            let (javac, gson) = (find_tool("javac"), find_tool("gson"));
+            let source = folder("java").join("App.java");
+            stdout(Command::new(&javac).args(["-cp", &gson, "-d", JAVA_CLASSES]).arg(source));
+            Path::new(&javac).with_file_name("java")
+        }
         _ => stdout(Command::new(functional::root().join("functional/interpreter")).arg(language)).into(),
     }
 }
@@ -107,7 +114,7 @@ fn service(language: &str, interpreter: &Path, vendor: &Supplier, port: u16) -> 
     match language {
         "python" => command.args(["-m", "flask", "run", "--port", &port.to_string()]),
         "node" => command.arg("app.ts"),
-        "java" => command.args(["-cp", &find_tool("gson"), "App.java"]),
+        "java" => command.args(["-cp", &format!("{}:{JAVA_CLASSES}", find_tool("gson")), "App"]),
         _ => &mut command,
     };
     Process::start(language, command)

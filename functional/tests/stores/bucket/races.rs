@@ -21,7 +21,7 @@ const AT_ONCE: usize = 10;
 
 /// Runs the key many times at once. Returns how many handlers ran. If the server is too slow to confirm a claim in
 /// time, that run comes again, as a message does.
-async fn race(store: &pushonce::Store, key: &Key) -> usize {
+async fn race(store: &pushonce::Store, key: &Key, racers: usize) -> usize {
     let ran = &AtomicUsize::new(0);
     let one = || async move {
         // Each is an instance with its own admission control, so that all of them reach the server.
@@ -40,7 +40,7 @@ async fn race(store: &pushonce::Store, key: &Key) -> usize {
             }
         }
     };
-    let ends = join_all((0..RACERS).map(|_| one())).await;
+    let ends = join_all((0..racers).map(|_| one())).await;
     let won = ends.iter().filter(|end| end.is_ok()).count();
     assert!(ends.iter().all(|end| matches!(end, Ok(()) | Err(RunError::Skipped(_)))), "{ends:?}");
     assert_eq!(won, ran.load(Ordering::SeqCst));
@@ -53,10 +53,10 @@ async fn one_of_twenty_first_claims_wins() {
     let store = &shared(s3.store());
     let round = |round: usize| async move {
         let contended = key(round.to_string());
-        let neighbours = (0..5).map(|at| lock(key(format!("{round}/{at}")), store).run(async { Ok(()) }));
-        let (won, neighbours) = tokio::join!(race(store, &contended), join_all(neighbours));
+        let neighbours = (0..5).map(|at| async move { race(store, &key(format!("{round}/{at}")), 1).await });
+        let (won, neighbours) = tokio::join!(race(store, &contended, RACERS), join_all(neighbours));
         assert_eq!(won, 1, "round {round}");
-        assert!(neighbours.iter().all(Result::is_ok), "round {round}: {neighbours:?}");
+        assert_eq!(neighbours, [1; 5], "round {round}");
     };
     stream::iter(0..functional::by_suite(20, 200)).for_each_concurrent(AT_ONCE, round).await;
     report::test("s3", "one_of_twenty_first_claims_wins");
@@ -76,7 +76,7 @@ async fn one_of_twenty_take_overs_wins() {
     }
     let store = &shared(store);
     let take_over = |key: Key| async move {
-        assert_eq!(race(store, &key).await, 1, "{key}");
+        assert_eq!(race(store, &key, RACERS).await, 1, "{key}");
         let fence = store.read(&key).await.unwrap().unwrap().record.fence;
         assert!(fence > record(1).fence, "{key} was not taken over");
     };
@@ -92,7 +92,7 @@ async fn creates_that_all_conflict_are_retried() {
     for round in 0..functional::by_suite(3, 10) {
         // No create reaches the server, so a 409 must not count as "the key exists".
         fake.refuse_creates(RACERS);
-        assert_eq!(race(&store, &key(round.to_string())).await, 1, "round {round}");
+        assert_eq!(race(&store, &key(round.to_string()), RACERS).await, 1, "round {round}");
         let mut sent = HashMap::<_, usize>::new();
         for (method, _) in fake.take() {
             *sent.entry(method).or_default() += 1;

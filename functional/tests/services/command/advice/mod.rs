@@ -120,6 +120,7 @@ impl Walk {
                         [does],
                 )
                 .await;
+                let _paused = shop.wakes.write().await;
                 shop.asked.run(&[command, &target]).await.assert_out(0, command);
             }
         }
