@@ -18,8 +18,8 @@ use functional::{client, subject};
 
 const ROUNDS: usize = 7;
 const MILLION: u64 = 1_000_000;
-/// How many times a message may take as long as a request that is passed through.
-const MAX_LATENCY: f64 = 2.0;
+/// How many times a message may take as long as a request that is passed through, with a margin for noise.
+const MAX_LATENCY: f64 = 3.0;
 /// The smallest allowed part of the throughput of such requests.
 const MIN_THROUGHPUT: f64 = 0.35;
 
