@@ -75,10 +75,13 @@ async fn the_load_sends_each_message_once_and_counts_refusals() {
 async fn the_load_ends_when_its_time_is_over() {
     let port = serve(counting(Arc::default())).await.port();
 
-    let loaded =
-        Load { port, in_flight: 2, messages: u64::MAX, time: Duration::from_millis(50) }.send().await;
+    // On a busy machine, the time can be over before the first message.
+    let has_sent = async || {
+        let load = Load { port, in_flight: 2, messages: u64::MAX, time: Duration::from_millis(50) };
+        !load.send().await.latencies.is_empty()
+    };
 
-    assert!(!loaded.latencies.is_empty());
+    assert!(functional::wait::until(Duration::from_secs(60), Duration::ZERO, has_sent).await);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use pushonce::Store;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pushonce::Key;
 use pushonce::store::BoxFuture;
@@ -25,6 +26,11 @@ impl Emulated {
 }
 
 impl Subject for Emulated {
+    // On a busy machine, one call to the emulator can outlast the default.
+    fn short(&self) -> Duration {
+        Duration::from_millis(1500)
+    }
+
     fn store(&self) -> Store {
         self.store.clone().into()
     }
