@@ -10,7 +10,7 @@ use crate::simulation::rng::Rng;
 const PAGE: &str = include_str!("../../../../crates/core/src/lease/steps/audit/findings.md");
 
 /// Each case has its runs and signals, between semicolons.
-const CASES: [(&str, &str); 42] = [
+const CASES: [(&str, &str); 43] = [
     ("a step is renamed while the event sleeps", "charge @day; pay @day ship"),
     ("the same, and the run sleeps again", "charge @day; pay @day @week"),
     ("the same, and the first new run fails", "charge @day; pay @day ship!; pay @day ship"),
@@ -53,6 +53,10 @@ const CASES: [(&str, &str); 42] = [
     ("one item fails, and that is accepted", "bill/1 bill/2~"),
     ("the retry never reaches the failed step", "charge mail!; charge"),
     ("a step is added", "charge @day; check charge @day"),
+    (
+        "the same, and after a failure a sleep is added",
+        "charge @day; check charge @day !; check @hour charge",
+    ),
     ("a step is removed", "check charge @day; charge @day ship"),
     ("one deploy removes a step, and a later one adds one", "check @day; @day @week; log @day @week"),
     ("steps are reordered", "check charge mail!; mail charge check"),

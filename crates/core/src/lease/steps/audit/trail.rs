@@ -115,7 +115,8 @@ impl Trail {
         let stop = (lines.iter()).filter_map(|line| Some((line, line.visit.as_ref()?.place))).max_by_key(
             |(line, place)| (matches!(line.step.end, StepEnd::Unfinished | StepEnd::Waiting), *place),
         );
-        let new_work = self.new_work(lines).filter(|_| !is_parked);
+        // If this run has reached every finished step, its new work replaces none of them.
+        let new_work = self.new_work(lines).filter(|_| !is_parked && !self.missed(lines).is_empty());
         let open = names(|line| {
             line.is_fixed_work() && matches!(line.step.end, StepEnd::Unfinished | StepEnd::Accepted)
         });
