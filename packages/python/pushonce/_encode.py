@@ -16,6 +16,10 @@ from typing import Any
 from uuid import UUID
 
 MAX_VALUE_BYTES = 1024 * 1024
+SCALARS = (str, int, float, bool, type(None))
+"""A value of exactly such a type has no parts to check, and JSON keeps it as it is."""
+
+_ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 
 class Unserializable(Exception):
@@ -25,7 +29,7 @@ class Unserializable(Exception):
 def encode(value: object) -> bytes:
     try:
         # The error handler writes a lone surrogate as its JSON escape.
-        encoded = json.dumps(to_json(value), ensure_ascii=False, separators=(",", ":")).encode(errors="backslashreplace")
+        encoded = _ENCODER.encode(to_json(value)).encode(errors="backslashreplace")
     except Unserializable:
         raise
     except RecursionError:

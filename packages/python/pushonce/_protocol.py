@@ -104,8 +104,8 @@ class StepCall:
         outer = json.dumps({"outer": self._outer}).encode() if self._outer else b""
         status, body = yield from self._send("POST", "at-most-once" if at_most_once else "", outer)
         if status == 201:
-            effect_id = self._read_member(body, "id")
-            self._is_strict = json.loads(body).get("strict") is True
+            effect_id, strict = self._read_members(body, "id", "strict")
+            self._is_strict = strict is True
             return effect_id
         self._stored = body
         return None
@@ -211,18 +211,19 @@ class StepCall:
     def _send(self, method: str, query: str, body: bytes = b"") -> Exchange[Reply]:
         status, response = yield method, self._name, query, body
         if (method, status) == ("POST", 422):
-            raise build_permanent_failure(self._read_member(response, "message"), json.loads(response).get("type"))
+            raise build_permanent_failure(*self._read_members(response, "message", "type"))
         if status == TOO_EARLY:
             raise Waiting(f"{self._name}: the run waits")
         if status not in (200, 201, 204):
             raise self._build_error(response.decode(errors="replace").strip() or f"status {status}")
         return status, response
 
-    def _read_member(self, body: bytes, member: str) -> str:
+    def _read_members(self, body: bytes, required: str, optional: str) -> tuple[str, Any]:
         try:
-            return str(json.loads(body)[member])
+            members = json.loads(body.decode())
+            return str(members[required]), members.get(optional)
         except (ValueError, LookupError, TypeError):
-            raise self._build_error(f"the proxy's response has no `{member}`") from None
+            raise self._build_error(f"the proxy's response has no `{required}`") from None
 
     def _build_error(self, why: str) -> StepFailed:
         return mark_as_fatal(StepFailed(f"{self._name}: {why}"))

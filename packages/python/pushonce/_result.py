@@ -8,7 +8,7 @@ from functools import partial
 from inspect import isasyncgen, isawaitable, iscoroutine, isgenerator, isroutine
 from typing import Any
 
-from ._encode import read_http_status
+from ._encode import SCALARS, read_http_status
 from ._errors import StepFailed
 
 _MAX_DEPTH = 8
@@ -16,6 +16,8 @@ _MAX_DEPTH = 8
 
 def wait_for_futures(name: str, value: object) -> Any:
     """Replaces each future, such as Pub/Sub's, with its result."""
+    if type(value) in SCALARS:
+        return value
     if awaitables := [part for part in _walk(value) if isawaitable(part)]:
         for awaitable in awaitables:
             _abandon(awaitable)
@@ -55,6 +57,8 @@ async def wait_for_awaitables(value: object) -> Any:
 
 
 def raise_if_not_done(name: str, value: object) -> None:
+    if type(value) in SCALARS:
+        return
     items = value if isinstance(value, list | tuple) and value else [value]
     if all(isroutine(item) or isinstance(item, partial) for item in items):
         raise StepFailed(f"{name}: its work returned a function, which has not run: call it")
@@ -103,6 +107,8 @@ def _wait(future: Any) -> object:
 
 def _walk(value: Any, depth: int = _MAX_DEPTH) -> Iterator[Any]:
     """Yields the objects in a value's collections."""
+    if type(value) in SCALARS:
+        return
     if is_dataclass(type(value)):
         yield from _walk(list(getattr(value, "__dict__", {}).values()), depth)
     elif isinstance(value, Mapping | list | tuple | set | deque | ValuesView):

@@ -88,7 +88,12 @@ class Listener:
             raise _build_unanswered(name) from error
 
     def _write_target(self, name: str, query: str) -> str:
-        return f"{self._path}{name and '/' + quote(name, safe='')}{query and '?'}{query}"
+        return f"{self._path}{name and '/' + _quote_name(name)}{query and '?'}{query}"
+
+
+@lru_cache(256)
+def _quote_name(name: str) -> str:
+    return quote(name, safe="")
 
 
 def _build_unanswered(name: str) -> StepFailed:

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 from zoneinfo import ZoneInfo
 
 from ._decode import build_decoder
-from ._encode import Unserializable, encode, is_stripe_class, to_json
+from ._encode import SCALARS, Unserializable, encode, is_stripe_class, to_json
 from ._errors import StepFailed
 
 TAG = "$pushonce"
@@ -112,6 +112,8 @@ def strip_tags(data: Any) -> Any:
 def find_change(before: Any, after: Any, place: str = "value") -> str | None:
     """Where two values differ first. It names fields, but no key of a dict, which may be data."""
     kind: Any = type(before)
+    if kind in SCALARS and before is after:
+        return None
     if is_stripe_class(kind):
         return None if to_json(before) == to_json(after) else f"`{place}`"
     if is_dataclass(kind) or hasattr(kind, "parse_obj"):
