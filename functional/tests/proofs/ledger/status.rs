@@ -8,7 +8,6 @@ use pushonce::{IntoKey as _, Store};
 
 use super::audit::RawRequest;
 use super::book::{Book, Invariant, SLACK};
-use super::operator;
 use super::world::World;
 
 impl World {
@@ -18,24 +17,18 @@ impl World {
         open: &[RawRequest],
         listed: Option<&BTreeMap<String, String>>,
     ) {
-        let store = Store::from(self.memory.clone()).with_clock(self.clock.clone());
-        let inbox = Inbox::new(&store);
+        let inbox = Inbox::new(Store::from(self.memory.clone()).with_clock(self.clock.clone()));
         self.book()
             .requests
             .extend(open.iter().map(|request| (request.id.clone(), (request.event, request.key.clone()))));
         let requests = self.book().requests.clone();
         for (id, (event, key)) in requests {
-            let mut name = listed.and_then(|listed| listed.get(&id)).cloned();
-            // A listing that closes a replaced event frees its key, behind which it has just found this one stuck.
-            if name.as_deref() == Some(Stuck.name()) && self.has_replaced(&inbox, key.as_ref(), open).await {
-                name = Some(operator::list(&store, true).await.unwrap().remove(&id).unwrap_or_default());
-            }
             let (status, mut book) = (inbox.status(&id).await.unwrap(), self.book());
             let request = open.iter().find(|request| request.id == id);
             let is_only = open.iter().filter(|request| request.event == event).count() == 1;
             let is_true = match (status, request) {
                 (Some(status), Some(request)) => {
-                    name.is_none_or(|name| name == status.name())
+                    listed.and_then(|listed| listed.get(&id)).is_none_or(|name| name == status.name())
                         && book.allows_open(event, request, status, is_only)
                 }
                 (Some(status), None) => book.allows_closed(event, key.as_ref(), status),
@@ -52,18 +45,6 @@ impl World {
             let is_true = book.allows_key(&key, status, open);
             book.note_status(event, &format!("its key {key}"), status, is_true);
         }
-    }
-
-    /// Whether a request of this key was closed as stale since the last audit.
-    async fn has_replaced(&self, inbox: &Inbox, key: Option<&String>, open: &[RawRequest]) -> bool {
-        let rows = self.book().rows.clone();
-        for row in rows.iter().filter(|row| row.key.as_ref() == key) {
-            let is_closed = open.iter().all(|request| request.id != row.id);
-            if is_closed && inbox.status(&row.id).await.unwrap() == Some(Stale) {
-                return true;
-            }
-        }
-        false
     }
 }
 

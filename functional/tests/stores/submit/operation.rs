@@ -23,8 +23,8 @@ on_servers! {
     }
 }
 
-/// The lease of the caller that crashes. A busy emulator must confirm its claim within a third of it.
-const LEASE: Duration = Duration::from_secs(9);
+/// The lease of the caller that crashes.
+const LEASE: Duration = Duration::from_secs(3);
 
 /// Returns whether the function ran, and its result.
 async fn operation(
@@ -40,20 +40,18 @@ async fn operation(
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-async fn operation_after_lease(site: &Site, ran: &Arc<AtomicUsize>) -> (bool, Option<usize>) {
-    let attempt = async || match operation(&site.store(), DAY, ran).await {
-        Err(RunError::Skipped(Skip::InProgress { .. })) => None,
-        ended => Some(ended.unwrap()),
-    };
-    eventually("the lease has ended", attempt).await
-}
-
 async fn only_the_first_caller_runs(site: &Site) {
     let ran = Arc::default();
     assert_eq!(operation(&site.store(), DAY, &ran).await.unwrap(), (true, Some(1)));
     for _ in 0..2 {
         // If the success could not be recorded, the first caller counts as running until its lease ends.
-        assert_eq!(operation_after_lease(site, &ran).await, (false, None));
+        let again = loop {
+            match operation(&site.store(), DAY, &ran).await {
+                Err(RunError::Skipped(Skip::InProgress { .. })) => {}
+                again => break again,
+            }
+        };
+        assert_eq!(again.unwrap(), (false, None));
     }
     assert_eq!(ran.load(Ordering::SeqCst), 1);
 }
@@ -93,7 +91,7 @@ async fn a_crash_after_the_mark_is_not_run_again(site: &Site) {
     crashed.await;
     let ran = Arc::default();
     for _ in 0..2 {
-        assert_eq!(operation_after_lease(site, &ran).await, (false, None));
+        assert_eq!(operation(&site.store(), DAY, &ran).await.unwrap(), (false, None));
     }
     assert_eq!(ran.load(Ordering::SeqCst), 0);
 }
