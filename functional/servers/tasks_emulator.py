@@ -25,6 +25,8 @@ CREATED: defaultdict[str, list[Any]] = defaultdict(list)
 
 class Api(BaseHTTPRequestHandler):
     def do_PUT(self) -> None:
+        # The emulator lists a new queue before it adds the queue's tasks. A worker that starts in between exits for good.
+        STATE._queue_tasks.setdefault(self.queue(), [])
         STATE.create_queue(None, Queue(name=self.queue()))
         self.respond(200, {})
 
