@@ -105,7 +105,9 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
     let is_bare_mutex = request.is_none() && key.is_some_and(|key| key.record.verb == Verb::Mutex);
     Some(match assess(key, request).state {
         EventState::Failing | EventState::Closed if is_replaced(key, request) => EventStatus::Stale,
-        EventState::Waiting if request.is_some_and(|own| own.is_overtaken && own.is_replaceable()) => {
+        EventState::Waiting | EventState::Stuck
+            if request.is_some_and(|own| own.is_overtaken && own.is_replaceable()) =>
+        {
             EventStatus::Stale
         }
         EventState::InProgress => EventStatus::Running,

@@ -128,14 +128,14 @@ impl Summary {
     }
 }
 
-/// Checks whether a failing or waiting event is stale. No other status can turn stale, so other events skip the read.
+/// Checks whether a failing, stuck or waiting event is stale. No other status can turn stale, so other events skip the read.
 pub(super) async fn check_if_stale(
     key: Option<&Stored>,
     request: &mut RequestRecord,
 ) -> Result<(), StoreError> {
     match request.version.is_some().then(|| assess(key, Some(request)).state) {
         Some(EventState::Failing) => request.check_version().await,
-        Some(EventState::Waiting) => request.check_replaced().await.map(drop),
+        Some(EventState::Waiting | EventState::Stuck) => request.check_replaced().await.map(drop),
         _ => Ok(()),
     }
 }
