@@ -1,13 +1,10 @@
 /** Requests to the proxy's local listener. */
 
-import { Agent, request, type RequestOptions } from "node:http";
 import { isIP } from "node:net";
 import { markAsFatal, NotGuarded, StepFailed } from "./errors.js";
+import { send, type Reply } from "./http.js";
 
-export interface Reply {
-  status: number;
-  body: string;
-}
+export type { Reply };
 
 /** Without a name, the request is about the run. */
 export interface Transport {
@@ -25,8 +22,6 @@ export const fakeRuns = (shared[Symbol.for("pushonce.fakeRuns")] ??= new Map<str
 export const NEWEST_FAKE = "fake:newest";
 
 const STEPS_URL = /^http:\/\/([\d.]+|\[[\da-f:.]+\]):(\d{1,5})(\/runs\/[\w-]+)$/;
-// Unlike `fetch` and the global agent, it ignores HTTP_PROXY.
-const agent = new Agent({ keepAlive: true, maxFreeSockets: 64 });
 
 export function findTransport(url: string | undefined): Transport {
   if (!url) {
@@ -75,27 +70,9 @@ export function connect(host: string, port: string | undefined, run: string | un
   return async (method, name, query, body) => {
     const path = `${run}${name && "/"}${encodeURIComponent(name)}${query && "?"}${query}`;
     try {
-      return await send({ agent, host, port, method, path, headers: { "content-length": Buffer.byteLength(body) } }, body);
+      return await send(host, Number(port), `${method} ${path}`, body);
     } catch (cause) {
       throw markAsFatal(new StepFailed(`${name || "pushonce"}: the proxy does not respond`, { cause }));
     }
   };
-}
-
-/**
- * Repeats a request whose kept connection was closed. The proxy closes only one that is idle, so it has not seen that request. If
- * it has seen it after all, it refuses a second begin or checkpoint of that step, which fails the run and repeats no work.
- */
-function send(options: RequestOptions, body: string): Promise<Reply> {
-  return new Promise((resolve, reject) => {
-    let hasResponse = false;
-    const sent = request(options, (response) => {
-      const chunks: Buffer[] = [];
-      hasResponse = true;
-      response.on("data", (chunk: Buffer) => chunks.push(chunk)).on("error", reject);
-      response.on("end", () => resolve({ status: response.statusCode ?? 0, body: Buffer.concat(chunks).toString() }));
-    });
-    sent.on("error", (error) => (sent.reusedSocket && !hasResponse ? resolve(send({ ...options, agent: false }, body)) : reject(error)));
-    sent.end(body);
-  });
 }
