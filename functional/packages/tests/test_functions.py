@@ -4,12 +4,13 @@ import json
 import os
 import re
 import shlex
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 
 import pytest
 from function import OFFLINE, document, provide_function, published, uploaded  # noqa: F401
-from service import CLIENT, PROJECT, is_running, wait_until
+from service import CLIENT, PROJECT, WHEEL, is_running, wait_until
 from test_manual import find_sample, run
 
 DONE = ["charge", "mail"]
@@ -85,6 +86,15 @@ assert AsyncSteps is pushonce.AsyncSteps
 """
     status, output = run(tmp_path, "python", "-c", program)
     assert (status, output.splitlines().count("RAN")) == (0, 1), output
+
+
+def test_a_function_without_a_topic_reads_no_credentials(tmp_path):
+    # Opening it would block, because nothing writes to it.
+    os.mkfifo(credentials := tmp_path / "credentials.json")
+    start = json.dumps({"name": "f", "event_type": "t", "route": {"consumer": "mails"}})
+    env = {"GOOGLE_APPLICATION_CREDENTIALS": credentials}
+    greeting = subprocess.check_output([WHEEL, "function"], input=start, text=True, cwd=tmp_path, env=env, timeout=60)
+    assert "url" in json.loads(greeting)
 
 
 def test_a_cancelled_caller_frees_its_key(tmp_path):

@@ -7,7 +7,7 @@ pub(super) mod original_body;
 mod queue;
 mod sender;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -243,7 +243,8 @@ enum Check {
 /// What all routes share.
 pub(super) struct Parts {
     pub(super) store: Store,
-    pub(super) publisher: Result<Arc<dyn Publisher>, InvalidPublisher>,
+    /// Only a route with a topic builds it, because its credentials load every root certificate and fetch a token.
+    publisher: LazyLock<Result<CloudPubSub, InvalidPublisher>>,
     pub(super) tasks: Option<Tasks>,
     pub(super) upstream: Arc<Upstream>,
     pub(super) runs: Runs,
@@ -251,8 +252,7 @@ pub(super) struct Parts {
 
 impl Parts {
     pub(super) fn new(store: Store, runs: Runs, upstream: Arc<Upstream>, tasks: Option<Tasks>) -> Self {
-        let publisher = CloudPubSub::from_env().map(|publisher| Arc::new(publisher) as Arc<dyn Publisher>);
-        Self { store, publisher, tasks, upstream, runs }
+        Self { store, publisher: LazyLock::new(CloudPubSub::from_env), tasks, upstream, runs }
     }
 
     fn publisher(&self, topic: &str) -> Result<Arc<dyn Publisher>, BoxError> {
@@ -263,7 +263,7 @@ impl Parts {
         }
         let publisher = self.publisher.as_ref().map_err(ToString::to_string)?;
         publisher.check(topic)?;
-        Ok(publisher.clone())
+        Ok(Arc::new(publisher.clone()))
     }
 }
 
