@@ -18,8 +18,9 @@ from google.api_core.exceptions import GoogleAPICallError  # type: ignore[import
 from google.cloud.tasks_v2 import CreateTaskRequest, Queue, Task  # type: ignore[import-not-found]
 from google.protobuf.json_format import ParseError  # type: ignore[import-untyped]
 
-UNLIMITED_RETRIES = -1
-STATE = QueueState("127.0.0.1", 0, UNLIMITED_RETRIES)
+# At ten a second, these outlast a test's wait. Without a limit, the tasks of finished tests would keep the emulator busy.
+MAX_RETRIES = 600
+STATE = QueueState("127.0.0.1", 0, MAX_RETRIES)
 CREATED: defaultdict[str, list[Any]] = defaultdict(list)
 
 
