@@ -15,7 +15,7 @@ use pushonce_core::lease::{AttemptOutcome, Status};
 use pushonce_core::store::Stored;
 
 const OVERDUE: &str = "its timer is overdue or missing: check the queue and the route, then replay it";
-const STALE: &str = "stale: a newer event of its entity has begun, so discard it. It had failed";
+const STALE: &str = "stale: a newer event of its entity has begun, so discard it";
 
 /// An event that needs attention, or a failed key without a stored request.
 #[derive(Debug, Clone)]
@@ -123,7 +123,13 @@ impl OpenFailure {
                 let after = step.map(|step| format!(" after the step `{step}`")).unwrap_or_default();
                 format!("{}{after}", describe_unknown(state, status, outcome, source))
             });
-        let error = if event_status == EventStatus::Stale { format!("{STALE}: {error}") } else { error };
+        let error = match event_status {
+            EventStatus::Stale if is_overdue => {
+                format!("{STALE}. Its timer is overdue or missing: check the queue and the route")
+            }
+            EventStatus::Stale => format!("{STALE}. It had failed: {error}"),
+            _ => error,
+        };
         let received = event.map(|event| event.received_at);
         let first_attempt = record.and_then(|record| record.failing_since()).map(time);
         let last_at =

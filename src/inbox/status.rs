@@ -7,6 +7,7 @@ use super::storage::records::RequestRecord;
 use super::storage::request::{ClosedAs, Closure, RequestState};
 use crate::document::time;
 use pushonce_core::__private::KeyHistory;
+use pushonce_core::lease::Status;
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Progress, Verb};
 
@@ -105,11 +106,10 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
     let is_bare_mutex = request.is_none() && key.is_some_and(|key| key.record.verb == Verb::Mutex);
     Some(match assess(key, request).state {
         EventState::Failing | EventState::Closed if is_replaced(key, request) => EventStatus::Stale,
-        EventState::Waiting | EventState::Stuck
-            if request.is_some_and(|own| own.is_overtaken && own.is_replaceable()) =>
-        {
+        EventState::Waiting if request.is_some_and(|own| own.is_overtaken && own.is_replaceable()) => {
             EventStatus::Stale
         }
+        EventState::Stuck if request.is_some_and(|own| needs_no_run(key, own)) => EventStatus::Stale,
         EventState::InProgress => EventStatus::Running,
         EventState::Waiting => EventStatus::Waiting,
         EventState::Failing => EventStatus::Failing,
@@ -146,6 +146,15 @@ fn has_succeeded_since(key: &Stored, tombstone: &RequestRecord) -> bool {
 fn is_replaced(key: Option<&Stored>, request: Option<&RequestRecord>) -> bool {
     let Some(request) = request else { return key.is_some_and(|key| key.record.is_stale()) };
     request.is_overtaken && (request.is_replaceable() || key.is_none_or(|key| !key.record.has_effects()))
+}
+
+/// Whether `supersede` has replaced a stuck event, so that a discard is enough. It is not enough for a task, which only a run
+/// completes, or after a crash, whose next run warns that the handler may have continued.
+fn needs_no_run(key: Option<&Stored>, request: &RequestRecord) -> bool {
+    let has_crashed =
+        key.is_some_and(|key| Status::of(key) == Status::Lapsed && key.record.parked().is_none());
+    let has_task = request.version.as_ref().is_some_and(|version| version.has_task);
+    request.is_overtaken && request.is_replaceable() && !has_task && !has_crashed
 }
 
 /// The status of a released key. A record without a holder was released by a reset or a discard, and not by a run.

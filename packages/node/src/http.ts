@@ -60,7 +60,8 @@ class Connection {
     this.pool.delete(this);
     return new Promise((resolve, reject) => {
       this.pending = { resolve, reject };
-      this.socket.ref().write(request);
+      this.socket.ref();
+      this.socket.write(request);
     });
   }
 

@@ -587,3 +587,22 @@ async fn a_replaced_event_that_no_wake_has_closed_is_stale_and_a_listing_removes
         assert!(!shop.has_stored(&encode("first")).await && shop.has_stored(&encode("moved")).await);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_event_whose_timer_is_lost_is_stale_and_needs_no_replay() {
+    let (shop, tasks) = (Shop::new(), Arc::new(Tasks::default()));
+    let app = shop.bookings(shop.world.layer().timers_in(tasks));
+    for (message_id, key, version) in [("a", "first", 1), ("b", "moved", 2)] {
+        assert_eq!(book(&app, message_id, key, version).await, 202);
+    }
+    skip_time(15 * DAY).await;
+    let failures = shop.world.failures().await;
+    for (name, status) in [("first", EventStatus::Stale), ("moved", EventStatus::Stuck)] {
+        let failure = failures.iter().find(|failure| failure.key == Some(key(name))).unwrap();
+        assert_eq!(
+            (failure.status, shop.inbox.key_status(&key(name)).await.unwrap()),
+            (status, Some(status))
+        );
+        assert_eq!(failure.error.contains("replay it"), status == EventStatus::Stuck, "{}", failure.error);
+    }
+}
