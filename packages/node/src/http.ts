@@ -47,11 +47,12 @@ class Connection {
   private chunks: Buffer[] = [];
   private head?: Head;
   private pending?: { resolve: (reply: Reply) => void; reject: (error: Error) => void };
+  private readonly socket: Socket;
+  private readonly pool: Set<Connection>;
 
-  constructor(
-    private readonly socket: Socket,
-    private readonly pool: Set<Connection>,
-  ) {
+  constructor(socket: Socket, pool: Set<Connection>) {
+    this.socket = socket;
+    this.pool = pool;
     socket.on("data", (chunk: Buffer) => this.add(chunk));
     socket.on("error", (error) => this.close(error)).on("close", () => this.close());
   }
