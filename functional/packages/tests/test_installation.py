@@ -31,7 +31,9 @@ def test_the_installed_wheel_is_typed():
 
 
 def test_the_node_client_passes_its_tests():
-    assert re.search(r"# pass [1-9]\d", run("node", "--test", "--test-reporter=tap", *PROJECT.glob("node/*.test.mjs")))
+    # On two cores, Node.js would run one file at a time, which the rest of the suite starves.
+    options = ["--test", "--test-concurrency=4", "--test-reporter=tap"]
+    assert re.search(r"# pass [1-9]\d", run("node", *options, *PROJECT.glob("node/*.test.mjs")))
 
 
 def test_the_declarations_are_right_in_both_module_systems():
