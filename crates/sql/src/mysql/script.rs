@@ -59,15 +59,22 @@ fn update(table: &str) -> String {
     )
 }
 
-/// The same placeholders. The first statement returns what the second deletes.
+/// The same placeholders. It marks the rows that it can lock, and then returns and deletes the marked ones. Without the
+/// mark, a row that another transaction unlocks in between would be deleted but not returned. No mark is committed.
 fn delete(table: &str) -> String {
-    let locked = format!(
-        "FROM ($1) wanted STRAIGHT_JOIN {table} existing FORCE INDEX (PRIMARY) \
-         ON existing.name = wanted.id AND existing.token = wanted.seen WHERE $3 LIMIT $4 FOR UPDATE SKIP LOCKED"
-    );
+    let locked = |token: &str| {
+        format!(
+            "FROM ($1) wanted STRAIGHT_JOIN {table} existing FORCE INDEX (PRIMARY) \
+             ON existing.name = wanted.id AND existing.token = {token} WHERE $3 LIMIT $4 FOR UPDATE SKIP LOCKED"
+        )
+    };
+    let mark = "CAST(CONCAT('-', wanted.place) AS BINARY)";
+    let (current, marked) = (locked("wanted.seen"), locked(mark));
     format!(
-        "SELECT CONVERT(name USING utf8mb4), CONCAT('-', token), NULL, NULL {locked}; \
-         DELETE {table} FROM (SELECT wanted.id {locked}) given \
+        "UPDATE (SELECT wanted.id, {mark} mark {current}) given \
+         STRAIGHT_JOIN {table} target FORCE INDEX (PRIMARY) ON target.name = given.id SET target.token = given.mark; \
+         SELECT CONVERT(name USING utf8mb4), CONVERT(wanted.fresh USING utf8mb4), NULL, NULL {marked}; \
+         DELETE {table} FROM (SELECT wanted.id {marked}) given \
          STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON name = given.id"
     )
 }
