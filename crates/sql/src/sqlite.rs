@@ -1,18 +1,20 @@
 //! The statements and errors of SQLite.
 
+use std::borrow::Cow;
 use std::str::FromStr as _;
 use std::time::Duration;
 
-use sqlx::Sqlite;
-use sqlx::error::DatabaseError;
+use sqlx::error::{BoxDynError, DatabaseError};
 use sqlx::sqlite::{SqliteArguments, SqliteConnectOptions, SqliteQueryResult, SqliteSynchronous};
+use sqlx::{Arguments as _, Sqlite};
 
 use super::dialect::{
-    BatchStatements, Binding, Input, Options, Output, Statements, Syntax, Value, arguments, columns,
-    list_statement, run,
+    BatchStatements, Binding, Input, Options, Output, Statements, Syntax, arguments, columns, list_statement,
+    run,
 };
 use super::error::{ErrorKind, STATEMENT_REMEDY};
 use super::table::{SCHEMA_COMMENT, Table};
+use pushonce_core::store::shared::Put;
 use pushonce_core::store::{BoxFuture, InvalidAddress};
 
 const NOW: &str = "strftime('%Y-%m-%d %H:%M:%f', 'now')";
@@ -51,7 +53,7 @@ CREATE INDEX IF NOT EXISTS {index} ON \"{name}\" (expires_at);
     fn statements(table: &Table) -> Statements {
         let (sqlite_schema, name) = (table.qualify("sqlite_schema", '"'), table.name());
         let table = table.quoted('"');
-        let until = EXPIRES_AT.replace("$4", "(value ->> 3)");
+        let until = EXPIRES_AT.replace("$4", "given.column4");
         let update = format!(
             "UPDATE {table} SET token = $2, document = $3, written_at = {NOW}, expires_at = {EXPIRES_AT} \
              WHERE name = $1 AND token = $5"
@@ -72,12 +74,13 @@ CREATE INDEX IF NOT EXISTS {index} ON \"{name}\" (expires_at);
                 read: format!(
                     "SELECT {COLUMNS} FROM {table} WHERE name IN (SELECT value FROM json_each($1))"
                 ),
+                // CROSS JOIN sets the order of the join, and needs no temporary index as IN does.
                 write: format!(
-                    "SELECT {COLUMNS} FROM {table} \
-                     WHERE name IN (SELECT value ->> 0 FROM json_each($1) WHERE value ->> 4 IS NULL); \
+                    "SELECT {COLUMNS} FROM json_each(?) CROSS JOIN {table} ON name = json_each.value; \
                      INSERT INTO {table} (name, token, document, written_at, expires_at) \
-                     SELECT value ->> 0, value ->> 1, value ->> 2, {NOW}, {until} FROM json_each($1) \
-                     WHERE (SELECT token FROM {table} WHERE name = value ->> 0) IS value ->> 4 \
+                     SELECT given.column1, given.column2, given.column3, {NOW}, {until} FROM (VALUES $1) given \
+                     WHERE given.column1 IS NOT NULL \
+                     AND (SELECT token FROM {table} WHERE name = given.column1) IS given.column5 \
                      ON CONFLICT (name) DO UPDATE SET token = excluded.token, document = excluded.document, \
                      written_at = excluded.written_at, expires_at = excluded.expires_at \
                      RETURNING name, token, NULL, NULL"
@@ -109,8 +112,8 @@ CREATE INDEX IF NOT EXISTS {index} ON \"{name}\" (expires_at);
         input: Input<'a>,
     ) -> BoxFuture<'a, Result<Output, sqlx::Error>> {
         Box::pin(async move {
-            let arguments = bind(input)?;
-            run::<Self>(connection, statement, arguments, SqliteQueryResult::rows_affected, columns).await
+            let (statement, arguments) = bind(statement, input)?;
+            run::<Self>(connection, &statement, arguments, SqliteQueryResult::rows_affected, columns).await
         })
     }
 
@@ -158,17 +161,40 @@ CREATE INDEX IF NOT EXISTS {index} ON \"{name}\" (expires_at);
     }
 }
 
-/// A batch is bound as one JSON array.
-fn bind(input: Input<'_>) -> Result<Option<SqliteArguments>, sqlx::Error> {
-    let json = match input {
-        Input::Values(values) => return arguments::<Sqlite>(values.iter().copied()),
-        Input::Names(names) => serde_json::to_string(names),
+/// Returns the statement and its arguments.
+fn bind<'a>(
+    statement: &'a str,
+    input: Input<'_>,
+) -> Result<(Cow<'a, str>, Option<SqliteArguments>), sqlx::Error> {
+    match input {
+        Input::Values(values) => Ok((statement.into(), arguments::<Sqlite>(values.iter().copied())?)),
+        Input::Names(names) => Ok((statement.into(), Some(bind_names(names).map_err(sqlx::Error::Encode)?))),
         Input::Writes(puts) => {
-            let rows =
-                puts.iter().map(|put| (&put.name, &put.token, &put.document, put.retention, &put.seen));
-            serde_json::to_string(&rows.collect::<Vec<_>>())
+            // Each number of rows is another prepared statement, so rows of NULL pad a batch to one of a few sizes.
+            let rows = puts.len().next_power_of_two();
+            let statement = statement.replace("$1", &vec!["(?,?,?,?,?)"; rows].join(","));
+            Ok((statement.into(), Some(bind_writes(puts, rows).map_err(sqlx::Error::Encode)?)))
         }
-    };
-    let json = json.map_err(|error| sqlx::Error::Encode(error.into()))?;
-    arguments::<Sqlite>(std::iter::once(Value::Text(&json)))
+    }
+}
+
+/// Binds the names as one JSON array.
+fn bind_names(names: &[&str]) -> Result<SqliteArguments, BoxDynError> {
+    let mut arguments = SqliteArguments::default();
+    arguments.add(serde_json::to_string(names)?)?;
+    Ok(arguments)
+}
+
+/// Binds the names of the creates, and then the rows. Documents stay out of the JSON, which is slow to parse.
+fn bind_writes(puts: &[&Put], rows: usize) -> Result<SqliteArguments, BoxDynError> {
+    let creates: Vec<_> = puts.iter().filter(|put| put.is_create()).map(|put| put.name.as_str()).collect();
+    let mut arguments = bind_names(&creates)?;
+    for put in (0..rows).map(|row| puts.get(row)) {
+        arguments.add(put.map(|put| put.name.as_str()))?;
+        arguments.add(put.map(|put| put.token.as_str()))?;
+        arguments.add(put.map(|put| put.document.as_str()))?;
+        arguments.add(put.map(|put| put.retention))?;
+        arguments.add(put.and_then(|put| put.seen.as_deref()))?;
+    }
+    Ok(arguments)
 }
