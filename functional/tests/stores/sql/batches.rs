@@ -1,5 +1,7 @@
 //! Batches and locked rows, on every server, with the store's own pool and with a user's.
 
+use std::cell::Cell;
+
 use futures_util::future::join_all;
 use pushonce::store::{Backend as _, Standing, Swap, Version};
 use pushonce::{IntoKey as _, Key};
@@ -31,6 +33,7 @@ macro_rules! on_both_pools {
             one_write_wins_each_version_in_mixed_batches
             concurrent_calls_are_batched
             no_call_waits_for_a_locked_row
+            a_deletion_reports_what_it_did_while_locks_come_and_go
             instances_with_opposite_orders_do_not_deadlock
             a_rejected_row_fails_only_its_own_write
         ]);
@@ -173,6 +176,33 @@ async fn no_call_waits_for_a_locked_row<DB: Server>(db: &TestDb<DB>, open: Open<
     let _ = written(store.swap(&locked, Some(&seen), &next).await.unwrap());
 }
 
+async fn a_deletion_reports_what_it_did_while_locks_come_and_go<DB: Server>(db: &TestDb<DB>, open: Open<DB>) {
+    let (store, keys) = (open(db), keys(20));
+    let mut other = db.pool(1).acquire().await.unwrap().detach();
+    let lock = format!("BEGIN; SELECT token FROM {} FOR UPDATE SKIP LOCKED", db.table);
+    for round in 1..=functional::by_suite(10, 100) {
+        let seen = write_all(&store, &keys, None, round).await;
+        let is_done = Cell::new(false);
+        let locks = async {
+            while !is_done.get() {
+                DB::run(&mut other, &lock).await.unwrap();
+                DB::run(&mut other, "COMMIT").await.unwrap();
+            }
+        };
+        let deletions = async {
+            join_all(keys.iter().map(async |key| {
+                while !store.delete(key, &seen).await.unwrap() {
+                    assert!(store.read(key).await.unwrap().is_some(), "round {round}: {key} is gone");
+                }
+                assert!(store.read(key).await.unwrap().is_none(), "round {round}: {key} is left");
+            }))
+            .await;
+            is_done.set(true);
+        };
+        tokio::join!(locks, deletions);
+    }
+}
+
 async fn instances_with_opposite_orders_do_not_deadlock<DB: Server>(db: &TestDb<DB>, open: Open<DB>) {
     let stores = [1, 2, 3].map(|token| (token, open(db)));
     for keys in keys(functional::by_suite(200, 4000)).chunks(40) {
@@ -199,6 +229,23 @@ async fn a_rejected_row_fails_only_its_own_write<DB: Server>(db: &TestDb<DB>, op
             _ => assert!(matches!(swap, Ok(Swap::Written(_))), "{swap:?}"),
         }
         assert_eq!(other.read(&keys[at]).await.unwrap().is_some(), swap.is_ok());
+    }
+}
+
+/// The last size fills a batch, whose values must stay within SQLite's limit on parameters.
+#[tokio::test]
+async fn sqlite_writes_only_the_given_rows_in_batches_of_any_size() {
+    let db = TestDb::<Sqlite>::new();
+    let store = with_own_pool(&db);
+    store.check().await.unwrap();
+    for count in (1..20).chain([2000]) {
+        let keys = keys(count);
+        let seen = write_all(&store, &keys, None, 1).await;
+        write_all(&store, &keys, Some(&seen), 2).await;
+        for read in join_all(keys.iter().map(|key| store.read(key))).await {
+            assert_eq!(read.unwrap().unwrap().record, record(2));
+        }
+        assert_eq!(db.run("DELETE FROM {table}").await, count as u64);
     }
 }
 
