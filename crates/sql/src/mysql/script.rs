@@ -8,8 +8,8 @@ use std::io;
 use sqlx::MySqlConnection;
 
 use super::{COLUMNS, LIMITS, run_text};
-use crate::dialect::{Binding, Output, fill, hex};
-use crate::row::is_check;
+use crate::dialect::{Binding, Output, Value, fill, hex};
+use crate::row::{is_check, values};
 use pushonce_core::store::shared::Put;
 
 /// At this level, INSERT .. SELECT reads without locks, and nothing locks a gap.
@@ -23,9 +23,10 @@ const RESET_VALUES: &str = "SET @pushonce = NULL";
 const MAX_LITERAL: usize = 16_000;
 const EXPIRES_AT: &str = "UTC_TIMESTAMP(6) + INTERVAL given.keep MICROSECOND";
 
-/// One line for each kind of write. A batch runs the lines that it has writes for.
-pub(super) fn template(table: &str) -> String {
-    [create(table), update(table), delete(table)].join("\n")
+/// One line for each kind of write. A batch runs the lines that it has writes for. The last line is for an update
+/// that is sent alone.
+pub(super) fn template(table: &str, lone_update: &str) -> String {
+    [create(table), update(table), delete(table), lone_update.to_owned()].join("\n")
 }
 
 fn line_of(put: &Put) -> usize {
@@ -136,8 +137,40 @@ pub(super) async fn write(
     template: &str,
     puts: &[&Put],
 ) -> Result<Output, sqlx::Error> {
+    if let ([put], Binding::Inline) = (puts, binding)
+        && !(put.is_create() || put.is_deletion() || is_check(put))
+    {
+        return update_alone(connection, template, put).await;
+    }
     let mut variable = Variable((binding != Binding::Inline).then(Vec::new));
     let statements = render(template, puts, &mut variable);
+    transact(connection, &statements, variable).await
+}
+
+/// Needs neither a table of values nor a read afterwards, because the number of changed rows says whether it won.
+async fn update_alone(
+    connection: &mut MySqlConnection,
+    template: &str,
+    put: &Put,
+) -> Result<Output, sqlx::Error> {
+    let values = values(put);
+    let statement =
+        fill(template.lines().next_back().unwrap_or_default(), |text, index| match values[index] {
+            Value::Text(value) => text.push_str(&literal(value)),
+            Value::Number(value) => text.push_str(&value.to_string()),
+        });
+    let mut output = transact(connection, &statement, Variable(None)).await?;
+    if output.updated() {
+        output.rows.push(vec![Some(put.name.clone()), Some(put.token.clone()), None, None]);
+    }
+    Ok(output)
+}
+
+async fn transact(
+    connection: &mut MySqlConnection,
+    statements: &str,
+    variable: Variable,
+) -> Result<Output, sqlx::Error> {
     let (script, reset) = match variable.0 {
         Some(values) => {
             sqlx::query(SET_VALUES).bind(values).execute(&mut *connection).await?;
