@@ -77,12 +77,6 @@ impl Syntax for MySql {
         let set = format!(
             "SET token = $2, document = $3, written_at = UTC_TIMESTAMP(6), expires_at = {EXPIRES_AT}"
         );
-        // The outer condition must not name the row, or the optimizer would lock it first, and wait.
-        let update = format!(
-            "UPDATE (SELECT name id FROM {table} WHERE name = $1 LIMIT 1 FOR UPDATE SKIP LOCKED) unlocked \
-             STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON name = unlocked.id {set} WHERE token = $5"
-        );
-        let template = script::template(&table, &update);
         Statements {
             read: format!("SELECT {COLUMNS} FROM {table} WHERE name = $1"),
             // A SELECT .. FOR UPDATE before the insert would deadlock two callers that find no row.
@@ -91,11 +85,15 @@ impl Syntax for MySql {
                  VALUES ($1, $2, $3, UTC_TIMESTAMP(6), {EXPIRES_AT})"
             ),
             update_in_transaction: format!("UPDATE {table} {set} WHERE name = $1 AND token = $5"),
-            update,
+            // The outer condition must not name the row, or the optimizer would lock it first, and wait.
+            update: format!(
+                "UPDATE (SELECT name id FROM {table} WHERE name = $1 LIMIT 1 FOR UPDATE SKIP LOCKED) unlocked \
+                 STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON name = unlocked.id {set} WHERE token = $5"
+            ),
             is_batched: true,
             batch: BatchStatements {
-                write: template.clone(),
-                write_or_delete: Some(template),
+                write: script::template(&table),
+                write_or_delete: Some(script::template(&table)),
                 read: format!("SELECT {COLUMNS} FROM {table} WHERE name IN ($1)"),
             },
             list: list_statement(&table, COLUMNS, "LENGTH(document)"),

@@ -25,8 +25,8 @@ const EXPIRES_AT: &str = "UTC_TIMESTAMP(6) + INTERVAL given.keep MICROSECOND";
 
 /// One line for each kind of write. A batch runs the lines that it has writes for. The last line is for an update
 /// that is sent alone.
-pub(super) fn template(table: &str, lone_update: &str) -> String {
-    [create(table), update(table), delete(table), lone_update.to_owned()].join("\n")
+pub(super) fn template(table: &str) -> String {
+    [create(table), update(table), delete(table), lone_update(table)].join("\n")
 }
 
 fn line_of(put: &Put) -> usize {
@@ -77,6 +77,17 @@ fn delete(table: &str) -> String {
          SELECT CONVERT(name USING utf8mb4), CONVERT(wanted.fresh USING utf8mb4), NULL, NULL {marked}; \
          DELETE {table} FROM (SELECT wanted.id {marked}) given \
          STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON name = given.id"
+    )
+}
+
+/// The placeholders of a single update. The variable is NULL if another transaction has locked the row. A join would
+/// need no variable, but MariaDB would copy the document to a temporary table on disk.
+fn lone_update(table: &str) -> String {
+    format!(
+        "SET @pushonce = (SELECT name FROM {table} FORCE INDEX (PRIMARY) WHERE name = $1 FOR UPDATE SKIP LOCKED); \
+         UPDATE {table} SET token = $2, document = $3, written_at = UTC_TIMESTAMP(6), expires_at = {} \
+         WHERE name = @pushonce AND token = $5",
+        super::EXPIRES_AT
     )
 }
 
