@@ -149,9 +149,13 @@ pub(super) async fn write(
     puts: &[&Put],
 ) -> Result<Output, sqlx::Error> {
     if let ([put], Binding::Inline) = (puts, binding)
-        && !(put.is_create() || put.is_deletion() || is_check(put))
+        && !(put.is_create() || put.is_deletion())
     {
-        return update_alone(connection, template, put).await;
+        let output = update_alone(connection, template, put).await?;
+        // The startup check tries the statements of a batch too.
+        if !is_check(put) {
+            return Ok(output);
+        }
     }
     let mut variable = Variable((binding != Binding::Inline).then(Vec::new));
     let statements = render(template, puts, &mut variable);

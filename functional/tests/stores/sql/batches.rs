@@ -1,6 +1,7 @@
 //! Batches and locked rows, on every server, with the store's own pool and with a user's.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use pushonce::store::{Backend as _, Standing, Swap, Version};
@@ -199,7 +200,8 @@ async fn a_deletion_reports_what_it_did_while_locks_come_and_go<DB: Server>(db: 
             .await;
             is_done.set(true);
         };
-        tokio::join!(locks, deletions);
+        let both = async { tokio::join!(locks, deletions) };
+        tokio::time::timeout(Duration::from_secs(120), both).await.expect("a deletion never won");
     }
 }
 
@@ -246,6 +248,29 @@ async fn sqlite_writes_only_the_given_rows_in_batches_of_any_size() {
             assert_eq!(read.unwrap().unwrap().record, record(2));
         }
         assert_eq!(db.run("DELETE FROM {table}").await, count as u64);
+    }
+}
+
+/// A proxy that rejects one of these must stop the start, because a message would run again if its completion failed.
+#[tokio::test]
+async fn mysql_checks_each_way_to_claim_and_complete_at_startup() {
+    for db in [TestDb::<MySql>::new(), TestDb::<MySql>::on(&mysql_url(true))] {
+        let (proxy, through) = Proxy::before(&db).await;
+        let store = Sql::<MySql>::from_url(&format!("{}&ssl-mode=disabled", through.url)).unwrap();
+        let expect_all = |sender: &str| {
+            let sent = String::from_utf8_lossy(&proxy.take_sent().concat()).into_owned();
+            for statement in ["ORDER BY given.place", "UPDATE (SELECT wanted.*", "WHERE name = @pushonce"] {
+                assert!(sent.contains(statement), "{sender} sent no {statement}");
+            }
+        };
+        store.check().await.unwrap();
+        expect_all("the check");
+        assert_eq!(db.run("DELETE FROM {table}").await, 0);
+        for keys in [vec![key()], keys(100)] {
+            let seen = write_all(&store, &keys, None, 1).await;
+            write_all(&store, &keys, Some(&seen), 2).await;
+        }
+        expect_all("the writes");
     }
 }
 
