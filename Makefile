@@ -123,7 +123,7 @@ instructions: ## counts the instructions that the layer adds to a message, and f
 terraform: ## validates and tests the Terraform module with Google's provider, and applies it on a fake one
 	functional/terraform/check
 
-# Needs root on Debian, but no container engine. The first build takes about eight minutes.
+# Needs root on Debian, but no container engine. On two cores, allow an hour or more for the first run.
 image: ## builds the images, runs them, checks them, and prints their size and start time
 	functional/image/bases
 	functional/image/build
