@@ -53,6 +53,11 @@ fn main() -> ExitCode {
             distant_service::serve(mode, store, port.parse().expect("a port")).await;
             return ExitCode::SUCCESS;
         }
+        let parts: Vec<&str> = distance::PARTS.into_iter().chain(Backend::ALL.map(Backend::name)).collect();
+        if let Some(unknown) = arguments.iter().find(|part| !parts.contains(&part.as_str())) {
+            eprintln!("unknown part `{unknown}`: choose from {}", parts.join(", "));
+            return ExitCode::FAILURE;
+        }
         let mut terminated = signal(SignalKind::terminate()).expect("a signal");
         tokio::select! {
             () = compare(&arguments) => ExitCode::from(u8::from(verdict::has_missed())),
