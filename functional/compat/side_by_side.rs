@@ -36,6 +36,7 @@ functional::on_servers! {
         the_release_keeps_an_interim_wait_and_its_signal
         requests_whose_ids_hash_bytes_are_found
         the_release_ignores_findings
+        both_share_findings_and_interim_waits
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
     }
@@ -338,6 +339,29 @@ async fn the_release_ignores_findings(site: &Site) {
     tokio::time::timeout(proxy::TIMEOUT, cleared).await.expect("the first run's failure ends");
     assert_eq!(operate_with(site, &release, "dead-letters list").await, [Value::Null; 0]);
     assert_eq!(operate(site, "list --findings").await[0]["step"], "charge");
+}
+
+async fn both_share_findings_and_interim_waits(site: &Site) {
+    const INTERIM: &str = r#"{"seconds":0,"interim":true}"#;
+    let routes = "route = [
+        { consumer = 'orders', key = '/id' },
+        { consumer = 'reviews', path = '/reviews', key = '/id', timers = true },
+    ]";
+    let (old, current) = (release(), program("pushonce"));
+    for (order, writer, reader) in [("po-1", &old, &current), ("po-2", &current, &old)] {
+        let proxy = start_one(site, writer, routes).await;
+        assert_eq!(outcome(&proxy.rename_step(order).await.finish(200).await), (200, "ran"));
+        assert_eq!(operate_with(site, reader, "list --findings").await[0]["key"], order);
+        operate_with(site, reader, &format!("dismiss orders:{order}")).await;
+        assert_eq!(operate_with(site, writer, "list --findings").await, [Value::Null; 0]);
+
+        let run = proxy.hold(post("/reviews", &[], &json!({ "id": order }).to_string())).await;
+        assert_eq!(run.step("POST", "paid?wait", INTERIM).await.0, 204);
+        let signal = format!("signal reviews:{order} paid 7");
+        assert_eq!(operate_with(site, reader, &signal).await[0]["result"], "sent");
+        assert_eq!(run.step("POST", "paid?wait", r#"{"seconds":60}"#).await, (200, json!({ "value": 7 })));
+        assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
+    }
 }
 
 async fn requests_whose_ids_hash_bytes_are_found(site: &Site) {

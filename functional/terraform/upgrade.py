@@ -39,6 +39,7 @@ EXPECTED = {
     "bbd02d8": SINCE_BBD02D8,
     "49ea012": [*SINCE_BBD02D8, FEWER_WAKES + "400$"],
     "20d8865": [*SINCE_BBD02D8, FEWER_WAKES + "398$"],
+    "8dfcfdd": SINCE_BBD02D8,
 }
 
 

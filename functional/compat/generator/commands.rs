@@ -173,6 +173,21 @@ cancel unknown:1 --json --force
 reset approvals:expired --json --drop-steps
 erase approvals:signalled --json
 redrive {rejected} --topic projects/p/topics/t --dry-run --emulator --json
+failures --json --consumer audited
+list --json --findings
+show audited:renamed --json
+show audited:story --json
+show daily:2001-01-02 --json
+dismiss audited:to-dismiss --json --dry-run
+dismiss audited:to-dismiss --json
+dismiss --all --consumer audited --step charge --json
+list --json --findings
+replay audited:to-rename --json --prefer-newest
+list --json --consumer reviews
+signal reviews:to-signal paid 7 --json --force
+signal reviews:escalated paid 8 --json
+replay reviews:to-signal --json
+replay reviews:escalated --json
 purge --json --limit 1";
 
 pub(crate) async fn record(folder: &Path) -> Vec<Invocation> {

@@ -7,7 +7,7 @@ use pushonce::{IntoKey as _, Key};
 use serde_json::json;
 
 use crate::recording::Handler::{
-    self, FailInStep, IgnoreFailedStep, Publish, Reject, RetryLater, RunSteps, Succeed,
+    self, FailInStep, IgnoreFailedStep, Publish, Reject, RenameStep, RetryLater, RunSteps, Succeed,
 };
 use crate::recording::Request;
 use crate::requests::{Script, event};
@@ -41,6 +41,7 @@ impl Script {
         self.add_versions().await;
         self.add_timers(&inbox).await;
         self.add_other_paths().await;
+        self.add_findings().await;
 
         let fields = request("fields:filtered:1", FailInStep);
         let path = "/fields?pageToken=2&email=ada&apiKey=k".to_owned();
@@ -136,6 +137,17 @@ impl Script {
         }
     }
 
+    async fn add_findings(&mut self) {
+        for name in ["renamed", "to-dismiss", "to-rename"] {
+            self.run_event(&format!("audited:{name}:1"), FailInStep).await;
+        }
+        for name in ["audited:renamed:1", "audited:to-dismiss:1"] {
+            self.send(&format!("{name}, renamed"), request(name, RenameStep)).await;
+        }
+        self.run_event("audited:story:1", RunSteps).await;
+        self.deliver_later(&["audited:renamed:1", "audited:story:1", "audited:to-rename:1"]);
+    }
+
     async fn add_timers(&mut self, inbox: &Inbox) {
         let signal =
             async |text| inbox.signal(&key("approvals", text), "paid", &json!({ "by": text })).await.unwrap();
@@ -143,6 +155,7 @@ impl Script {
         self.run_event("approvals:expired:1", RunSteps).await;
         self.run_event("bookings:ended:1", RunSteps).await;
         self.run_event("bookings:ended:2", Succeed).await;
+        self.run_event("reviews:escalated:1", RunSteps).await;
         self.store_event("deferred:backoff:1").await;
         self.shop.wake(FailInStep).await;
 
@@ -154,6 +167,11 @@ impl Script {
         }
         self.run_event("approvals:taken:1", FailInStep).await;
         self.deliver_later(&["approvals:waiting:1", "approvals:early:1", "approvals:taken:1"]);
+
+        for name in ["waiting", "to-signal"] {
+            self.run_event(&format!("reviews:{name}:1"), RunSteps).await;
+        }
+        self.deliver_later(&["reviews:escalated:1", "reviews:waiting:1"]);
 
         self.run_event("bookings:moved:1", RunSteps).await;
         self.run_event("bookings:moved:2", RunSteps).await;

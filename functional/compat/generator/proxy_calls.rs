@@ -91,6 +91,17 @@ const RUNS: &[(&str, &str, &[[&str; 3]])] = &[
     ),
     ("canceller", "/strict", &[["POST", "?cancel", r#"{"consumer":"timers","key":"waiting"}"#]]),
     ("waiting", "/timers", &[]),
+    (
+        "interim",
+        "/timers",
+        &[
+            ["POST", "paid?wait", r#"{"seconds":0,"interim":true}"#],
+            ["POST", "?signal", r#"{"consumer":"timers","existing_key":"interim","name":"paid","value":7}"#],
+            WAIT,
+        ],
+    ),
+    ("no event", "/strict", &[["POST", "?signal", r#"{"consumer":"timers","existing_key":"no","name":"paid"}"#]]),
+    ("skipped", "/strict", &[["POST", "", r#"{"step":"alert","may_skip":true}"#], CHARGE, ["PUT", "charge", ""]]),
     ("deferred", "/deferred?pageToken=2&email=ada", &[CHARGE, ["PUT", "charge", "1"]]),
 ];
 
@@ -148,6 +159,9 @@ fn requests() -> Vec<(&'static str, Request, u16)> {
         request.body = request.body.replace("2026-12-17", time);
         request
     };
+    let tick = |time| {
+        post("/daily", Push::file("senders/cloud-scheduler-1.http").replace("x-cloudscheduler-scheduletime", time))
+    };
     let mut later = push("/timers");
     later.headers.insert("x-retry-after".to_owned(), "3600".to_owned());
     vec![
@@ -187,6 +201,9 @@ fn requests() -> Vec<(&'static str, Request, u16)> {
         ("the same fallback key", event("/first", "3", &json!({})), 200),
         ("a SHA-512 signature", with_signature("/sha512", &sha512), 200),
         ("a handshake", post("/sha512?challenge=c", Push::json("{}")), 200),
+        ("a tick", tick("2001-01-01T23:30:00Z"), 200),
+        ("a tick of the same day", tick("2001-01-02T12:00:00Z"), 200),
+        ("a monthly message", push("/monthly"), 200),
         ("a forwarded dead letter", post("/dead-letters", Push::file("19-dead-letter-forwarded.json")), 200),
     ]
 }

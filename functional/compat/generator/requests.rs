@@ -23,6 +23,7 @@ impl Script {
         let mut script = Self { shop, first: Vec::new(), retries: Vec::new() };
         script.add_senders().await;
         script.add_keys().await;
+        script.add_periods().await;
         script.add_responses().await;
         script.add_tasks().await;
         script.add_steps().await;
@@ -90,6 +91,18 @@ impl Script {
         }
         let changed = Message { data: r#"{"id":"done","cents":1}"#.into(), ..Message::default() };
         self.send_later("other payload", wrap("/checked", "2", &changed));
+    }
+
+    async fn add_periods(&mut self) {
+        for (name, time) in [("daily tick", "2001-01-01T23:30:00Z"), ("forced run", "2099-01-01T02:00:00Z")] {
+            let tick = Push::file("senders/cloud-scheduler-1.http").replace("x-cloudscheduler-scheduletime", time);
+            self.send_twice(name, post("/daily", tick)).await;
+        }
+        for name in ["hourly", "weekly", "monthly"] {
+            let tick = |id| event(&format!("/{name}"), id, &json!({ "id": "north" }));
+            self.send(name, tick("1")).await;
+            self.send_later(name, tick("2"));
+        }
     }
 
     async fn add_responses(&mut self) {

@@ -17,10 +17,10 @@ use functional::process::plain;
 use functional::programs::program;
 use serde_json::Value;
 
-const RELEASES: [&str; 4] = ["0473ef0", "bbd02d8", "49ea012", "20d8865"];
+const RELEASES: [&str; 5] = ["0473ef0", "bbd02d8", "49ea012", "20d8865", "8dfcfdd"];
 /// The releases whose flags, routes, packages and Firestore documents are recorded too.
-const FULLY_RECORDED: [&str; 3] = ["bbd02d8", "49ea012", "20d8865"];
-const WITH_TIMERS: [&str; 2] = ["49ea012", "20d8865"];
+const FULLY_RECORDED: [&str; 4] = ["bbd02d8", "49ea012", "20d8865", "8dfcfdd"];
+const WITH_TIMERS: [&str; 3] = ["49ea012", "20d8865", "8dfcfdd"];
 
 fn recordings(release: &str) -> PathBuf {
     functional::root().join("tests/records").join(release)

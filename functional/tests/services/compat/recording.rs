@@ -65,6 +65,8 @@ pub(crate) enum Handler {
     LoseStepValue,
     RetryLater,
     Publish,
+    /// Runs `pay` in place of `charge`.
+    RenameStep,
 }
 
 /// What happens when every timer fires.

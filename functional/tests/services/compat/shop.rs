@@ -12,6 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use http::StatusCode;
 use http::request::Parts;
+use pushonce::key::calendar;
 use pushonce::layer::PayloadCheck;
 use pushonce::publish::{Message, PublishError, Publisher, Topic};
 use pushonce::sender::{
@@ -159,6 +160,12 @@ impl Shop {
         route("approvals", &|layer| layer.key("/id").timers().concurrency(2));
         route("bookings", &|layer| layer.serialize("/id").newest("/version").supersede().timers());
         route("shared", &|layer| layer.key("/id").keep_requests().shared_consumer());
+        route("audited", &|layer| layer.key("/id").keep_requests());
+        route("reviews", &|layer| layer.key("/id").timers());
+        route("daily", &|layer| layer.sender(CloudScheduler).key(calendar::day("Europe/Berlin")));
+        route("hourly", &|layer| layer.key(calendar::hour("Asia/Kolkata").and("/id")));
+        route("weekly", &|layer| layer.key(calendar::week("UTC")).ttl(14 * DAY));
+        route("monthly", &|layer| layer.key(calendar::month("America/New_York")).ttl(62 * DAY));
         route("retries", &|layer| layer.key("/id").timers());
         // With the default lease, its wakes would be overdue in a restored table.
         route("deferred", &|layer| layer.key("/id").deferred().lease(DAY));
@@ -282,7 +289,11 @@ async fn handle(
         }
         Handler::RetryLater => Failure::new(RetryAfter::new(DAY)).into_response(),
         Handler::Publish => publish(journal, &lease).await.into_response(),
-        Handler::RunSteps | Handler::FailInStep | Handler::HangInStep | Handler::FailAfterLargeStep => {
+        Handler::RunSteps
+        | Handler::FailInStep
+        | Handler::HangInStep
+        | Handler::FailAfterLargeStep
+        | Handler::RenameStep => {
             run_steps(&journal, &lease, handler).await.map_err(Failure::new).into_response()
         }
     }
@@ -311,11 +322,19 @@ async fn run_steps(journal: &Journal, lease: &Lease, handler: Handler) -> Result
             Ok(json!({ "step": step, "by": handler }))
         }
     };
-    let charge = lease.run_step("charge", work("charge")).await?;
+    let name = if handler == Handler::RenameStep { "pay" } else { "charge" };
+    let charge = lease.run_step(name, work(name)).await?;
     let charge = charge.as_str().map(|large| describe_bytes(large.as_bytes())).unwrap_or(charge);
     match lease.key().consumer().as_str() {
         "trials" | "bookings" => lease.sleep("trial", 3 * DAY).await?,
         "approvals" => journal.note(json!({ "signal": lease.wait_for::<Value>("paid", 3 * DAY).await? })),
+        "reviews" => {
+            let signal = match lease.interim_wait::<Value>("paid", 2 * DAY).await? {
+                None => lease.wait_for("paid", 3 * DAY).await?,
+                signal => signal,
+            };
+            journal.note(json!({ "signal": signal }));
+        }
         _ => {}
     }
     let notice = lease.run_step_at_most_once("notify", work("notify")).await?;

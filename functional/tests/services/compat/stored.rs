@@ -110,7 +110,7 @@ async fn first_deliveries_get_the_same_keys_and_effect_ids() {
     for release in RELEASES {
         let db = TestDb::<Sqlite>::ready().await;
         let shop = Shop::start(db.store()).await;
-        // 20d8865 had this signal before its event arrived.
+        // From 20d8865 on, this signal came before its event.
         let (inbox, key) = (Inbox::new(db.store()), ("approvals", "taken").into_key().unwrap());
         let _ = inbox.signal(&key, "paid", &json!({ "by": "taken" })).await.unwrap();
         replay(&shop, read_exchanges(release, "first.jsonl").1).await;
