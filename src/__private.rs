@@ -30,5 +30,5 @@ pub mod letters {
     pub use crate::inbox::storage::http::FUNCTION_PATH;
     pub use crate::inbox::storage::lock::with_lock;
     pub use crate::inbox::storage::marker::Marker;
-    pub use crate::inbox::topic::receive::{entry as parse, receive};
+    pub use crate::inbox::topic::receive::{entry as parse, find_key, receive};
 }

@@ -37,6 +37,7 @@ functional::on_servers! {
         requests_whose_ids_hash_bytes_are_found
         the_release_ignores_findings
         both_share_findings_and_interim_waits
+        each_receiver_reads_the_others_links
         the_release_fails_closed_on_steps_that_it_cannot_read
         the_release_marks_a_chunked_replay_as_lacking_its_body
     }
@@ -339,6 +340,34 @@ async fn the_release_ignores_findings(site: &Site) {
     tokio::time::timeout(proxy::TIMEOUT, cleared).await.expect("the first run's failure ends");
     assert_eq!(operate_with(site, &release, "dead-letters list").await, [Value::Null; 0]);
     assert_eq!(operate(site, "list --findings").await[0]["step"], "charge");
+}
+
+async fn each_receiver_reads_the_others_links(site: &Site) {
+    let routes = "route = [
+        { consumer = 'plain', path = '/plain' },
+        { consumer = 'kept', path = '/kept', keep-requests = true },
+        { consumer = 'dead', path = '/dead', receive-dead-letters = true },
+    ]";
+    let [old, current] = start_with(site, [release(), program("pushonce")], routes).await;
+    let cases = [("plain", &current, &old), ("kept", &current, &old), ("kept", &old, &current)];
+    for (second, (consumer, route, receiver)) in cases.into_iter().enumerate() {
+        let (id, time) = (format!("m-{second}"), format!("2026-01-02T11:22:0{second}.000Z"));
+        let message = json!({ "messageId": id, "data": "eA==", "publishTime": time });
+        let last =
+            json!({ "message": message, "subscription": "projects/p/subscriptions/s", "deliveryAttempt": 5 });
+        route.hold(post(&format!("/{consumer}"), &[], &last.to_string())).await.finish(500).await;
+        let attributes = json!({
+            "CloudPubSubDeadLetterSourceSubscription": "s", "CloudPubSubDeadLetterSourceDeliveryCount": "5",
+            "CloudPubSubDeadLetterSourceTopicPublishTime": time,
+        });
+        let forwarded = json!({ "message": { "messageId": format!("d-{second}"), "data": "eA==", "attributes": attributes } });
+        assert!(receiver.send(post("/dead", &[], &forwarded.to_string())).await.status().is_success());
+    }
+    // The release's receiver can't use a link to a key, so it stores that dead letter without one.
+    let mut keys: Vec<_> =
+        operate(site, "list --status dead-lettered").await.iter().map(|row| row["key"].to_string()).collect();
+    keys.sort();
+    assert_eq!(keys, [r#""m-1""#, r#""m-2""#, "null"]);
 }
 
 async fn both_share_findings_and_interim_waits(site: &Site) {

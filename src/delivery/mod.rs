@@ -27,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use http::HeaderMap;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::request::Parts;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -265,6 +265,14 @@ impl Delivery {
     /// Whether it is rebuilt from a stored request, for a replay or a timer.
     pub(crate) fn is_restored(&self) -> bool {
         self.received_at().is_some()
+    }
+
+    /// Whether Google's Pub/Sub emulator has sent this push. The emulator uses Java's HTTP client, and counts no attempts.
+    pub(crate) fn is_from_emulator(&self, headers: &HeaderMap) -> bool {
+        self.attempt().is_none()
+            && self.subscription().is_some()
+            && !self.is_restored()
+            && headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Java/"))
     }
 
     /// For a replay or a timer's wake, when its event first arrived. The header `pushonce-received-at` has the same in RFC 3339.

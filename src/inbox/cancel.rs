@@ -3,7 +3,7 @@
 use super::close::{erase_event, read_work_key, sweep};
 use super::spelling::resolve;
 use super::state::{EventState, assess};
-use super::storage::records::Space;
+use super::storage::records;
 use super::storage::restarts::Restarts;
 use pushonce_core::__private::{KeyHistory, Mailbox};
 use pushonce_core::key::Key;
@@ -46,7 +46,7 @@ async fn cancel_one(store: &Store, key: &Key) -> Result<Cancelled, StoreError> {
     let parked = found.record.parked().map(|parked| parked.waiter.request);
     // The key's record may not list all of its requests. The unlisted ones are deleted by a later wake or listing.
     for id in KeyHistory::of(&found.record).into_requests().into_iter().chain(parked) {
-        let Some(request) = Space::Requests.read(store, &id).await? else { continue };
+        let Some(request) = records::find(store, &id).await? else { continue };
         let state = assess(read_work_key(&request).await?.as_ref(), Some(&request)).state;
         // A late copy is normally skipped, because its key is now done. But if the route's key rule changes, the copy gets a
         // new key and would repeat the finished steps. A tombstone in place of the request prevents that.

@@ -4,7 +4,7 @@ use super::state::{Rerun, rerun};
 use super::storage::request::StoredRequest;
 use pushonce_core::__private::{KeyHistory, Mailbox, dismissed, reopened};
 use pushonce_core::key::Key;
-use pushonce_core::lease::{Amend, Entry, First, Force, Reset};
+use pushonce_core::lease::{Amend, Entry, First, Force, Reset, Status};
 use pushonce_core::store::record::{Record, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
@@ -56,12 +56,24 @@ pub(super) async fn reopen_for_redrive(
 /// Lists a request in the record of a rejected key, so that `show` and a later success can find the request from the key.
 /// The key's TTL is not restarted.
 pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
+    let has_room = |key: &Record| KeyHistory::of(key).into_requests().len() < MAX_NAMED_BEHIND;
+    name_in_key(key, request_id, |stored| stored.record.is_rejected() && has_room(&stored.record)).await
+}
+
+/// The same for the dead letter of a message that Pub/Sub has forwarded. The record of a key in use belongs to its holder.
+pub(super) async fn name_in_unfinished_key(key: &Entry, letter_id: &str) -> Result<(), StoreError> {
+    let is_idle =
+        |stored: &Stored| stored.record.state != State::Done && !matches!(Status::of(stored), Status::Held { .. });
+    name_in_key(key, letter_id, is_idle).await
+}
+
+async fn name_in_key(
+    key: &Entry,
+    request_id: &str,
+    consents: impl Fn(&Stored) -> bool + Send + Sync,
+) -> Result<(), StoreError> {
     let amended = key.amend(First::Unread, |current, stamp| {
-        let has_room = |key: &Record| KeyHistory::of(key).into_requests().len() < MAX_NAMED_BEHIND;
-        let Some(stored) = current.filter(|stored| stored.record.is_rejected() && has_room(&stored.record))
-        else {
-            return Ok(Amend::Leave(()));
-        };
+        let Some(stored) = current.filter(|stored| consents(stored)) else { return Ok(Amend::Leave(())) };
         let mut next = Record { aged: stored.full_age(), ..stored.record.clone() };
         KeyHistory::note_request(&mut next, request_id);
         Ok(Amend::Write(Box::new(next.stamped(stamp)), ()))

@@ -223,6 +223,7 @@ impl Pipeline {
         let (config, Arrived { head, delivery, undecoded, buffered: _buffered }) = (&*self.config, arrived);
         let mut event = Event::new(delivery);
         event.is_undecoded = undecoded.is_some();
+        event.is_from_emulator = event.delivery.is_from_emulator(&head.headers);
         let rejection = match undecoded {
             None => event
                 .derive_keys(config, &head)

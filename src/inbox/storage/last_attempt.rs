@@ -1,5 +1,5 @@
-//! Links a message that Pub/Sub has forwarded to a dead-letter topic to its stored request. Forwarding gives the message a
-//! new id, so the link is keyed by the message's content instead.
+//! Links a message that Pub/Sub has forwarded to a dead-letter topic to its stored request, or else to its key. Forwarding
+//! gives the message a new id, so the link is named by the message's content instead. The link holds no payload.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,23 +8,45 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::letter::DeadLetterEntry;
+use super::marker::parse_key;
 use super::records::id_of;
-use super::request::StoredRequest;
+use super::request::{Binding, Flags, StoredRequest};
+use crate::delivery::Delivery;
+use crate::delivery::unwrapped::is_transport;
 use crate::document::{Document, read_key};
+use crate::pubsub::dead_letter::is_of_dead_letter;
 use pushonce_core::key::{Consumer, Key, hex};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 
 /// Pub/Sub makes at least this many delivery attempts before it forwards a message to a dead-letter topic.
-const MIN_FORWARDED_ATTEMPT: u32 = 5;
-/// How long a forwarded message may take to reach the dead-letter receiver. This is a subscription's default retention.
-const TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+pub(crate) const MIN_FORWARDED_ATTEMPT: u32 = 5;
+/// A day more than the 31 days for which a subscription can keep a forwarded message.
+const TTL: Duration = Duration::from_secs(32 * 24 * 60 * 60);
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LastAttempt {
-    /// The id of the stored request.
-    request: String,
-    attempt: u32,
+    /// The id of the stored request, or an empty string. The receiver of release 0.1.4 requires this member.
+    pub(crate) request: String,
+    pub(crate) attempt: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) original: Option<Original>,
+    /// The id of the dead letter that has taken `original`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) taken_by: Option<String>,
+}
+
+/// What a forwarded message no longer says about itself.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Original {
+    /// The key as `consumer:text`.
+    pub(crate) key: String,
+    pub(crate) message_id: String,
+    /// When the delivery arrived, in microseconds since the Unix epoch.
+    pub(crate) arrival_us: u64,
+    /// The payload's short digest, if a success with another payload must not make the message done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) own_payload: Option<String>,
 }
 
 impl Document for LastAttempt {
@@ -32,52 +54,122 @@ impl Document for LastAttempt {
 }
 
 impl LastAttempt {
-    /// Saves the link from the message to its stored request, once the message has had enough attempts to be forwarded.
-    pub(crate) async fn write(
-        store: &Store,
-        copy: &DeadLetterEntry,
-        stored: &StoredRequest,
-    ) -> Result<(), StoreError> {
-        // The Pub/Sub emulator sends no delivery count, so fall back to the stored request's count of arrivals.
-        let attempt = copy.attempts.unwrap_or(stored.meta.retries.saturating_add(1));
-        let at = (attempt >= MIN_FORWARDED_ATTEMPT).then(|| entry(store, copy));
-        let (Some(at), last) = (at.flatten(), Self { request: stored.id.clone(), attempt }) else {
-            return Ok(());
-        };
+    pub(crate) fn space() -> Consumer {
+        Consumer::reserved("last-attempts")
+    }
+
+    /// Where the link of a pushed message is stored. `None` if the push lacks a part of the link's name.
+    pub(crate) fn place_of(store: &Store, push: &Delivery) -> Option<Entry> {
+        let attributes = push.attributes().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let published_ms = push.publish_time()?.timestamp_millis();
+        entry(store, push.subscription()?, published_ms, &push.data().ok()?, &attributes)
+    }
+
+    /// Two messages of one batch can have the same content and publish time, and so one link. It then names the message that
+    /// has had more attempts, which Pub/Sub forwards first.
+    pub(crate) async fn write(self, at: &Entry) -> Result<(), StoreError> {
         let written = at.amend(First::Nothing, |current, stamp| {
-            Ok(Amend::Write(Box::new(last.new_record(current, TTL, stamp)?.stamped(stamp)), ()))
+            let is_kept = Self::unexpired(current).ok().flatten().is_some_and(|found| {
+                match (found.message_id() == self.message_id(), &found.taken_by) {
+                    (true, Some(_)) => true,
+                    (false, None) => found.attempt > self.attempt,
+                    _ => false,
+                }
+            });
+            Ok(match is_kept {
+                true => Amend::Leave(()),
+                false => Amend::Write(Box::new(self.new_record(current, TTL, stamp)?.stamped(stamp)), ()),
+            })
         });
         written.await.map(drop)
     }
 
-    /// Returns the id of a forwarded message's stored request. Normally the message's last delivery wrote the link. A link
-    /// with a lower attempt number may belong to a different message with the same content and publish time, so it is
-    /// ignored.
-    pub(crate) async fn find(
+    /// Finds the link of a forwarded message, and its place.
+    pub(crate) async fn read(
         store: &Store,
         forwarded: &DeadLetterEntry,
-    ) -> Result<Option<String>, StoreError> {
-        let (Some(at), Some(attempts)) = (entry(store, forwarded), forwarded.attempts) else {
+    ) -> Result<Option<(Entry, Self)>, StoreError> {
+        let (Some(subscription), Some(published), Some(data)) =
+            (&forwarded.subscription, forwarded.published_at, &forwarded.data)
+        else {
             return Ok(None);
         };
-        let last = Self::unexpired(read_key(store, &at.key).await?.as_ref())?;
-        Ok(last.filter(|last| last.attempt >= attempts).map(|last| last.request))
+        // If the subscription unwraps its pushes, the route has seen the attributes as HTTP headers.
+        let headers = forwarded
+            .attributes
+            .iter()
+            .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()));
+        let headers: BTreeMap<_, _> = headers.filter(|(name, _)| !is_transport(name)).collect();
+        for attributes in
+            [Some(&forwarded.attributes), Some(&headers).filter(|all| **all != forwarded.attributes)]
+        {
+            let at = attributes
+                .and_then(|all| entry(store, subscription, published.timestamp_millis(), data, all));
+            if let Some(at) = at
+                && let Some(found) = Self::unexpired(read_key(store, &at.key).await?.as_ref())?
+            {
+                return Ok(Some((at, found)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reserves the link for one dead letter. Returns false if another has taken it, or if it names another message by now.
+    pub(crate) async fn take(&self, at: &Entry, letter_id: &str) -> Result<bool, StoreError> {
+        let taken = at.amend(First::Unread, |current, stamp| {
+            let found = Self::find(current)?.filter(|(_, found)| found.message_id() == self.message_id());
+            Ok(match found {
+                Some((stored, found @ Self { taken_by: None, .. })) => {
+                    let next = Self { taken_by: Some(letter_id.to_owned()), ..found };
+                    Amend::Write(next.updated_record(stored, stamp)?, true)
+                }
+                found => Amend::Leave(found.is_some_and(|(_, found)| found.is_free_for(letter_id))),
+            })
+        });
+        Ok(taken.await?.value)
+    }
+
+    pub(crate) fn is_free_for(&self, letter_id: &str) -> bool {
+        self.taken_by.as_ref().is_none_or(|taker| taker == letter_id)
+    }
+
+    fn message_id(&self) -> Option<&str> {
+        self.original.as_ref().map(|original| original.message_id.as_str())
     }
 }
 
-fn entry(store: &Store, message: &DeadLetterEntry) -> Option<Entry> {
-    let mut parts = vec![
-        message.subscription.as_ref()?.rsplit('/').next()?.to_owned(),
-        message.published_at?.timestamp_millis().to_string(),
-        hex(&Sha256::digest(message.data.as_ref()?)),
-    ];
-    parts.extend(own_attributes(&message.attributes).flat_map(|(name, value)| [name.clone(), value.clone()]));
-    Some(Entry {
-        store: store.clone(),
-        key: Key::new(Consumer::reserved("last-attempts"), id_of(&parts)).ok()?,
-    })
+impl Original {
+    pub(crate) fn key(&self) -> Option<Key> {
+        parse_key(&self.key)
+    }
+
+    /// Makes a forwarded message an event of its key, as if its route had stored it during its last delivery.
+    pub(crate) fn apply_to(&self, letter: DeadLetterEntry) -> StoredRequest {
+        let (mut event, key) = (StoredRequest::from(letter), self.key());
+        event.consumer = key.as_ref().map(|key| key.consumer().to_string());
+        event.key = key.map(|key| key.text().to_owned());
+        event.source_message_id = Some(self.message_id.clone());
+        (event.meta.since_us, event.meta.last_arrival_us) = (Some(self.arrival_us), Some(self.arrival_us));
+        event.meta.checked_digest.clone_from(&self.own_payload);
+        event.meta.flags = Flags::new(Binding::Named, self.own_payload.is_some());
+        event.note_run(None);
+        event
+    }
 }
 
-fn own_attributes(all: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
-    all.iter().filter(|(name, _)| !crate::pubsub::dead_letter::is_of_dead_letter(name))
+fn entry(
+    store: &Store,
+    subscription: &str,
+    published_ms: i64,
+    data: &[u8],
+    attributes: &BTreeMap<String, String>,
+) -> Option<Entry> {
+    let mut parts = vec![
+        subscription.rsplit('/').next()?.to_owned(),
+        published_ms.to_string(),
+        hex(&Sha256::digest(data)),
+    ];
+    let own = attributes.iter().filter(|(name, _)| !is_of_dead_letter(name));
+    parts.extend(own.flat_map(|(name, value)| [name.clone(), value.clone()]));
+    Some(Entry { store: store.clone(), key: Key::new(LastAttempt::space(), id_of(&parts)).ok()? })
 }

@@ -1,22 +1,26 @@
-//! Parses and stores the messages that a dead-letter topic's subscription pushes.
+//! Parses and stores the messages of a dead-letter topic's subscription.
 
 use chrono::{DateTime, Utc};
 
 use crate::document::read_key;
+use crate::inbox::close::read_work_key;
 use crate::inbox::error::NotKept;
-use crate::inbox::storage::last_attempt::LastAttempt;
+use crate::inbox::reopen::name_in_unfinished_key;
+use crate::inbox::storage::last_attempt::{LastAttempt, Original};
 use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records::{self, RequestRecord, Space};
 use crate::inbox::storage::request::StoredRequest;
-use crate::inbox::storage::upsert::{Merge, Upserted, upsert};
+use crate::inbox::storage::upsert::{Merge, Upserted, renew, upsert};
 use crate::pubsub::Delivery;
 use crate::pubsub::dead_letter::{
     CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
     SUBSCRIPTION_PROJECT, is_of_dead_letter,
 };
 use pushonce_core::__private::{DEAD_LETTER_TTL, KeyHistory};
-use pushonce_core::store::{Store, StoreError};
+use pushonce_core::key::Key;
+use pushonce_core::lease::Entry;
+use pushonce_core::store::{Store, StoreError, Stored};
 
 /// Builds the entry for a message that a dead-letter subscription has pushed.
 pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry, NotKept> {
@@ -47,22 +51,40 @@ pub async fn receive(
     letter: DeadLetterEntry,
     published: Option<DateTime<Utc>>,
 ) -> Result<(DeadLetterEntry, bool), StoreError> {
-    if let Some(request) = find_request(store, &letter).await? {
-        let is_new = request.is_open() && request.message_id.is_none();
-        let marked =
-            request.update(|event, _| mark_received(event, &letter)).await?.unwrap_or(request).request.letter;
-        // A message that Pub/Sub forwards has lost its original id, so its request was found by content. Two messages can
-        // have the same content. If the request is already linked to a different message, store `letter` separately.
-        let is_another = letter.source == Source::Attempts
-            && marked.message_id.is_some()
-            && marked.message_id != letter.message_id;
-        if !is_another {
-            return Ok((marked, is_new));
+    let mut event = StoredRequest::from(letter.clone());
+    match find_origin(store, &letter).await? {
+        Some(Origin::Request(request)) => {
+            let is_new = request.is_open() && request.message_id.is_none();
+            // The dead letter is acked after this, so its request must last as long as a new dead letter would.
+            let marked = match is_new {
+                true => renew(&request, |event| mark_received(event, &letter)).await?,
+                false => None,
+            };
+            let marked = marked.unwrap_or(*request).request.letter;
+            // A message that Pub/Sub forwards has lost its original id, so its request was found by content. Two messages
+            // can have the same content. If the request is already linked to a different message, store `letter` separately.
+            let is_another = letter.source == Source::Attempts
+                && marked.message_id.is_some()
+                && marked.message_id != letter.message_id;
+            if !is_another {
+                return Ok((marked, is_new));
+            }
         }
+        Some(Origin::Key(at, link)) => {
+            if let Some(original) = &link.original
+                && let Some(key) = original.key()
+                && link.take(&at, &letter.id).await?
+            {
+                event = original.apply_to(letter.clone());
+                name_in_unfinished_key(&Entry { store: store.clone(), key }, &letter.id).await?;
+            }
+        }
+        None => {}
     }
+    let letter = event.letter.clone();
     let at = Space::Letters.entry(store, &letter.id);
     let at = at.ok_or_else(|| StoreError::refused("the id of a dead letter is invalid"))?;
-    let written = upsert(at, letter.clone().into(), |found| {
+    let written = upsert(at, event, |found| {
         let redriven = found.redriven.as_ref().map(|redriven| redriven.at);
         // Release 0.1.0 stored large messages without their data, so replace such an entry with this complete one.
         let is_outdated = (found.is_open() && !found.has_data())
@@ -76,12 +98,43 @@ pub async fn receive(
     Ok((if is_new { letter } else { record.request.letter }, is_new))
 }
 
-/// Finds the request that a route has already stored for this event. Reusing it keeps the event from being listed twice.
-async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<RequestRecord>, StoreError> {
-    if letter.source == Source::Attempts {
-        let Some(id) = LastAttempt::find(store, letter).await? else { return Ok(None) };
-        return Space::Requests.read(store, &id).await;
+/// The key under which a redrive of this dead letter would resume, once it is stored. Changes nothing.
+pub async fn find_key(store: &Store, letter: &DeadLetterEntry) -> Result<Option<Key>, StoreError> {
+    Ok(match find_origin(store, letter).await? {
+        Some(Origin::Request(request)) => request.named_key(),
+        Some(Origin::Key(_, link)) => link.original.and_then(|original| original.key()),
+        None => letter.named_key(),
+    })
+}
+
+/// What the route has stored about a dead letter's event. Using it keeps the event from being listed twice.
+enum Origin {
+    Request(Box<RequestRecord>),
+    /// A link to the event's key, and the link's place.
+    Key(Entry, LastAttempt),
+}
+
+async fn find_origin(store: &Store, letter: &DeadLetterEntry) -> Result<Option<Origin>, StoreError> {
+    if letter.source != Source::Attempts {
+        return Ok(find_request(store, letter).await?.map(|found| Origin::Request(Box::new(found))));
     }
+    let Some((at, link)) = LastAttempt::read(store, letter).await? else { return Ok(None) };
+    // Normally the last delivery wrote the link. An earlier one may have, if the later ones never reached the service. But
+    // such a link may also belong to another message with the same content, whose success must not hide this dead letter.
+    let is_last = letter.attempts.is_some_and(|attempts| link.attempt >= attempts);
+    let is_open = |key: &Stored| !key.has_succeeded();
+    if let Some(request) = Space::Requests.read(store, &link.request).await?
+        && (is_last || (request.is_open() && read_work_key(&request).await?.as_ref().is_none_or(is_open)))
+    {
+        return Ok(Some(Origin::Request(Box::new(request))));
+    }
+    let key = link.original.as_ref().and_then(Original::key).filter(|_| link.is_free_for(&letter.id));
+    let Some(key) = key else { return Ok(None) };
+    Ok(read_key(store, &key).await?.filter(|key| is_last || is_open(key)).map(|_| Origin::Key(at, link)))
+}
+
+/// Finds the stored request of a dead letter that its route has published.
+async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<RequestRecord>, StoreError> {
     let (Some(key), Some(_)) = (letter.named_key(), &letter.source_message_id) else { return Ok(None) };
     let named = read_key(store, &key).await?.map(|stored| KeyHistory::of(&stored.record).into_requests());
     for id in named.unwrap_or_default().iter().rev() {

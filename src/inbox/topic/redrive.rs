@@ -11,7 +11,7 @@ use crate::follow::{End, Follow};
 use crate::inbox::error::RedriveError;
 use crate::inbox::reopen::reopen_for_redrive;
 use crate::inbox::state::Rerun;
-use crate::inbox::storage::letter::{DeadLetterEntry, DeadLetterState, Republished};
+use crate::inbox::storage::letter::{DeadLetterEntry, DeadLetterState, Republished, Source};
 use crate::inbox::storage::lock::with_lock;
 use crate::inbox::storage::records::{self, RequestRecord, Space};
 use crate::inbox::storage::request::StoredRequest;
@@ -146,8 +146,9 @@ impl Redrive {
         // A dead letter from a topic names its key in message attributes, so a publisher could forge them to reset any key.
         // To prevent that, check that the key's record names this message as the one that was rejected.
         let is_confirmed = |stored: &Stored| match Status::of(stored) {
-            // The lease has expired, but the handler may still be running, and could yet reject the key.
-            Status::Lapsed => false,
+            // The lease has expired, but the handler may still be running, and could yet reject the key. If Pub/Sub has
+            // given up instead, the last run has crashed, and no further delivery will take the key over.
+            Status::Lapsed => event.source == Source::Attempts,
             _ if record.is_in(Space::Requests) || !stored.record.is_rejected() => true,
             _ => rejected(stored).is_some_and(|id| Some(&*id) == event.source_message_id.as_deref()),
         };

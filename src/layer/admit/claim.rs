@@ -49,6 +49,7 @@ pub(super) fn options(
             stores_errors: config.stores_errors,
             is_replay: delivery.is_replay(),
             retain,
+            retain_after_runs: event.runs_before_forwarding(),
             event: tracked,
             payload: payload_hint(config, event).map(Arc::new),
             route: writer.route(),

@@ -46,6 +46,8 @@ pub(in crate::layer) struct Event {
     /// Whether the event has no key, and may run without one.
     pub(in crate::layer) is_unguarded: bool,
     pub(in crate::layer) is_undecoded: bool,
+    /// Whether Google's Pub/Sub emulator has pushed the message.
+    pub(in crate::layer) is_from_emulator: bool,
     /// False if the event doesn't run under the key that the current rule derives, as after a rule change or `--from-start`.
     pub(in crate::layer) has_derived_key: bool,
 }
@@ -65,6 +67,7 @@ impl Event {
             is_admitted: false,
             is_unguarded: false,
             is_undecoded: false,
+            is_from_emulator: false,
             has_derived_key: true,
         }
     }

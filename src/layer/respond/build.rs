@@ -30,8 +30,10 @@ pub(in crate::layer) fn respond(
     let verdict = if has_own_status { verdict } else { config.for_sender(verdict) };
     let is_command =
         matches!(event.and_then(|event| event.delivery.origin()), Some(Origin::Command | Origin::Dialog));
-    let verdict =
-        if is_command && verdict.status.is_success() { verdict.with_status(StatusCode::OK) } else { verdict };
+    // Pub/Sub takes 202 for an ack, but its emulator takes it for a nack.
+    let needs_ok = (is_command && verdict.status.is_success())
+        || (verdict.status == StatusCode::ACCEPTED && event.is_some_and(|event| event.is_from_emulator));
+    let verdict = if needs_ok { verdict.with_status(StatusCode::OK) } else { verdict };
     let job = event.and_then(|event| event.job.as_ref());
     let report = Report {
         outcome: verdict.outcome,

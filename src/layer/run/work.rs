@@ -13,9 +13,9 @@ use super::stale::{list_if_overtaken, list_stale};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::request::RequestWriter;
-use crate::layer::request::marker::{mark_failure, report_remarks};
+use crate::layer::request::marker::{UPDATE_TIMEOUT, mark_failure, report_remarks};
 use pushonce_core::__private::{Acquired, Point, UnfinishedStep};
-use pushonce_core::lease::{Continued, Lease, Rejected};
+use pushonce_core::lease::{Continued, History, Lease, Rejected};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::BoxError;
 use pushonce_core::task::box_in_place;
@@ -38,6 +38,13 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
         let run = &mut Run { config, event, writer, lease };
         if let Some(stale) = &stale {
             return Err(notes.stop(Box::pin(list_stale(run, stale)).await));
+        }
+        // A crash writes nothing, so link the message before the run if the last run has crashed.
+        if lease.is_some_and(|lease| matches!(lease.history(), History::Unknown { .. }))
+            && run.writer.needs_link(event, lease)
+        {
+            let linked = Box::pin(run.writer.write_link(event, lease));
+            drop(tokio::time::timeout(UPDATE_TIMEOUT, linked).await);
         }
         let waiting = lease.filter(|_| config.queue().is_some());
         if let Some(lease) = waiting

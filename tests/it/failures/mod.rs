@@ -4,6 +4,7 @@ mod attempts;
 mod causes;
 mod corrections;
 mod credentials;
+mod forwarded;
 mod giving_up;
 mod incomplete;
 mod kept_requests;

@@ -10,19 +10,19 @@ use pushonce_testing::own::fake_topic::FakeTopic;
 use super::Shop;
 use crate::fixture::{World, app};
 
-const TOPIC: &str = "projects/p/topics/t";
+pub(super) const TOPIC: &str = "projects/p/topics/t";
 const PUBLISHED: &str = "2026-01-02T11:22:33.044Z";
 
-fn last_push(topic: &FakeTopic) -> Push {
+pub(super) fn last_push(topic: &FakeTopic) -> Push {
     let Message { data, attributes, .. } = topic.messages().pop().unwrap();
     attributes.into_iter().fold(Push::bytes(data), |push, (name, value)| push.attribute(name, value))
 }
 
-fn order() -> Push {
+pub(super) fn order() -> Push {
     Push::bytes(r#"{"id":"po-1"}"#).id("m").subscription("projects/p/subscriptions/s").publish_time(PUBLISHED)
 }
 
-fn forwarded(id: &str) -> Push {
+pub(super) fn forwarded(id: &str) -> Push {
     let attributes = [
         ("Subscription", "s"),
         ("SubscriptionProject", "p"),
@@ -35,7 +35,7 @@ fn forwarded(id: &str) -> Push {
     })
 }
 
-async fn receive(world: &World, push: Push) {
+pub(super) async fn receive(world: &World, push: Push) {
     let (head, body) = push.request::<bytes::Bytes>().into_parts();
     let letter =
         letters::parse(&Delivery::decode(&head.headers, body).unwrap(), std::time::SystemTime::now().into())

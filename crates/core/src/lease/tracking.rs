@@ -28,6 +28,8 @@ pub struct Tracking {
     pub stores_errors: bool,
     pub is_replay: bool,
     pub retain: Retain,
+    /// After so many earlier runs, the claim itself retains the key, because Pub/Sub may forward the message next.
+    pub retain_after_runs: Option<u32>,
     /// Set on a route that allows replays.
     pub event: Option<Arc<TrackedEvent>>,
     pub payload: Option<Arc<PayloadHint>>,
@@ -95,10 +97,11 @@ impl Tracking {
             hint.write(next, ask);
         }
         let is_stored = self.retain == Retain::OnClaim || self.is_replay;
-        if previous.is_none() && !is_stored {
+        let message = ask.note.message.as_deref();
+        let is_late = |next: &Record| self.retain_after_runs.is_some_and(|runs| next.runs >= runs);
+        if previous.is_none() && !is_stored && !is_late(next) {
             return;
         }
-        let message = ask.note.message.as_deref();
         let arrival = self.event.as_ref().map_or(stamp.now, |event| event.arrival);
         let mut history = previous.map(|stored| KeyHistory::of(&stored.record)).unwrap_or_default();
         match previous
@@ -125,7 +128,7 @@ impl Tracking {
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
             history.note_claim(next, self.event.as_deref(), arrival);
         }
-        if self.retain == Retain::OnClaim {
+        if self.retain == Retain::OnClaim || is_late(next) {
             next.retain_for(message);
         }
         *next = next.clone().stamped(stamp);
