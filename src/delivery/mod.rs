@@ -92,6 +92,8 @@ struct Inner {
     /// The values of the request that the layer's rules read.
     fields: Vec<(Field, String)>,
     period: Option<Box<str>>,
+    /// The path that the route puts before its keys, under `keys_per_route`.
+    route: Option<Box<str>>,
 }
 
 /// What a sender knows about an event that a key rule must not drop. No request can set it.
@@ -152,6 +154,7 @@ impl Delivery {
             origin: None,
             fields: Vec::new(),
             period: None,
+            route: None,
         })))
     }
 
@@ -168,6 +171,7 @@ impl Delivery {
             origin: None,
             fields: Vec::new(),
             period: None,
+            route: None,
         }))
     }
 
@@ -235,6 +239,15 @@ impl Delivery {
     /// because a retry may come after midnight.
     pub fn period(&self) -> Option<&str> {
         self.0.period.as_deref()
+    }
+
+    pub(crate) fn with_route(mut self, path: String) -> Self {
+        Arc::make_mut(&mut self.0).route = Some(path.into());
+        self
+    }
+
+    pub(crate) fn route(&self) -> Option<&str> {
+        self.0.route.as_deref()
     }
 
     pub(crate) fn field(&self, wanted: &Field) -> Option<&str> {

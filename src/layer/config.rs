@@ -171,9 +171,10 @@ impl Config {
 
     /// A hash of the key rule, to detect that it has changed since a request was stored. `None` if the rule uses a closure.
     pub(super) fn rule_tag(&self) -> Option<String> {
+        let route = if self.has_keys_per_route { "route " } else { "" };
         self.key
             .attributes()
-            .map(|_| event_name(&format!("{:?} {}", self.key.scope_name(), self.key.shown())))
+            .map(|_| event_name(&format!("{route}{:?} {}", self.key.scope_name(), self.key.shown())))
     }
 
     pub(super) fn error_to_store(&self, error: &(dyn std::error::Error + 'static)) -> String {
@@ -308,6 +309,9 @@ impl Config {
     }
 
     fn check_options(&self) -> Result<(), InvalidLayer> {
+        if self.has_keys_per_route && self.shares_consumer {
+            return Err(InvalidLayer::KeysPerRoute);
+        }
         if let Some(wait) = self.serialize_wait {
             Settings { wait, ..self.settings }.checked().map_err(InvalidLayer::Setting)?;
         }
@@ -459,6 +463,11 @@ pub enum InvalidLayer {
         /// The shortest TTL.
         hours: u64,
     },
+    /// Both `keys_per_route` and `shared_consumer` are set.
+    #[error(
+        "`keys_per_route` keeps paths apart, and `shared_consumer` lets them share their keys: remove one"
+    )]
+    KeysPerRoute,
 }
 
 pushonce_core::debug_as_text!(InvalidLayer);

@@ -36,8 +36,8 @@ pub(super) fn log_other_source(config: &Config, receipt: &Receipt, event: &Event
             event = "shared-consumer",
             %consumer,
             "a message from {here} was acked without a run, because {other} has the same consumer name and may have \
-             handled it. If both must handle every message, give each `IdempotentLayer` a name of its own. If not, set \
-             `shared_consumer`"
+             handled it. If both must handle every message, give each a path of its own, and then set `keys_per_route` \
+             or give each `IdempotentLayer` a name of its own. If not, set `shared_consumer`"
         );
     }
     // For `Shape::Event`, the message id consists of several parts. The second-to-last part names the queue or job.

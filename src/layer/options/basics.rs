@@ -110,6 +110,7 @@ impl IdempotentLayer {
             allow_unguarded: false,
             is_strict: false,
             shares_consumer: false,
+            has_keys_per_route: false,
             check: PayloadCheck::default(),
             payload_warned_at: Arc::default(),
             key_in_logs: KeyInLogs::default(),

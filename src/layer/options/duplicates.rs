@@ -27,6 +27,26 @@ impl IdempotentLayer {
         self
     }
 
+    /// Gives each path under this layer its own keys, so that one layer can wrap a whole `Router`. Two subscriptions of one
+    /// topic then both handle each message. By default, all paths share the consumer's keys.
+    ///
+    /// The path becomes the first part of each key, as in `shop:/charge | po-1`, and of each entity of
+    /// [`serialize`](Self::serialize) that has no scope. A route that moves to another path therefore forgets its keys.
+    ///
+    /// ```
+    /// use axum::{Router, routing::post};
+    /// use pushonce::{IdempotentLayer, Store};
+    ///
+    /// let app: Router = Router::new()
+    ///     .route("/charge", post(async || "charged"))
+    ///     .route("/email", post(async || "sent"))
+    ///     .route_layer(IdempotentLayer::new("shop", &Store::memory()).keys_per_route());
+    /// ```
+    pub fn keys_per_route(mut self) -> Self {
+        self.options.has_keys_per_route = true;
+        self
+    }
+
     /// Declares that several URL paths share this consumer's keys on purpose. For example, an order that is sent to both
     /// `/v1/orders` and `/v2/orders` should run only once.
     ///

@@ -88,6 +88,7 @@ pub(crate) struct Options {
     pub(in crate::layer) allow_unguarded: bool,
     pub(in crate::layer) is_strict: bool,
     pub(in crate::layer) shares_consumer: bool,
+    pub(in crate::layer) has_keys_per_route: bool,
     pub(in crate::layer) check: PayloadCheck,
     /// When the layer last warned that a duplicate had a different payload. Limits that warning to once a minute.
     pub(in crate::layer) payload_warned_at: Arc<std::sync::Mutex<Option<tokio::time::Instant>>>,

@@ -177,6 +177,14 @@ fn with_prefix(config: &Config, owner: &str, key: &Key) -> Result<Key, Rejection
     with_text(config, join(&[OWNED.to_owned(), owner.to_owned(), key.text().to_owned()]))
 }
 
+/// The text of a key without the prefixes that `with_prefix` has added.
+pub(super) fn without_owners(text: &str) -> &str {
+    match split(text).as_deref() {
+        Some(&[OWNED, _, text]) => without_owners(text),
+        _ => text,
+    }
+}
+
 fn with_text(config: &Config, text: String) -> Result<Key, Rejection> {
     Ok(Key::new(config.consumer.clone(), text).map_err(RunError::Key)?.in_logs(config.key_in_logs))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 
-use super::{isolation, version};
+use super::{isolation, per_route, version};
 use crate::delivery::{Delivery, Origin};
 use crate::document::read_key;
 use crate::follow::Follow;
@@ -143,6 +143,10 @@ impl Event {
         if !config.fields.is_empty() {
             self.delivery = self.delivery.clone().with_fields(&config.fields, head);
         }
+        if config.has_keys_per_route {
+            self.delivery =
+                self.delivery.clone().with_route(per_route::path_of(config, &self.delivery, head));
+        }
         if let Some(rule) = &config.period {
             self.delivery = self.delivery.clone().with_period(rule.resolve(&self.delivery)?);
         }
@@ -237,7 +241,8 @@ fn find_key(
         }
         return Ok(None);
     }
-    let text = match continued_key(config, delivery) {
+    let continued = continued_key(config, delivery);
+    let text = match continued {
         Some(key) => Some(Cow::Borrowed(key)),
         None => config.key.find(delivery, task_id)?.or(task_id.map(Cow::Borrowed)),
     };
@@ -259,6 +264,9 @@ fn find_key(
     // A PUT or a DELETE is not a duplicate of the POST with the same id, so the method becomes a part of the key.
     let text =
         if config.adds_method(method) { join(&[method.to_string(), text.into_owned()]).into() } else { text };
+    // A continued key has its route already. A task is tracked under its id, so only one route can run it.
+    let text =
+        if continued.is_some() || task_id == Some(&*text) { text } else { per_route::scoped(delivery, text) };
     Ok(Some(Key::new(config.consumer.clone(), text).map_err(RunError::Key)?))
 }
 
@@ -274,7 +282,10 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     let Some(rule) = &config.serialize else { return Ok(None) };
     let text =
         rule.find(delivery, None)?.ok_or_else(|| Unkeyed::new(delivery, "entity for `serialize`", rule))?;
-    let scope = rule.scope_name().unwrap_or(config.consumer.as_str());
+    let (scope, text) = match rule.scope_name() {
+        Some(scope) => (scope, text),
+        None => (config.consumer.as_str(), per_route::scoped(delivery, text)),
+    };
     let key = entity_key(scope, &text).map_err(RunError::Key)?;
     let wait = if config.settings.wait.is_zero() { Duration::ZERO } else { SERIALIZE_WAIT };
     let settings =
@@ -309,16 +320,21 @@ async fn find_original_key(
         return Ok(None);
     }
     let has_own_steps = own.is_some_and(|record| !record.data.is_empty());
-    if let Some(key) = confirmed.as_ref().filter(|key| *key.consumer() == config.consumer) {
+    let is_ours = |key: &&Key| {
+        *key.consumer() == config.consumer && !per_route::is_of_other_route(delivery, key.text())
+    };
+    if let Some(key) = confirmed.as_ref().filter(is_ours) {
         return Ok((!has_own_steps).then(|| key.clone()));
     }
     // A redrive publishes to the topic, so the dead letter may be another subscription's. This route may then have handled
     // the original message already. Look for a record under the original's message id.
-    let ids = confirmed.as_ref().map(Key::text).into_iter().chain(delivery.attribute(REDRIVEN_FROM));
-    for key in
-        ids.filter(|_| config.key.is_message_id()).filter_map(|id| key_of(config.consumer.as_str(), id))
-    {
-        let is_confirmed = confirmed.as_ref().is_some_and(|confirmed| confirmed.text() == key.text());
+    let confirmed_id = confirmed.as_ref().map(|key| per_route::message_id_in(key.text()));
+    let ids = confirmed_id.into_iter().chain(delivery.attribute(REDRIVEN_FROM));
+    for id in ids.filter(|_| config.key.is_message_id()) {
+        let Some(key) = key_of(config.consumer.as_str(), &per_route::scoped(delivery, id.into())) else {
+            continue;
+        };
+        let is_confirmed = confirmed_id == Some(id);
         let is_original = |found: Stored| match has_own_steps {
             true => found.has_succeeded() && !found.is_past_ttl(),
             false => is_confirmed || found.record.state == State::Done,
@@ -339,6 +355,7 @@ fn text_of<'a>(config: &Config, key: &'a str) -> Option<&'a str> {
 fn continued_key<'a>(config: &Config, delivery: &'a Delivery) -> Option<&'a str> {
     config.next_slices.as_ref()?;
     text_of(config, delivery.attribute(CONTINUED_KEY)?)
+        .filter(|text| !per_route::is_of_other_route(delivery, text))
 }
 
 fn new_job(config: &Config, key: Key, settings: Settings, digest: Option<[u8; 32]>, note: Note) -> Job {

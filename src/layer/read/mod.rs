@@ -2,6 +2,7 @@
 
 mod isolation;
 pub(super) mod key;
+mod per_route;
 pub(super) mod replay;
 pub(super) mod request;
 mod version;

@@ -8,6 +8,7 @@ mod forwarded;
 mod giving_up;
 mod incomplete;
 mod kept_requests;
+mod keys_per_route;
 mod replay;
 mod retention;
 mod shared_consumer;

@@ -137,7 +137,7 @@ impl Contender {
         {
             tracing::error!(event = "shared-consumer", key = %entry.key,
                 "this run skips the steps that a request to another path has recorded under its key. Unless its route has \
-                 moved, give each route a consumer name of its own, or set `shared_consumer`");
+                 moved, set `keys_per_route`, give each route a consumer name of its own, or set `shared_consumer`");
         }
         self.undecided = terms.is_none().then(|| Box::new(stored.clone()));
         terms.ok_or(Duration::ZERO)

@@ -92,6 +92,9 @@ pub(super) struct Route {
     pub(super) has_versions: bool,
     pub(super) is_strict: bool,
     pub(super) shares_consumer: bool,
+    /// Counts only where the route has one path, and doesn't share its consumer.
+    #[serde(default)]
+    pub(super) has_keys_per_route: bool,
     pub(super) check: Check,
     pub(super) fields: Fields,
     pub(super) ttl: Duration,
@@ -166,6 +169,7 @@ impl Route {
             fields: rng.pick(&[Fields::Default, Fields::StoreToken, Fields::OmitPage]),
             ttl: Duration::from_secs(rng.pick(&[3600, 7 * 86_400])),
             timers: None,
+            has_keys_per_route: rng.chance(0.3),
         }
     }
 
@@ -180,14 +184,19 @@ impl Route {
 
     /// The text of the event's key by today's rule.
     pub(super) fn key(&self, event: &Event) -> Option<String> {
-        let join = |second: &str| pushonce_core::key::join(&[event.tenant.to_owned(), second.to_owned()]);
-        match self.rule {
-            Rule::EventId => Some(event.id.clone()),
-            Rule::Order => event.order.map(str::to_owned),
-            Rule::TenantHeaderAndId => Some(join(&event.id)),
-            Rule::TenantAndOrder => event.order.map(join),
-            Rule::Typo => None,
-        }
+        let parts = match self.rule {
+            Rule::EventId => vec![&*event.id],
+            Rule::Order => vec![event.order?],
+            Rule::TenantHeaderAndId => vec![event.tenant, &event.id],
+            Rule::TenantAndOrder => vec![event.tenant, event.order?],
+            Rule::Typo => return None,
+        };
+        let parts = self.keys_per_route().then_some("/hooks").into_iter().chain(parts);
+        Some(pushonce_core::key::join(&parts.map(str::to_owned).collect::<Vec<_>>()))
+    }
+
+    fn keys_per_route(&self) -> bool {
+        self.has_keys_per_route && matches!(self.region_in, RegionIn::Query) && !self.shares_consumer
     }
 
     /// A deploy may give the sender another `version` of the URL.
@@ -247,11 +256,12 @@ impl Route {
             Fields::StoreToken => layer.store_fields([format!("query:{TOKEN}")]),
             Fields::OmitPage => layer.omit_fields(["query:page"]),
         };
-        let switches: [(bool, fn(_) -> _); 9] = [
+        let switches: [(bool, fn(_) -> _); 10] = [
             (self.supersedes(), IdempotentLayer::supersede),
             (self.allows_replay, IdempotentLayer::allow_replay),
             (self.is_strict, IdempotentLayer::strict),
             (self.shares_consumer, IdempotentLayer::shared_consumer),
+            (self.keys_per_route(), IdempotentLayer::keys_per_route),
             (self.keeps, IdempotentLayer::keep_requests),
             (self.at_most_once, IdempotentLayer::at_most_once),
             (self.unguarded, IdempotentLayer::allow_unguarded),
