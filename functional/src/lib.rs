@@ -6,6 +6,7 @@
 //! - A server to kill, pause or restart: [`server`], [`redis_server`], [`private_sql`].
 //! - Lost answers, delays and round trips between a store and its server: [`proxy`]. Also [`forwarder`] (a managed
 //!   Redis endpoint), [`fake_answers`] (errors of S3) and [`refusing`] (errors of Datastore).
+//! - The operations that Datastore would bill: [`datastore_meter`].
 //! - Answers that no real server gives on demand: [`fake_cloud_tasks`], [`fake_datastore`], [`fake_gcs`], [`fake_metadata`],
 //!   [`fake_pubsub`], [`fake_redis`].
 //! - A service under test: [`process`] starts it, [`front`] balances pushes between its instances, [`supplier`]
@@ -20,6 +21,7 @@ pub mod both_emulators;
 pub mod by_hand;
 pub mod client;
 pub mod datastore_emulator;
+pub mod datastore_meter;
 
 pub mod fake_answers;
 pub mod fake_cloud_tasks;

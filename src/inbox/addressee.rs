@@ -2,7 +2,7 @@
 
 use super::storage::records::Space;
 use super::storage::request::{ClosedAs, Closure, RequestState};
-use super::{EventStatus, Inbox};
+use super::{Depth, EventStatus, Inbox};
 use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::Key;
 use pushonce_core::lease::Status;
@@ -40,8 +40,12 @@ pub(super) async fn is_closed(inbox: &Inbox, name: &Key, key: &Stored) -> Result
         }
     }
     // After a discard, a deferred route may have acked a new event, which the key's record doesn't list before it runs.
+    // If the search for one stops early, the key counts as open, because a dropped signal would be lost.
     if is_closed && is_discarded {
-        return Ok(inbox.key_status(name).await?.is_none_or(|status| status > EventStatus::Waiting));
+        let found = inbox.events_of(name, Depth::Search).await?;
+        return Ok(
+            !found.is_undecided() && found.summary().is_none_or(|event| event.status > EventStatus::Waiting)
+        );
     }
     Ok(is_closed)
 }

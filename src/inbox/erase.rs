@@ -1,8 +1,7 @@
 //! Erases the data that is stored for a set of keys.
 //!
-//! An erase lists the chunks before the requests. In the reverse order, an event that arrived in between would seem to have
-//! chunks but no request, and would lose them. The erase then marks each key as done, so that a running handler can't write
-//! more data, and finally removes the key's events. An interrupted erase is safe to repeat.
+//! An erase scans the store once, for chunks, requests, dead letters and links. It then marks each key as done, so that a
+//! running handler can't write more data, and finally removes the key's events. An interrupted erase is safe to repeat.
 
 use std::time::Duration;
 
@@ -11,7 +10,8 @@ use serde_json::{Map, Value};
 
 use super::cancel::Cancelled;
 use super::close::erase_event;
-use super::sources::{find_requests, is_unreadable, retry};
+use super::sources::{is_unreadable, retry};
+use super::storage::last_attempt::LastAttempt;
 use super::storage::marker::Marker;
 use super::storage::records::{RequestRecord, Space};
 use super::storage::request::Binding;
@@ -46,6 +46,23 @@ pub struct Erased {
     /// The old keys under which some of this key's events are still stored, if the route has changed how it derives keys.
     /// Unrelated work may share an old key, so it is erased only if you pass it to `erase` too.
     pub earlier_keys: Vec<Key>,
+    /// How many of `requests` still had their payload.
+    #[doc(hidden)]
+    pub open_requests: usize,
+    /// How many open events in the whole store have no key, and so can't be erased by one.
+    #[doc(hidden)]
+    pub keyless: usize,
+}
+
+/// The records of a scan that may concern the keys to erase.
+#[derive(Default)]
+struct Scanned {
+    chunks: Vec<Chunk>,
+    /// The events of those keys, and all others that have chunks.
+    events: Vec<RequestRecord>,
+    /// Each link to one of those keys, after that key.
+    links: Vec<(Key, Key)>,
+    keyless: usize,
 }
 
 struct Chunk {
@@ -62,6 +79,7 @@ struct Holdings {
     /// Whether one of `orphans` is so recent that a delivery may still be storing its request. The erase deletes that chunk
     /// too, so it must cancel the key to stop the delivery from running with an incomplete request.
     has_upload: bool,
+    links: Vec<Key>,
 }
 
 impl Holdings {
@@ -85,29 +103,13 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
             chunks: Vec::new(),
             orphans: Vec::new(),
             has_upload: false,
+            links: Vec::new(),
         })
         .collect();
-    let (mut chunks, mut letters) = (Vec::new(), Vec::new());
-    let is_recent = |chunk: &Stored| !chunk.record.data.is_empty() && chunk.full_age() < UPLOAD_MARGIN;
-    scan(store, Blob::key_prefix(None), |found| {
-        chunks.push(Chunk { is_recent: found.stored.as_ref().is_ok_and(is_recent), name: found.key });
-    })
-    .await?;
-    // Dead letters from topics are usually found by their markers. A redriven or discarded one has none, so scan instead.
-    let prefix = format!("{}:", Space::Letters.consumer());
-    scan(store, prefix.clone(), |found| letters.push(found.key[prefix.len()..].to_owned())).await?;
-    let matters = |event: &RequestRecord| {
-        !event.chunks.is_empty() || event.named_key().is_some_and(|key| keys.contains(&key))
-    };
-    let mut events = find_requests(store, matters).await?;
-    for id in letters {
-        match Space::Letters.read(store, &id).await {
-            Ok(letter) => events.extend(letter.map(RequestRecord::without_data)),
-            Err(error) if is_unreadable(&error) => {}
-            Err(error) => return Err(error),
-        }
-    }
+    let Scanned { chunks, events, links, keyless } = scan(store, keys).await?;
     for holdings in &mut all {
+        holdings.links =
+            links.iter().filter(|(key, _)| *key == holdings.key).map(|(_, link)| link.clone()).collect();
         let is_own = |event: &&RequestRecord| event.named_key().as_ref() == Some(&holdings.key);
         holdings.events = events.iter().filter(is_own).cloned().collect();
         let prefixes: Vec<_> = holdings.owners().iter().map(|owner| Blob::key_prefix(Some(owner))).collect();
@@ -130,18 +132,60 @@ pub(super) async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Res
     for holdings in all {
         let mut one = erase_key(store, holdings, forgets).await?;
         one.earlier_keys.retain(|key| !keys.contains(key));
-        erased.push(one);
+        erased.push(Erased { keyless, ..one });
     }
     Ok(erased)
 }
 
-async fn scan(store: &Store, prefix: String, mut visit: impl FnMut(Found) + Send) -> Result<(), StoreError> {
-    let (filter, mut page) = (Filter { prefix, state: None }, Page { after: None, limit: PAGE_SIZE });
+async fn scan(store: &Store, keys: &[Key]) -> Result<Scanned, StoreError> {
+    let filter = Filter { prefix: Filter::RESERVED.to_owned(), state: None };
+    let (mut page, mut scanned) = (Page { after: None, limit: PAGE_SIZE }, Scanned::default());
     loop {
         let listing = retry(|| store.list(&filter, &page)).await?;
-        listing.found.into_iter().filter(|found| found.key.starts_with(&filter.prefix)).for_each(&mut visit);
-        let Some(next) = listing.next else { return Ok(()) };
+        for found in listing.found {
+            match scanned.add(store, keys, found).await {
+                Err(error) if !is_unreadable(&error) => return Err(error),
+                _ => {}
+            }
+        }
+        let Some(next) = listing.next else { break };
         page.after = Some(next);
+    }
+    // Redis may list a record twice.
+    scanned.events.sort_by(|one, other| one.at.key.cmp(&other.at.key));
+    scanned.events.dedup_by(|one, other| one.at.key == other.at.key);
+    Ok(scanned)
+}
+
+impl Scanned {
+    async fn add(
+        &mut self,
+        store: &Store,
+        keys: &[Key],
+        Found { key, stored, .. }: Found,
+    ) -> Result<(), StoreError> {
+        if key.starts_with(&Blob::key_prefix(None)) {
+            let is_recent =
+                |chunk: &Stored| !chunk.record.data.is_empty() && chunk.full_age() < UPLOAD_MARGIN;
+            self.chunks.push(Chunk { is_recent: stored.as_ref().is_ok_and(is_recent), name: key });
+            return Ok(());
+        }
+        let (Some((consumer, id)), Ok(stored)) = (key.split_once(':'), stored) else { return Ok(()) };
+        if consumer == LastAttempt::space().as_str() {
+            let linked = LastAttempt::unexpired(Some(&stored))?.and_then(|link| link.original?.key());
+            self.links
+                .extend(linked.filter(|key| keys.contains(key)).zip(Key::new(LastAttempt::space(), id).ok()));
+        }
+        let space =
+            [Space::Requests, Space::Letters].into_iter().find(|space| space.consumer().as_str() == consumer);
+        let Some(at) = space.and_then(|space| space.entry(store, id)) else { return Ok(()) };
+        let Some(event) = RequestRecord::of(at, Some(stored))? else { return Ok(()) };
+        let Some(event) = event.with_head().await? else { return Ok(()) };
+        self.keyless += usize::from(event.key.is_none() && event.is_open());
+        if !event.chunks.is_empty() || event.named_key().is_some_and(|key| keys.contains(&key)) {
+            self.events.push(event.without_data());
+        }
+        Ok(())
     }
 }
 
@@ -203,13 +247,15 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
         has_record = false;
         Mailbox::of(store, &holdings.key)?.forget(None).await?;
         let owners = holdings.owners().into_iter().filter(|owner| !taken.contains(&owner));
-        for key in owners.chain(reserved("tenants", &holdings.key.in_full())) {
+        for key in owners.chain(reserved("tenants", &holdings.key.in_full())).chain(holdings.links.clone()) {
             delete(&entry(key.clone())).await?;
             tokio::time::sleep(EXPIRY_DELAY).await;
             has_record |= read_key(store, &key).await?.is_some();
         }
     }
-    Ok(Erased { requests: holdings.events.len(), key: holdings.key, found, has_record, earlier_keys })
+    let (requests, open_requests) =
+        (holdings.events.len(), holdings.events.iter().filter(|event| event.is_open()).count());
+    Ok(Erased { requests, open_requests, key: holdings.key, found, has_record, earlier_keys, keyless: 0 })
 }
 
 /// Erases the chunks of the key's stored response, and the copies of its result in the records of `pushonce-submit`.

@@ -29,18 +29,20 @@ pub struct KeyEvents {
     pub own: Option<Summary>,
     /// The key's stored events, in order of arrival.
     pub events: Vec<Summary>,
+    /// Whether the search has left stored requests unread that may belong to the key.
+    pub is_cut: bool,
 }
 
 impl KeyEvents {
-    /// Whether the key's status is still unknown, so that the search must read more stored requests. An open event is enough
-    /// to decide the status. So is a done or cancelled key that is within its TTL.
-    fn is_undecided(&self) -> bool {
-        let is_closed = self
-            .own
-            .as_ref()
-            .is_some_and(|own| matches!(own.status, EventStatus::Done | EventStatus::Cancelled));
+    /// Whether an unread request could change the key's status. An open event is enough to decide the status. So is a done
+    /// or cancelled key that is within its TTL.
+    pub fn is_undecided(&self) -> bool {
         let is_remembered = self.stored.as_ref().is_some_and(|stored| !stored.is_past_ttl());
-        !(self.events.iter().any(|event| event.is_open) || (is_closed && is_remembered))
+        self.is_cut && !(self.events.iter().any(|event| event.is_open) || (self.is_closed() && is_remembered))
+    }
+
+    fn is_closed(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| matches!(own.status, EventStatus::Done | EventStatus::Cancelled))
     }
 
     /// The summary to show for the key as a whole. The first choice is the most urgent open event. The second is a closed
@@ -156,19 +158,27 @@ impl Inbox {
                 try_join_all(requests.into_iter().map(|request| Summary::read(request, &backlogs))).await?;
             Ok::<_, StoreError>(events.into_iter().flatten().collect())
         };
-        let mut requests = self.named_by(key, ids).await?;
-        let mut found = KeyEvents { stored, own, events: summarize(requests.clone()).await? };
-        if depth == Depth::Search {
-            let (count, limit) = (requests.len(), if found.is_undecided() { usize::MAX } else { 1 });
-            let mut pages = sources::requests(store).take(limit).boxed();
-            while let Some(page) = pages.try_next().await? {
-                requests.extend(
-                    page.requests.into_iter().filter(|request| request.named_key().as_ref() == Some(key)),
-                );
+        let mut requests = self.named_in(key, stored.as_ref(), ids).await?;
+        let mut found = KeyEvents { stored, own, events: summarize(requests.clone()).await?, is_cut: false };
+        let limit = match depth {
+            Depth::Named => return Ok(found),
+            Depth::SearchUnlessDone if found.is_closed() && !found.stored.iter().any(Stored::is_past_ttl) => {
+                let may_have_others =
+                    |key: &Stored| key.record.may_have_requests() && !key.has_only_succeeded();
+                return Ok(KeyEvents { is_cut: found.stored.iter().any(may_have_others), ..found });
             }
-            if requests.len() > count {
-                found.events = summarize(requests).await?;
-            }
+            Depth::SearchUnlessDone | Depth::Search => 1,
+            Depth::All => usize::MAX,
+        };
+        let (count, mut pages) = (requests.len(), sources::requests(store).take(limit).boxed());
+        while let Some(page) = pages.try_next().await? {
+            found.is_cut = !page.is_last;
+            requests.extend(
+                page.requests.into_iter().filter(|request| request.named_key().as_ref() == Some(key)),
+            );
+        }
+        if requests.len() > count {
+            found.events = summarize(requests).await?;
         }
         Ok(found)
     }

@@ -34,7 +34,7 @@ use crate::document::read_key;
 use pushonce_core::__private::{KeyHistory, Repair};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Force, Reset};
-use pushonce_core::store::{Store, StoreError};
+use pushonce_core::store::{Store, StoreError, Stored};
 
 const CONCURRENT_SWEEPS: usize = 32;
 
@@ -118,13 +118,22 @@ impl Inbox {
     pub(super) async fn named_by(
         &self,
         key: &Key,
+        ids: Vec<String>,
+    ) -> Result<Vec<RequestRecord>, StoreError> {
+        self.named_in(key, read_key(&self.store, key).await?.as_ref(), ids).await
+    }
+
+    /// The same, if the caller has read the key's record.
+    pub(super) async fn named_in(
+        &self,
+        key: &Key,
+        stored: Option<&Stored>,
         mut ids: Vec<String>,
     ) -> Result<Vec<RequestRecord>, StoreError> {
-        let stored = read_key(&self.store, key).await?;
         ids.extend(stored.iter().flat_map(|stored| KeyHistory::of(&stored.record).into_requests()));
         let mut seen = HashSet::new();
         ids.retain(|id| seen.insert(id.clone()));
-        let found = try_join_all(ids.iter().map(|id| Space::Requests.read(&self.store, id))).await?;
+        let found = try_join_all(ids.iter().map(|id| records::find(&self.store, id))).await?;
         Ok(found.into_iter().flatten().filter(|found| found.named_key().as_ref() == Some(key)).collect())
     }
 
@@ -181,7 +190,11 @@ impl Inbox {
     /// This normally reads every stored request. If the key is done, or its record already lists an open event, it reads
     /// only the first 500. It may then miss an older event, from before the key was reused for new work.
     pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
-        Ok(self.events_of(key, Depth::Search).await?.summary().map(|event| event.status))
+        let mut found = self.events_of(key, Depth::Search).await?;
+        if found.is_undecided() {
+            found = self.events_of(key, Depth::All).await?;
+        }
+        Ok(found.summary().map(|event| event.status))
     }
 
     /// The state of the stored request with this id.

@@ -121,6 +121,10 @@ fn keep_first(found: &mut Vec<Summary>, limit: usize) {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     Named,
-    /// Also searches all stored requests. If the key is done or lists an open request, only the first page is searched.
+    /// Like `Search`, but like `Named` for a key that is done or cancelled.
+    SearchUnlessDone,
+    /// Also searches the first page of stored requests.
     Search,
+    /// Also searches every stored request.
+    All,
 }

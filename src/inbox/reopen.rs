@@ -62,9 +62,15 @@ pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Resul
 
 /// The same for the dead letter of a message that Pub/Sub has forwarded. The record of a key in use belongs to its holder.
 pub(super) async fn name_in_unfinished_key(key: &Entry, letter_id: &str) -> Result<(), StoreError> {
-    let is_idle =
-        |stored: &Stored| stored.record.state != State::Done && !matches!(Status::of(stored), Status::Held { .. });
+    let is_idle = |stored: &Stored| {
+        stored.record.state != State::Done && !matches!(Status::of(stored), Status::Held { .. })
+    };
     name_in_key(key, letter_id, is_idle).await
+}
+
+/// The same for an event that a done key has skipped. `show` searches no requests for a done key.
+pub(crate) async fn name_in_done_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
+    name_in_key(key, request_id, Stored::has_succeeded).await
 }
 
 async fn name_in_key(

@@ -21,6 +21,8 @@ pub struct Unfinished {
     pub failed_under: Vec<Key>,
     /// The keys of all stored events and markers that the search read, whether or not they match the id.
     pub all_keys: Vec<Key>,
+    /// Whether it has left stored requests or markers unread.
+    pub is_cut: bool,
 }
 
 pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfinished, StoreError> {
@@ -29,7 +31,9 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
         sources::requests(store).take(pages).boxed(),
         sources::markers(store).take(pages).boxed(),
     );
+    let mut last_pages = 0;
     while let Some(page) = pages.try_next().await? {
+        last_pages += usize::from(page.is_last);
         all_keys.extend(page.requests.iter().filter_map(|request| request.named_key()));
         requests.extend(page.requests.into_iter().filter(|request| has_id(request, id)));
         markers.extend(page.markers);
@@ -67,6 +71,7 @@ pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfi
         events,
         failed_under: markers.iter().filter(|marker| marker.has_event(id)).filter_map(Marker::key).collect(),
         all_keys,
+        is_cut: last_pages < 2,
     })
 }
 

@@ -23,6 +23,17 @@ const NO_RECORD: &str = "No record has this key or event id, and every record wa
     may still have run, because a key doesn't remember each of its events: search for that key. Only the log has an \
     event that was rejected without being stored, or whose record has expired.";
 
+const CUT_SHORT: &str =
+    "Unknown. It has no record, and only the first stored events were searched. --scan searches all of them.";
+
+/// How far the stored requests are searched for an event's id.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Reach {
+    /// For a command that also takes a key without a record. Its cost must not grow with the inbox.
+    FirstPage,
+    WholeInbox,
+}
+
 pub(crate) fn sample_size(args: &StoreArgs) -> usize {
     if args.bills_reads() { BILLED_SAMPLE_SIZE } else { SAMPLE_SIZE }
 }
@@ -33,6 +44,7 @@ pub(crate) struct Lookup<'a> {
     /// How many similar keys to find.
     pub(crate) limit: usize,
     pub(crate) scan: &'a Scan,
+    pub(crate) reach: Reach,
 }
 
 #[derive(Default)]
@@ -47,12 +59,18 @@ pub(crate) struct Hits {
     consumers: BTreeSet<Consumer>,
     /// Whether every record was read.
     pub(crate) is_complete: bool,
+    /// Whether some stored requests were not read.
+    pub(crate) is_cut: bool,
 }
 
 impl Hits {
     /// What to say if there is no exact one.
     pub(crate) fn verdict(&self) -> String {
-        let verdict = if self.is_complete { NO_RECORD.to_owned() } else { unknown(&self.consumers) };
+        let verdict = match () {
+            () if self.is_cut => CUT_SHORT.to_owned(),
+            () if self.is_complete => NO_RECORD.to_owned(),
+            () => unknown(&self.consumers),
+        };
         if self.similar.is_empty() { verdict } else { format!("{verdict} These keys only contain the text.") }
     }
 }
@@ -80,7 +98,7 @@ impl Lookup<'_> {
         } else if hits.exact.is_empty() {
             self.search_keys(store, sample_size(args), &mut hits).await?;
             // A large inbox must not delay the answer once a key is found.
-            let pages = if hits.exact.is_empty() { usize::MAX } else { 1 };
+            let pages = if hits.exact.is_empty() && self.reach == Reach::WholeInbox { usize::MAX } else { 1 };
             self.search_inbox(store, pages, &mut hits).await?;
         }
         hits.similar.retain(|key, _| !hits.exact.contains_key(key));
@@ -104,8 +122,9 @@ impl Lookup<'_> {
     }
 
     async fn search_inbox(&self, store: &Store, pages: usize, hits: &mut Hits) -> Result<(), BoxError> {
-        let Unfinished { events, mut failed_under, all_keys } =
+        let Unfinished { events, mut failed_under, all_keys, is_cut } =
             Inbox::new(store).search(self.text.trim(), pages).await?;
+        hits.is_cut = is_cut;
         failed_under.extend(events.iter().filter_map(|(event, _)| event.named_key()));
         failed_under.extend(all_keys.iter().filter(|key| self.is_hash_of(key)).cloned());
         for key in &all_keys {

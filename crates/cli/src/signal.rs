@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::event_row::awaited_signal;
 use crate::key_text::{display, first_recorded, full_readings};
+use crate::lookup::Reach;
 use crate::near_miss::refuse_near_miss;
 use crate::output::{escape, refuse, render};
 use crate::store::StoreArgs;
@@ -57,7 +58,7 @@ impl Signal {
         // A key needs no record, and `Inbox::signal` checks its consumer.
         let key = match first_recorded(&store, full_readings(&self.target)).await? {
             Some(key) => key,
-            None => Box::pin(Target::resolve(&self.store, &store, &self.target))
+            None => Box::pin(Target::resolve_within(&self.store, &store, &self.target, Reach::FirstPage))
                 .await?
                 .into_key()
                 .map_err(|(name, why)| format!("{name}: {why}"))?,
@@ -81,7 +82,7 @@ impl Signal {
                     "{shown} has the signal `{name}` already, and its first value counts. If that value fails the handler, `pushonce show` has the remedy"
                 )
             }
-            Signalled::Late => match inbox.key_status(&key).await? {
+            Signalled::Late => match status_of(&inbox, &key).await? {
                 None => format!("The signal is late: {shown} has ended"),
                 Some(status) if status > EventStatus::Waiting => {
                     format!("The signal is late: {shown} is {status}")
@@ -114,4 +115,8 @@ impl Signal {
             _ => String::new(),
         })
     }
+}
+
+async fn status_of(inbox: &Inbox, key: &Key) -> Result<Option<EventStatus>, BoxError> {
+    Ok(inbox.events_of(key, Depth::SearchUnlessDone).await?.summary().map(|event| event.status))
 }

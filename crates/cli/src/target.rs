@@ -11,7 +11,7 @@ use crate::actions::{Action, Case};
 use crate::event_row::name_of;
 use crate::filter::Filter;
 use crate::key_text::{display, first_recorded, full_readings, spell_out};
-use crate::lookup::{Hits, Lookup, has_completed};
+use crate::lookup::{Hits, Lookup, Reach, has_completed};
 use crate::near_miss::refuse_near_miss;
 use crate::output::{escape, refuse};
 use crate::scan::{Scan, parse_key};
@@ -42,6 +42,15 @@ impl Target {
 
     /// Fails if the text stands for several things, so resolve all targets before changing one.
     pub(crate) async fn resolve(args: &StoreArgs, store: &Store, text: &str) -> Result<Self, BoxError> {
+        Self::resolve_within(args, store, text, Reach::WholeInbox).await
+    }
+
+    pub(crate) async fn resolve_within(
+        args: &StoreArgs,
+        store: &Store,
+        text: &str,
+        reach: Reach,
+    ) -> Result<Self, BoxError> {
         let (inbox, unknown) = (Inbox::new(store), |why: &str| Self::Unknown(escape(text), why.to_owned()));
         if let Some(event) = inbox.event(text.trim()).await? {
             return Ok(Self::Event(Box::new(event)));
@@ -63,7 +72,7 @@ impl Target {
             }
             mistyped = describe_unknown_consumer(store, key.consumer().as_str()).await?;
             if mistyped.is_none() {
-                if let Some(event) = only(text, Self::by_event_id(args, store, &key).await?)? {
+                if let Some(event) = only(text, Self::by_event_id(args, store, &key, reach).await?)? {
                     return Ok(event);
                 }
                 return Ok(refuse_near_miss(args, store, &key)
@@ -71,9 +80,14 @@ impl Target {
                     .map_or(Self::Key(key), |why| unknown(&why)));
             }
         }
-        let hits = Lookup { text, limit: 0, scan: &Scan::default() }.run(args, store).await?;
+        let hits = Lookup { text, limit: 0, scan: &Scan::default(), reach }.run(args, store).await?;
         let found = only(text, Self::all(&inbox, &hits).await?)?;
-        let missing = "no key or unfinished event has this id. `pushonce show --scan` searches every record";
+        let missing = match hits.is_cut {
+            true => {
+                "it is no key, and only the first stored events were searched. `pushonce show --scan` finds its key"
+            }
+            false => "no key or unfinished event has this id. `pushonce show --scan` searches every record",
+        };
         Ok(found.unwrap_or_else(|| unknown(mistyped.as_deref().unwrap_or(missing))))
     }
 
@@ -81,6 +95,7 @@ impl Target {
         args: &StoreArgs,
         store: &Store,
         texts: &[String],
+        reach: Reach,
     ) -> Result<Vec<Self>, BoxError> {
         if let [first, _, ..] = texts
             && store.consumers().await?.iter().any(|known| known.as_str() == first)
@@ -89,7 +104,7 @@ impl Target {
         }
         let mut targets = Vec::new();
         for text in texts {
-            targets.push(Box::pin(Self::resolve(args, store, text)).await?);
+            targets.push(Box::pin(Self::resolve_within(args, store, text, reach)).await?);
         }
         Ok(targets)
     }
@@ -99,8 +114,10 @@ impl Target {
         args: &StoreArgs,
         store: &Store,
         named: &Key,
+        reach: Reach,
     ) -> Result<Vec<Self>, BoxError> {
-        let hits = Lookup { text: named.text(), limit: 0, scan: &Scan::default() }.run(args, store).await?;
+        let hits =
+            Lookup { text: named.text(), limit: 0, scan: &Scan::default(), reach }.run(args, store).await?;
         let mut found = Self::all(&Inbox::new(store), &hits).await?;
         found.retain(|target| {
             target.key().is_some_and(|key| key != named && key.consumer() == named.consumer())

@@ -32,7 +32,10 @@ pub(crate) fn of(key: &Key, record: &Record) -> Result<[(&'static str, Field); 3
 
 /// Whether a listing leaves the record of this name unread. Its key follows four digits and a mark.
 pub(crate) fn is_skipped(filter: &Filter, name: &str) -> bool {
-    name.get(5..).is_some_and(|key| filter.skips(key))
+    let Some(key) = name.get(4..).and_then(|rest| rest.strip_prefix(['=', '#'])) else { return false };
+    // After `#`, the key's text is hashed, so compare only the consumer.
+    let consumer = filter.prefix.split_inclusive(':').next().unwrap_or_default();
+    filter.skips(key) || !key.starts_with(consumer)
 }
 
 /// The entry of a listing, if the filter takes it. An unreadable record is listed by its key.

@@ -1,6 +1,7 @@
 //! Tests with real services and processes, which are killed, stopped, disconnected or called with wrong arguments.
 
 mod any_language;
+mod billing;
 mod chunk_crashes;
 mod command;
 mod compare;

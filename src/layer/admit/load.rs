@@ -6,6 +6,7 @@ use super::decide::{Arrival, Candidate, Keys, Request, Snapshot};
 use crate::document::read_key;
 use crate::inbox::storage::records::Space;
 use crate::inbox::storage::request::StoredRequest;
+use crate::inbox::storage::wait::WaitReason;
 use crate::layer::read::key::Event;
 use crate::layer::request::lookup::Earlier;
 use crate::layer::request::{RequestWriter, identity};
@@ -66,8 +67,19 @@ pub(super) async fn restored(writer: &RequestWriter, event: &Event) -> Result<Sn
         None => {}
         Some(own) => match own.busy_for().filter(|_| own.key.is_none()) {
             Some(left) => found.request = Request::Busy(left),
-            None if writer.delete_if_discarded_copy(event).await? => found.request = Request::Discarded,
-            None => found.keys = both_keys(writer, event, own).await?,
+            None => {
+                found.keys = both_keys(writer, event, own).await?;
+                // A deferred event has looked for a discard on arrival. Only a key with a history calls for another look.
+                let is_checked = writer.is_wake()
+                    && own.meta.wait.as_ref().is_some_and(|wait| wait.reason == WaitReason::Deferred)
+                    && matches!(
+                        &found.keys,
+                        Keys::Unbound { stored: Some(Candidate { record: None, .. }), current: None }
+                    );
+                if !is_checked && writer.delete_if_discarded_copy(event).await? {
+                    found = Snapshot { request: Request::Discarded, ..Snapshot::of(writer, event) };
+                }
+            }
         },
     }
     Ok(found)

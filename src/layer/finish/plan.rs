@@ -139,7 +139,9 @@ fn plan_success(ending: Ending, found: &Snapshot) -> Vec<Write> {
     });
     writes.extend(found.has_siblings.then_some(Write::DeleteSiblings));
     let has_failed = found.key == KeyState::Retried && ending == Ending::Succeeded;
-    if has_key && (has_failed || found.trigger != Trigger::Sender) {
+    // A wake's first run, as of a deferred event, follows no failure that could have left a marker.
+    let is_first_wake = found.trigger == Trigger::Wake && found.key == KeyState::FirstRun;
+    if has_key && (has_failed || (found.trigger != Trigger::Sender && !is_first_wake)) {
         writes.extend(match found.marker {
             MarkerState::None => None,
             MarkerState::Versioned => Some(Write::DeleteKnownMarker),

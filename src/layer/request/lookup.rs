@@ -69,7 +69,10 @@ impl RequestWriter {
     /// Returns true if the event was discarded under a different id. If so, deletes the request that this copy stored.
     pub(in crate::layer) async fn delete_if_discarded_copy(&self, event: &Event) -> Result<bool, StoreError> {
         let Some(own) = self.open_record().filter(|own| !own.has_run()) else { return Ok(false) };
-        let ids = identity::ids(own).into_iter().chain(self.bytewise_ids(event));
+        let may_be_bytewise =
+            self.is_restored || identity::may_have_bytewise_id(self.arrived(event), &own.id);
+        let older = self.bytewise_ids(event).into_iter().filter(|_| may_be_bytewise);
+        let ids = identity::ids(own).into_iter().chain(older);
         for found in self.read_same_event(own, ids.map(|id| (Space::Requests, id)).collect()).await? {
             if self.discard_stands(&found, event).await? {
                 return own.delete().await.map(|_| true);

@@ -3,6 +3,7 @@
 //! To detect this, keys and stored requests record a hash of the URL path. With `shared_consumer`, they don't.
 
 use super::RequestWriter;
+use crate::inbox::reopen::name_in_done_key;
 use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::records::{Space, id_of};
 use crate::inbox::storage::request::StoredRequest;
@@ -10,9 +11,10 @@ use crate::inbox::storage::upsert::{Merge, upsert};
 use crate::layer::read::key::Event;
 use pushonce_core::store::StoreError;
 
-const SKIPPED: &str = "acked without a run, because a request to another path has used its key. If both must run, give \
-    each route a consumer name of its own, or add the path's tenant to the key rule, and send this event again. If they \
-    share their keys on purpose, set `shared_consumer` (`shared-consumer` in the proxy). Then discard it";
+const SKIPPED: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
+    `.keys_per_route()` to their layer, give each route a consumer name of its own, or add the path's tenant to the key rule, \
+    and send this event again. If they share their keys on purpose, set `shared_consumer` (`shared-consumer` in the proxy). \
+    Then discard it";
 
 impl RequestWriter {
     /// Lists a skipped delivery from the sender. If the path has no parameters, it is not part of the event's id. The event
@@ -33,7 +35,7 @@ impl RequestWriter {
         request.id.clone_from(&id);
         let permit = self.config.store.admit().await?;
         if upsert(at, request, |_| Merge::Leave).await?.is_new {
-            log(event, Some(&id));
+            announce(event, &id).await;
         }
         drop(permit);
         self.delete_own_request().await
@@ -59,7 +61,7 @@ impl RequestWriter {
             }
         }
         if was_stored || self.is_new {
-            log(event, Some(&self.id(event)));
+            announce(event, &self.id(event)).await;
         }
         Ok(())
     }
@@ -89,6 +91,14 @@ fn mark_skipped(request: &mut StoredRequest) {
     (request.source, request.reason, request.is_skipped) =
         (Source::Duplicate, Some(SKIPPED.to_owned()), true);
     (request.meta.busy_until_age_ms, request.meta.error) = (None, None);
+}
+
+async fn announce(event: &Event, id: &str) {
+    log(event, Some(id));
+    if let Some(job) = &event.job {
+        // This write is best effort, because a listing finds the request anyway.
+        let _ = name_in_done_key(&job.entry, id).await;
+    }
 }
 
 fn log(event: &Event, id: Option<&str>) {

@@ -2,7 +2,7 @@
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::inbox::{EventStatus, Inbox, OpenFailure};
+use pushonce::inbox::{Depth, EventStatus, Inbox, OpenFailure};
 use pushonce::{IdempotentLayer, Outcome, Store};
 use pushonce_testing::own::log::Log;
 use pushonce_testing::{ManualTimer, Push, replay_all};
@@ -55,6 +55,9 @@ async fn the_skipped_event_is_logged_and_listed_once_even_after_a_restart() {
             assert_eq!(runs.each_ref().map(Runs::count), [1, 0], "{case}");
             let listed = failures(&store).await;
             let [skipped] = &listed[..] else { panic!("{case}: {listed:#?}") };
+            let named =
+                Inbox::new(&store).events_of(skipped.key.as_ref().unwrap(), Depth::Named).await.unwrap();
+            assert_eq!(named.summary().unwrap().status, EventStatus::DeadLettered, "{case}");
             assert_eq!(
                 (skipped.status, skipped.needs_from_start),
                 (EventStatus::DeadLettered, true),

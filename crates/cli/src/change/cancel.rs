@@ -11,6 +11,7 @@ use pushonce::{Key, Store};
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, print_all};
 use crate::actions::{Action, Case};
 use crate::key_text::{display, first_recorded, full_readings};
+use crate::lookup::Reach;
 use crate::store::StoreArgs;
 use crate::target::{Target, reject_lookalike};
 use crate::{BoxError, Output};
@@ -39,7 +40,7 @@ impl Cancel {
         let store = self.store.open()?;
         let targets = match self.force && !self.selection.all {
             true => self.resolve_forced(&store).await?,
-            false => match self.selection.resolve(&self.store, &store).await? {
+            false => match self.selection.resolve(&self.store, &store, Reach::FirstPage).await? {
                 Ok(targets) => targets,
                 Err(nothing) => return Ok(nothing),
             },
@@ -77,13 +78,18 @@ impl Cancel {
     /// In a terminal, asks before a key without an event is cancelled, because a typo would swallow a future event.
     async fn confirm(&self, store: &Store, key: &Key) -> Result<bool, BoxError> {
         let may_ask = !self.force && !self.dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
-        if !may_ask || Inbox::new(store).events_of(key, Depth::Search).await?.summary().is_some() {
+        if !may_ask {
+            return Ok(true);
+        }
+        let found = Inbox::new(store).events_of(key, Depth::Search).await?;
+        if found.summary().is_some() {
             return Ok(true);
         }
         let name = display(key.consumer().as_str(), key.text());
+        let missing = if found.is_cut { "run" } else { "event" };
         write!(
             io::stderr(),
-            "{name} has had no event. Cancel it, and skip any that comes within 7 days? [y/N] "
+            "{name} has had no {missing}. Cancel it, and skip any that comes within 7 days? [y/N] "
         )?;
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;

@@ -8,6 +8,7 @@ use pushonce::inbox::{Depth, Inbox, Summary};
 
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
 use crate::actions::{Action, Case};
+use crate::lookup::Reach;
 use crate::store::StoreArgs;
 use crate::target::{NO_REQUEST, Target};
 use crate::{BoxError, Output};
@@ -34,7 +35,7 @@ const REDRIVEN: &str = "it was redriven, and stays as it is.";
 impl Discard {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let events = match self.selection.resolve(&self.store, &store).await? {
+        let events = match self.selection.resolve(&self.store, &store, Reach::WholeInbox).await? {
             Ok(targets) => into_events(&store, targets).await?,
             Err(nothing) => return Ok(nothing),
         };

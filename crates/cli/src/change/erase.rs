@@ -11,6 +11,7 @@ use pushonce_core::__private::Mailbox;
 use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case};
 use crate::key_text::display;
+use crate::lookup::Reach;
 use crate::store::StoreArgs;
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
@@ -38,23 +39,30 @@ impl Erase {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
         let (mut keys, mut changes) = (Vec::new(), Vec::new());
-        for key in into_keys(Target::resolve_all(&self.store, &store, &self.targets).await?) {
+        for key in
+            into_keys(Target::resolve_all(&self.store, &store, &self.targets, Reach::WholeInbox).await?)
+        {
             match key {
                 Ok(key) => keys.push(key),
                 Err(unknown) => changes.push(Change::refusal(unknown)),
             }
         }
-        match self.dry_run {
-            _ if keys.is_empty() => {}
-            true => changes.extend(predict_all(&store, &keys, self.forget).await?),
-            false => {
-                changes
-                    .extend(erase(&store, &keys, self.forget).await?.into_iter().map(|(_, change)| change));
+        let keyless = match self.dry_run {
+            _ if keys.is_empty() => 0,
+            true => {
+                changes.extend(predict_all(&store, &keys, self.forget).await?);
+                count_keyless(&store).await?
             }
-        }
+            false => {
+                let (erased, done): (Vec<_>, Vec<_>) =
+                    erase(&store, &keys, self.forget).await?.into_iter().unzip();
+                changes.extend(done);
+                erased.first().map_or(0, |erased| erased.keyless)
+            }
+        };
         let output = print_all(self.store.json, stream::iter(changes.into_iter().map(Ok))).await?;
         if !self.store.json {
-            write!(io::stdout(), "{}", describe_keyless(&store).await?)?;
+            write!(io::stdout(), "{}", describe_keyless(keyless))?;
         }
         Ok(output)
     }
@@ -67,7 +75,8 @@ pub(crate) async fn erase(
 ) -> Result<Vec<(Erased, Change)>, BoxError> {
     let (inbox, before) = (Inbox::new(store), read_all(store, keys).await?);
     let erased = if forgets { inbox.forget(keys).await? } else { inbox.erase(keys).await? };
-    let describe = |(erased, before): (Erased, Before)| {
+    let describe = |(erased, mut before): (Erased, Before)| {
+        before.change.deleted_requests = erased.open_requests;
         let mut change = describe(before, erased.found, forgets, false);
         if forgets && erased.has_record && erased.found != Cancelled::Running {
             change.detail +=
@@ -86,7 +95,10 @@ pub(crate) async fn erase(
 }
 
 async fn predict_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Change>, BoxError> {
-    let predict_one = |before: Before| {
+    let requests = Inbox::new(store).requests_of(keys).await?;
+    let predict_one = |mut before: Before| {
+        before.change.deleted_requests =
+            requests.iter().filter(|request| request.named_key() == before.case.key).count();
         let found = match before.case.found.unwrap_or(Cancelled::NotBegun) {
             Cancelled::NotBegun if before.change.deleted_requests > 0 => Cancelled::Unfinished,
             Cancelled::NotBegun if before.case.record.is_some() => Cancelled::AlreadyDone,
@@ -107,18 +119,10 @@ struct Before {
 
 async fn read_all(store: &Store, keys: &[Key]) -> Result<Vec<Before>, BoxError> {
     let (inbox, mut all) = (Inbox::new(store), Vec::new());
-    let requests = inbox.requests_of(keys).await?;
     for key in keys {
         let found = inbox.events_of(key, Depth::Named).await?;
         let case = Case::of_key(store, key, &found).await;
-        let change = Change {
-            deleted_steps: case.step_names(),
-            deleted_requests: requests
-                .iter()
-                .filter(|request| request.named_key().as_ref() == Some(key))
-                .count(),
-            ..Change::of_key(key, &found)
-        };
+        let change = Change { deleted_steps: case.step_names(), ..Change::of_key(key, &found) };
         let has_extras =
             !inbox.findings_of(key).await?.is_empty() || !Mailbox::of(store, key)?.list().await?.is_empty();
         all.push(Before { case, change, has_extras });
@@ -147,12 +151,14 @@ pub(crate) fn earlier_keys(erased: &Erased) -> Vec<String> {
     erased.earlier_keys.iter().map(|key| display(key.consumer().as_str(), key.text())).collect()
 }
 
-pub(crate) async fn describe_keyless(store: &Store) -> Result<String, BoxError> {
+async fn count_keyless(store: &Store) -> Result<usize, BoxError> {
     let failures = Inbox::new(store).without_sweeping().failures().await?.found;
-    Ok(match failures.iter().filter(|failure| failure.key.is_none()).count() {
+    Ok(failures.iter().filter(|failure| failure.key.is_none()).count())
+}
+
+pub(crate) fn describe_keyless(count: usize) -> String {
+    match count {
         0 => String::new(),
-        keyless => {
-            format!("Stored events without a key were not searched: `pushonce list` shows {keyless}.\n")
-        }
-    })
+        _ => format!("Stored events without a key were not searched: `pushonce list` shows {count}.\n"),
+    }
 }

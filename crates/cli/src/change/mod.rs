@@ -18,7 +18,7 @@ use crate::actions::name_steps;
 use crate::event_row::name_of;
 use crate::filter::Filter;
 use crate::key_text::display;
-use crate::lookup::sample_size;
+use crate::lookup::{Reach, sample_size};
 use crate::output::{escape, line, unless_closed};
 use crate::store::StoreArgs;
 use crate::target::{self, Target, refuse_unknown_consumer};
@@ -55,9 +55,10 @@ impl Selection {
         &self,
         args: &StoreArgs,
         store: &Store,
+        reach: Reach,
     ) -> Result<Result<Vec<Target>, Output>, BoxError> {
         match (self.all, self.filter.is_empty()) {
-            (false, true) => return Ok(Ok(Target::resolve_all(args, store, &self.targets).await?)),
+            (false, true) => return Ok(Ok(Target::resolve_all(args, store, &self.targets, reach).await?)),
             (false, false) => return Err(FILTERS_NEED_ALL.into()),
             (true, true) => return Err("--all needs a filter, such as --consumer or --status".into()),
             (true, false) => {}

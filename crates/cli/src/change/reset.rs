@@ -9,6 +9,7 @@ use pushonce::{Key, Store};
 use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case, StepChange};
 use crate::key_text::entity_named;
+use crate::lookup::Reach;
 use crate::store::StoreArgs;
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
@@ -64,7 +65,8 @@ impl Reset {
                 keys.push(Ok(entity_named(&store, text).await?));
             }
         } else {
-            keys = into_keys(Target::resolve_all(&self.store, &store, &self.targets).await?);
+            keys =
+                into_keys(Target::resolve_all(&self.store, &store, &self.targets, Reach::WholeInbox).await?);
         }
         let changes = stream::iter(keys).then(async |key| match key {
             Ok(key) => Ok(Box::pin(self.options.reset(&store, &key, self.dry_run)).await?.1),

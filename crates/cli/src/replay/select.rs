@@ -11,6 +11,7 @@ use super::Replay;
 use crate::actions::needs_from_start;
 use crate::failures::failure::{Failure, Kind};
 use crate::filter::Filter;
+use crate::lookup::Reach;
 use crate::{BoxError, target};
 
 /// A stored request, or a key that has none.
@@ -109,7 +110,7 @@ impl Replay {
         if self.filter != Filter::default() {
             return Err("filters need --all instead of keys".into());
         }
-        let named = target::Target::resolve_all(&self.store, store, &self.targets).await?;
+        let named = target::Target::resolve_all(&self.store, store, &self.targets, Reach::WholeInbox).await?;
         let is_key = |named: &&target::Target| matches!(named, target::Target::Key(_));
         let keys: Vec<_> = named.iter().filter(is_key).filter_map(target::Target::key).cloned().collect();
         let requests = match self.from_start && !keys.is_empty() {

@@ -18,7 +18,7 @@ use self::page::{Extras, Page};
 use self::request::{is_stdout, write_data};
 use crate::event_row::{EventRow, FIELDS};
 use crate::key_text::{entity_named, full_readings};
-use crate::lookup::{Hits, Lookup};
+use crate::lookup::{Hits, Lookup, Reach};
 use crate::output::{line, refuse};
 use crate::rows::print_rows;
 use crate::scan::Scan;
@@ -53,7 +53,7 @@ pub(crate) struct Show {
 const HELP: &str = "  is_partial      true for a key that only contains the text, which has no further fields
   record          null, or the key's record: steps, story, attempts, signals, receipt, fence, verb, lease_seconds and more
   request         null, or its stored request: route, omitted, attributes, data_len and more
-  other_events    those with the same key
+  other_events    those with the same key. With has_unread_events, only --scan finds all of them
   findings        those of the audit, as in `list --findings`
   note, actions   what to do next. Each action has command, summary, consequence, is_suggested, and resend: whether a
                   copy from the sender then runs or is skipped
@@ -72,14 +72,17 @@ impl Show {
             return Ok(refuse(NO_REQUEST));
         }
         if pages.is_empty() && !self.entity {
-            let lookup = Lookup { text: &self.target, limit: MAX_SIMILAR, scan: &self.scan };
+            // A whole key needs no search of the whole inbox, whereas an event's id does.
+            let is_key = !full_readings(&self.target).is_empty() && !self.scan.is_wanted();
+            let reach = if is_key { Reach::FirstPage } else { Reach::WholeInbox };
+            let lookup = Lookup { text: &self.target, limit: MAX_SIMILAR, scan: &self.scan, reach };
             hits = lookup.run(&self.store, &store).await?;
             let mut targets = Target::all(&Inbox::new(&store), &hits).await?;
             if let Some(named) = full_readings(&self.target).pop().filter(|_| targets.is_empty()) {
-                targets = Box::pin(Target::by_event_id(&self.store, &store, &named)).await?;
+                targets = Box::pin(Target::by_event_id(&self.store, &store, &named, reach)).await?;
             }
             for target in targets {
-                pages.extend(Page::read(&store, target, self.extras, Depth::Search).await?);
+                pages.extend(Page::read(&store, target, self.extras, self.depth(Depth::Search)).await?);
             }
         }
         if pages.is_empty() {
@@ -100,6 +103,10 @@ impl Show {
         Ok(Output { text, refused: false })
     }
 
+    fn depth(&self, by_default: Depth) -> Depth {
+        if self.scan.is_wanted() { Depth::All } else { by_default }
+    }
+
     /// The page of a whole key or of a request's id.
     async fn read_named(&self, store: &Store) -> Result<Option<Page>, BoxError> {
         let target = match self.entity {
@@ -107,7 +114,7 @@ impl Show {
             false => Target::named(store, &self.target).await?,
         };
         let Some(target) = target else { return Ok(None) };
-        Page::read(store, target, self.extras, Depth::Search).await
+        Page::read(store, target, self.extras, self.depth(Depth::SearchUnlessDone)).await
     }
 
     async fn print_similar(&self, store: &Store, hits: Hits) -> Result<Output, BoxError> {

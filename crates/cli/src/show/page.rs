@@ -20,6 +20,8 @@ use crate::{BoxError, table};
 const NO_STATUS: &str =
     "none: nothing has failed or finished under it within its TTL, so a delivery would run";
 
+const UNREAD: &str = "not every stored event was searched, so it may have others: --scan finds them";
+
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct Extras {
     /// Includes step values and results, which may be confidential
@@ -42,6 +44,9 @@ pub(crate) struct Page {
     findings: Vec<FindingRow>,
     note: Option<String>,
     actions: Vec<Offer>,
+    /// Whether the key may have further stored events, which only a scan finds.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_unread_events: bool,
     /// The note and the first action of each later event that may be a correction.
     #[serde(skip)]
     corrections: Vec<String>,
@@ -155,6 +160,7 @@ impl Page {
             findings,
             note,
             actions,
+            has_unread_events: found.is_cut,
             corrections,
             early_signals: signals,
         }))
@@ -217,6 +223,7 @@ impl Page {
                 )
             },
         ));
+        lines.push(("unread", self.has_unread_events.then(|| UNREAD.to_owned())));
         table::details(lines)
     }
 }

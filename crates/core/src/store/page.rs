@@ -14,11 +14,15 @@ pub struct Filter {
 }
 
 impl Filter {
+    /// The prefix that lists all of pushonce's own records, including chunks.
+    #[doc(hidden)]
+    pub const RESERVED: &str = "pushonce-";
+
     /// The start of the keys that a list leaves unread: those of chunks, unless the prefix asks for them.
     #[doc(hidden)]
     pub fn skipped_prefix(&self) -> Option<&'static str> {
         const CHUNKS: &str = "pushonce-chunks:";
-        (!self.prefix.starts_with(CHUNKS)).then_some(CHUNKS)
+        (!self.prefix.starts_with(CHUNKS) && self.prefix != Self::RESERVED).then_some(CHUNKS)
     }
 
     /// Whether a list leaves this key unread.

@@ -198,7 +198,8 @@ fn search(kind: Kind, expected: &[&str]) {
 
 #[test]
 fn stored_regressions_hold() {
-    for line in include_str!("regressions.jsonl").lines() {
+    let file = functional::root().join("functional/tests/proofs/ledger/regressions.jsonl");
+    for line in std::fs::read_to_string(file).unwrap().lines() {
         let history: History = serde_json::from_str(line).unwrap();
         let Played { lines, violations, .. } = play_stored(&history);
         assert_eq!(violations, [], "{}:\n{}", history.name, lines.join("\n"));

@@ -35,8 +35,17 @@ async fn replay(shop: &Shop, exchanges: Vec<Exchange>) {
 async fn check_wakes<DB: Server>(release: &str) {
     let db = restore::<DB>(&recordings(release)).await;
     let shop = Shop::start(db.store()).await;
-    for Wakes { handler, observed } in read_lines(&recordings(release).join("wakes.jsonl")) {
-        assert_eq!(find_breaks(release, &observed, &shop.wake(handler).await, &[]), [""; 0]);
+    for Wakes { handler, mut observed } in read_lines(&recordings(release).join("wakes.jsonl")) {
+        let mut current = shop.wake(handler).await;
+        // Two of its routes have timers for the same instant, which fire in either order.
+        for wakes in [&mut observed, &mut current].into_iter().filter(|_| release == "8dfcfdd") {
+            wakes["effects"]
+                .as_array_mut()
+                .unwrap()
+                .sort_by_key(|it| format!("{} {}", it["effect_id"], it["signal"]));
+            wakes["responses"].as_array_mut().unwrap().sort_by_key(ToString::to_string);
+        }
+        assert_eq!(find_breaks(release, &observed, &current, &[]), [""; 0]);
     }
 }
 

@@ -7,7 +7,7 @@ use pushonce::inbox::{Depth, Inbox};
 use pushonce::store::Inspected;
 
 use super::event_report::EventReport;
-use crate::lookup::Lookup;
+use crate::lookup::{Lookup, Reach};
 use crate::rows::print_rows;
 use crate::scan::Scan;
 use crate::show::record::KeyReport;
@@ -28,7 +28,9 @@ pub(super) struct Find {
 impl Find {
     pub(super) async fn run(&self, args: &StoreArgs) -> Result<Output, BoxError> {
         let (store, json) = (args.open()?, args.json);
-        let hits = Lookup { text: &self.text, limit: self.limit, scan: &self.scan }.run(args, &store).await?;
+        let hits = Lookup { text: &self.text, limit: self.limit, scan: &self.scan, reach: Reach::WholeInbox }
+            .run(args, &store)
+            .await?;
         let (inbox, mut events, mut keys) = (Inbox::new(&store), Vec::new(), Vec::new());
         for (event, state) in hits.events.iter().take(self.limit) {
             events.push(EventReport::of(event.clone(), *state, inbox.status(&event.id).await?));

@@ -209,8 +209,9 @@ impl Keys {
             reject_lookalike(&store, &key, text).await?;
             keys.extend(Some(key).filter(|key| !keys.contains(key)));
         }
-        let mut output = Output::default();
+        let (mut output, mut keyless) = (Output::default(), 0);
         for (erased, change) in erase::erase(&store, &keys, forgets).await? {
+            keyless = erased.keyless;
             let report = json!({
                 "consumer": erased.key.consumer().as_str(), "key": erased.key.text(), "found": cancel::name(erased.found),
                 "requests": erased.requests, "has_record": erased.has_record, "earlier_keys": erase::earlier_keys(&erased),
@@ -219,7 +220,7 @@ impl Keys {
             output.refused |= change.is_refused();
         }
         if !self.store.json {
-            output.text += &erase::describe_keyless(&store).await?;
+            output.text += &erase::describe_keyless(keyless);
         }
         Ok(output)
     }
