@@ -10,10 +10,15 @@ locals {
 
   # On Pub/Sub's own metrics. Counts are summed over five minutes, because Pub/Sub waits longer and longer before it
   # delivers a refused message again. A condition would not hold for five minutes in a row.
+  bring_back = join(" ", compact([
+    var.receiver ? "" : "Store them with `pushonce receive projects/${local.dead_letter_project}/subscriptions/${google_pubsub_subscription.dead_letter.name}`.",
+    "See why they failed with `pushonce failures`, deploy a fix, and run `pushonce redrive --all --subscription SUBSCRIPTION --topic TOPIC`.",
+  ]))
+
   metric_alerts = {
     dead-lettered = {
       severity  = "ERROR"
-      what      = "Messages were not acked in ${local.sizing.max_delivery_attempts} attempts. They are ${var.receiver ? "kept in the store" : "in the dead-letter subscription"}."
+      what      = "Messages were not acked in ${local.sizing.max_delivery_attempts} attempts. They are ${var.receiver ? "kept in the store" : "in the dead-letter subscription"}. ${local.bring_back}"
       filter    = "${local.pushing} ${local.pubsub_metric}/dead_letter_message_count\""
       aligner   = "ALIGN_DELTA"
       reducer   = "REDUCE_SUM"
@@ -22,7 +27,7 @@ locals {
     }
     dead-letter-backlog = {
       severity  = "WARNING"
-      what      = "Dead letters have been waiting for an hour. Pub/Sub deletes them after 31 days."
+      what      = "Dead letters have been waiting for an hour. Pub/Sub deletes them after 31 days. ${var.receiver ? "The receiver is failing, so read its log." : local.bring_back}"
       filter    = "${local.subscription_is} \"${google_pubsub_subscription.dead_letter.name}\" ${local.pubsub_metric}/num_undelivered_messages\""
       aligner   = "ALIGN_MAX"
       reducer   = "REDUCE_MAX"

@@ -46,7 +46,29 @@ check "detached_work" {
 check "time_limit" {
   assert {
     condition     = var.detached_work || local.sizing.time_limit_seconds < var.request_timeout_seconds
-    error_message = "A handler may run for ${local.sizing.time_limit_seconds} s, but Cloud Run throttles its CPU when the request times out after ${var.request_timeout_seconds} s. It then loses its lease, and another instance may repeat its side effect. Set sizing.time_limit_seconds below request_timeout_seconds, or detached_work = true: docs/cloud-run.md#cpu."
+    error_message = "A handler may run for ${local.sizing.time_limit_seconds} s, but Cloud Run throttles its CPU when the request times out after ${var.request_timeout_seconds} s. It then loses its lease, and another instance may repeat its side effect. Add this to the module, or set detached_work = true (docs/cloud-run.md#cpu):\n  sizing = { time_limit_seconds = ${max(1, min(var.request_timeout_seconds, var.timers == null ? local.sizing.ack_deadline_seconds : 1830) - 30)} }"
+  }
+}
+
+check "ack_deadline" {
+  assert {
+    # A wake from Cloud Tasks has no ack deadline, and detached work may outlast its push.
+    condition     = var.timers != null || var.detached_work || min(local.sizing.time_limit_seconds, var.request_timeout_seconds) <= local.sizing.ack_deadline_seconds
+    error_message = "A handler may run for ${min(local.sizing.time_limit_seconds, var.request_timeout_seconds)} s, but Pub/Sub disconnects after its ack deadline of ${local.sizing.ack_deadline_seconds} s, whatever request_timeout_seconds is. Cloud Run may then throttle the handler's CPU, and another instance may repeat its side effect. Defer the route and set timers = {} (docs/slow-job.md#work-that-takes-long), or add:\n  sizing = { time_limit_seconds = ${max(1, local.sizing.ack_deadline_seconds - 60)} }"
+  }
+}
+
+check "wake_deadline" {
+  assert {
+    condition     = var.timers == null || var.detached_work || local.sizing.time_limit_seconds <= 1800
+    error_message = "A handler may run for ${local.sizing.time_limit_seconds} s, but Cloud Tasks disconnects from a wake after 1800 s. Cloud Run may then throttle the handler's CPU, and another instance may repeat its side effect. Lower sizing.time_limit_seconds to 1800, and split longer work: docs/slow-job.md#work-that-takes-long."
+  }
+}
+
+check "cpu" {
+  assert {
+    condition     = (var.cpu >= 0.08 && var.cpu <= 1) || contains([2, 4, 6, 8], var.cpu)
+    error_message = "cpu is ${var.cpu}, but Cloud Run documents only 0.08 to 1, and 2, 4, 6 or 8, so the apply may fail."
   }
 }
 

@@ -11,7 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  request_timeout_seconds = 960 # above the default time limit, so that the plan doesn't warn
+  sizing = { time_limit_seconds = 540 } # the default would make the plan warn
 }
 
 run "a_live_grant_to_all_users_warns" {
@@ -70,7 +70,7 @@ run "detached_work_without_a_minimum_warns" {
 run "the_default_times_warn" {
   command = plan
   variables {
-    request_timeout_seconds = null
+    sizing = {}
   }
   expect_failures = [check.time_limit]
 }
@@ -78,7 +78,7 @@ run "the_default_times_warn" {
 run "a_time_limit_equal_to_the_request_timeout_warns" {
   command = plan
   variables {
-    sizing = { time_limit_seconds = 960 }
+    sizing = { time_limit_seconds = 570 }
   }
   expect_failures = [check.time_limit]
 }
@@ -86,10 +86,53 @@ run "a_time_limit_equal_to_the_request_timeout_warns" {
 run "detached_work_may_outlast_its_request" {
   command = plan
   variables {
-    request_timeout_seconds = null
-    detached_work           = true
-    min_instances           = 1
+    sizing        = {}
+    detached_work = true
+    min_instances = 1
   }
+}
+
+run "a_handler_that_can_outlast_the_ack_deadline_warns" {
+  command = plan
+  variables {
+    sizing                  = {}
+    request_timeout_seconds = 960
+  }
+  expect_failures = [check.ack_deadline]
+}
+
+run "a_long_request_timeout_alone_does_not_warn" {
+  command = plan
+  variables {
+    request_timeout_seconds = 960
+  }
+}
+
+run "a_deferred_handler_may_outlast_the_ack_deadline" {
+  command = plan
+  variables {
+    timers                  = {}
+    sizing                  = { time_limit_seconds = 1200 }
+    request_timeout_seconds = 1260
+  }
+}
+
+run "a_handler_that_can_outlast_a_wake_warns" {
+  command = plan
+  variables {
+    timers                  = {}
+    sizing                  = { time_limit_seconds = 3000, max_delivery_attempts = 30 }
+    request_timeout_seconds = 3060
+  }
+  expect_failures = [check.wake_deadline]
+}
+
+run "three_cpus_warn" {
+  command = plan
+  variables {
+    cpu = 3
+  }
+  expect_failures = [check.cpu]
 }
 
 run "a_store_without_a_grant_warns" {

@@ -17,7 +17,7 @@ variables {
     writers = ["bo@example.com", "Ada@example.com"]
   }
 
-  request_timeout_seconds = 960 # above the default time limit, so that the plan doesn't warn
+  sizing = { time_limit_seconds = 540 } # the default would make the plan warn
 }
 
 run "there_is_no_console_by_default" {

@@ -13,7 +13,7 @@ variables {
   store              = "firestore://data/shop?collection=order-keys"
   grant_store_access = true
 
-  request_timeout_seconds = 960 # above the default time limit, so that the plan doesn't warn
+  sizing = { time_limit_seconds = 540 } # the default would make the plan warn
 }
 
 run "the_database_is_used_but_not_managed" {

@@ -12,7 +12,7 @@ variables {
   name         = "orders"
   pushonce_run = true
 
-  request_timeout_seconds = 960 # above the default time limit, so that the plan doesn't warn
+  sizing = { time_limit_seconds = 540 } # the default would make the plan warn
 }
 
 run "run_is_one_container_with_the_settings_of_the_proxy" {

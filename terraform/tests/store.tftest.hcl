@@ -11,7 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  request_timeout_seconds = 960 # above the default time limit, so that the plan doesn't warn
+  sizing = { time_limit_seconds = 540 } # the default would make the plan warn
 }
 
 run "a_database_in_datastore_mode" {
