@@ -14,7 +14,7 @@ MERMAID := target/tools/mermaid-$(MERMAID_VERSION).js
 # Where functional/tool installs what is missing.
 export PATH := $(CURDIR)/target/tools/bin:$(PATH)
 
-.PHONY: help demo quick test functional lint book test-long test-packages test-install side-by-side api crates deps instructions terraform image storm fuzz soak mutants benchmarks console packages pictures clean
+.PHONY: help demo local quick test functional lint book test-long test-packages test-install side-by-side api crates deps instructions terraform image storm fuzz soak mutants benchmarks console packages pictures clean
 
 LIST = @awk -F ':.*\#\# ' '/^\#\#@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*\#\# / { printf "  make %-14s %s\n", $$1, $$2 }'
 
@@ -32,6 +32,10 @@ SCRATCH = $(shell findmnt --noheadings --bytes --output AVAIL,OPTIONS /dev/shm 2
 
 demo: ## shows what happens to duplicates, failures and crashes
 	$(CARGO) run --example demo
+
+local: ## runs the example `orders` and the console on Google's Pub/Sub and Datastore emulators, until Ctrl-C
+	$(CARGO) build --workspace --all-features --bins --examples
+	functional/with-servers --only=datastore-emulator,pubsub-emulator functional/local
 
 quick: ## runs the tests that need no server, within a minute once they are built
 	$(TESTS) --lib --test it

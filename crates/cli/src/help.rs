@@ -13,7 +13,8 @@ pub(crate) const GROUPS: [(&str, &[&str]); 3] = [
         &["failures", "list", "show", "replay", "signal", "cancel", "discard", "reset", "erase", "console"],
     ),
 ];
-pub(crate) const RARE: [&str; 6] = ["check", "schema", "redrive", "dismiss", "tasks", "purge"];
+pub(crate) const RARE: [&str; 8] =
+    ["check", "schema", "subscribe", "receive", "redrive", "dismiss", "tasks", "purge"];
 
 pub(crate) fn with_groups(cli: Command) -> Command {
     let bold = *cli.get_styles().get_header();

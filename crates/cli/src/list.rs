@@ -13,6 +13,7 @@ use pushonce_submit::Tasks;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::actions::FORWARDED;
 use crate::event_row::{EventRow, FIELDS};
 use crate::failures::finding::FindingRow;
 use crate::filter::Filter;
@@ -114,6 +115,9 @@ pub(crate) async fn list(args: &StoreArgs, filter: &Filter, limit: usize) -> Res
         _ if has_unread_keys => format!("\nAt least {}.\n", counts.join(", ")),
         _ => format!("\n{}.\n", counts.join(", ")),
     };
+    if rows.is_empty() && filter.statuses.contains(&EventStatus::DeadLettered) {
+        output.text += &format!("{FORWARDED}\n");
+    }
     if !findings.is_empty() {
         output.text += "The audit has findings, which --findings lists.\n";
     }

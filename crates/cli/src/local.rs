@@ -4,7 +4,10 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
+use http::Uri;
 use serde::{Deserialize, Serialize};
+
+use crate::BoxError;
 
 /// The proxy holds a lock on it, so the file of a killed one is ignored.
 const FILE: &str = ".pushonce-run";
@@ -25,6 +28,17 @@ pub(crate) struct Registration {
 }
 
 impl LocalService {
+    /// Completes a path with the URL of the service in this folder, and then also returns the file of its routes.
+    pub(crate) fn locate(url: &Uri) -> Result<(Uri, Option<PathBuf>), BoxError> {
+        if url.authority().is_some() {
+            return Ok((url.clone(), None));
+        }
+        let local = Self::find().ok_or(
+            "no `pushonce run` is serving in this folder: start it or `pushonce proxy`, or give a URL such as http://localhost:8080/charge",
+        )?;
+        Ok((format!("{}{url}", local.url).parse()?, local.routes))
+    }
+
     pub(crate) fn find() -> Option<Self> {
         let file = File::open(FILE).ok()?;
         let is_running = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));

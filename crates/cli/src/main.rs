@@ -33,8 +33,10 @@ mod new;
 mod output;
 mod progress;
 mod proxy;
+mod pubsub;
 mod purge;
 mod push;
+mod receive;
 mod redrive;
 mod replay;
 mod rows;
@@ -43,6 +45,7 @@ mod schema;
 mod show;
 mod signal;
 mod store;
+mod subscribe;
 mod table;
 mod target;
 mod tasks;
@@ -92,6 +95,8 @@ enum Command {
     Console(console::Console),
     Check(check::Check),
     Schema(schema::Schema),
+    Subscribe(subscribe::Subscribe),
+    Receive(receive::Receive),
     Redrive(redrive::Redrive),
     Dismiss(change::dismiss::Dismiss),
     Tasks(tasks::Tasks),
@@ -134,6 +139,8 @@ fn main() -> ExitCode {
         Command::Dismiss(dismiss) => store::run(dismiss.run()),
         Command::Reset(reset) => store::run(reset.run()),
         Command::Erase(erase) => store::run(erase.run()),
+        Command::Subscribe(subscribe) => store::run(subscribe.run()),
+        Command::Receive(receive) => store::run(receive.run()),
         Command::Redrive(redrive) => store::run(redrive.run()),
         Command::Purge(purge) => store::run(purge.run()),
         Command::Waiting(waiting) => store::run(waiting.run()),

@@ -193,6 +193,10 @@ impl StoreArgs {
         }
     }
 
+    pub(crate) fn uses_emulator(&self) -> bool {
+        self.emulator
+    }
+
     /// Whether the store bills each read of a record, so that no call should be repeated.
     pub(crate) fn bills_reads(&self) -> bool {
         self.store.as_ref().is_some_and(ConnectionUrl::bills_reads)

@@ -16,7 +16,14 @@ use crate::event_row::{awaited_signal, can_replay};
 
 const MAX_NAMED_STEPS: usize = 10;
 pub(crate) const REDRIVE_REACH: &str =
-    "Every subscription of that topic gets the copy, and one without a business key runs it again.";
+    "Every subscription of that topic gets the copy, and one without a business key may run it again.";
+pub(crate) const UNLINKED: &str = "It has no link to its key, so unless its route has a business key, its finished steps will \
+    repeat under new idempotency keys.";
+pub(crate) const FORWARDED: &str = "Messages that Pub/Sub has given up on wait in the subscription of its dead-letter topic: \
+    `pushonce receive SUBSCRIPTION` stores them, and `pushonce redrive` then runs them again.";
+/// What to do about an event whose request isn't stored.
+const UNSTORED: &str = "its request isn't stored, so it runs only if it is delivered again. If Pub/Sub has given up on it, \
+    `pushonce receive SUBSCRIPTION` fetches it from the dead-letter topic for a redrive. If another sender has, resend it there";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
@@ -162,7 +169,7 @@ impl Case {
             ),
             (EventStatus::Lost, _) => refuse("it is at-most-once, and its run has begun", [KEEP_STEPS]),
             _ if !event.is_open => refuse(
-                "its request is not stored: wait for the sender's retry, and see `keep-requests`",
+                format!("{UNSTORED}. With `keep-requests`, such events can be replayed"),
                 self.reset_if_closed(),
             ),
             _ if !can_replay(event) => refuse("no replay can reach its handler", [Action::Redrive]),
@@ -311,7 +318,8 @@ fn redrive(event: &Summary) -> Result<Effect, Refusal> {
     match request.filter(|request| request.route().is_none() || request.subscription.is_some()) {
         Some(_) if is_overtaken(event) => refuse("a newer event has begun", [Action::Discard]),
         Some(_) if event.status <= EventStatus::Incomplete && event.status != EventStatus::Lost => {
-            effect("publishes it again", REDRIVE_REACH, None)
+            let unlinked = if event.key.is_none() { format!(" {UNLINKED}") } else { String::new() };
+            effect("publishes it again", format!("{REDRIVE_REACH}{unlinked}"), None)
         }
         _ => refuse("it is no dead letter of Pub/Sub", [Action::Replay]),
     }

@@ -4,7 +4,9 @@ use pushonce::inbox::{EventStatus, Source};
 use pushonce::store::Status;
 use serde::Serialize;
 
-use super::{Action, Case, ERASE, Effect, KEEP_STEPS, StepChange, is_overtaken, lacks_key, needs_from_start};
+use super::{
+    Action, Case, ERASE, Effect, KEEP_STEPS, StepChange, UNSTORED, is_overtaken, lacks_key, needs_from_start,
+};
 use crate::event_row::{awaited_signal, can_replay};
 use crate::key_text::display;
 
@@ -128,14 +130,14 @@ impl Case {
         let is_behind = failure.request.as_ref().is_some_and(|request| request.source == Source::Duplicate);
         Some(match event.status {
             _ if failure.is_of_other_route => format!(
-                "a request to another path has used its key. If that was other work, correct the route and send this event \
-                 again: `pushonce show {} --data -` prints its data. A renamed route forgets its keys, so send it only what \
-                 it has skipped. If this route keeps its consumer name, rename the other, and reset the key first",
+                "a request to another path has used its key. If that was other work, add `.keys_per_route()` to their layer or \
+                 rename a route, and send this event again: `pushonce show {} --data -` prints its data. A route forgets \
+                 its keys after either change, so send it only what it has skipped. If this route keeps its consumer name, rename the other, and reset the key first",
                 event.id.as_deref()?
             ),
             EventStatus::Lost => "check downstream, and run it again only if it had no effect".to_owned(),
             EventStatus::Incomplete if !event.is_open => "its steps aren't kept, so do the missing one by hand".to_owned(),
-            _ if !event.is_open => "its request isn't stored, so it runs only if its sender delivers it again".to_owned(),
+            _ if !event.is_open => UNSTORED.to_owned(),
             status if status != EventStatus::Stale && is_overtaken(event) => "a newer event of its entity has begun, so a replay \
                 needs --allow-stale, and can overwrite newer state".to_owned(),
             _ if lacks_key(event) => "it can be replayed once its route has a rule that finds its key".to_owned(),

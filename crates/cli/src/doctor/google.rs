@@ -3,12 +3,11 @@
 use std::error::Error;
 use std::time::Duration;
 
-use google_cloud_auth::credentials::{CacheableResource, Credentials, anonymous};
+use google_cloud_auth::credentials::{CacheableResource, Credentials};
 use google_cloud_gax::error::rpc::Code;
 use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
 use google_cloud_pubsub::model::Subscription;
 use http::Extensions;
-use http::uri::Authority;
 use reqwest::RequestBuilder;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -17,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::report::Verdict;
 use crate::BoxError;
 use crate::output::chain;
+use crate::pubsub::PubSub;
 
 /// One API that hangs must leave time for the others.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -79,15 +79,7 @@ impl From<google_cloud_gax::error::Error> for ReadError {
 
 impl Google {
     pub(super) fn new(emulator: Option<String>, deadline: Instant) -> Result<Self, BoxError> {
-        // An error means that the process has already chosen a provider.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let credentials = match &emulator {
-            Some(host) if host.contains('@') || host.parse::<Authority>().is_err() => {
-                return Err("PUBSUB_EMULATOR_HOST: expected host:port".into());
-            }
-            Some(_) => anonymous::Builder::new().build(),
-            None => pushonce_core::google::credentials()?,
-        };
+        let credentials = PubSub::new(emulator.clone())?.credentials();
         Ok(Self { emulator, credentials, http: reqwest::Client::builder().build()?, deadline })
     }
 

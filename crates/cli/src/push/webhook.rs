@@ -27,6 +27,10 @@ pub(super) struct Webhook {
 }
 
 impl Webhook {
+    pub(super) fn is_set(&self) -> bool {
+        self.sender.is_some() || self.routes.is_some()
+    }
+
     /// `None` for Pub/Sub.
     pub(super) fn sender(
         &self,

@@ -2,32 +2,37 @@
 
 mod report;
 
+use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Write as _};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use pushonce::Store;
+use pushonce::inbox::Inbox;
 use pushonce::publish::Publisher;
 use pushonce::store::Page;
+use pushonce::{Key, Store};
 use pushonce_submit::Tasks;
-use pushonce_submit::dead_letter::{DeadLetterEntry, DeadLetterState, DeadLetters, Source};
+use pushonce_submit::dead_letter::{
+    DeadLetterEntry, DeadLetterState, DeadLetters, RedriveError, Redriven, Source,
+};
 
 use self::report::{RedriveReport, is_fatal};
-use crate::actions::REDRIVE_REACH;
+use crate::actions::{FORWARDED, REDRIVE_REACH};
 use crate::change::discard::into_events;
 use crate::output::{escape, line, unless_closed};
 use crate::progress;
+use crate::pubsub::{EMULATOR_HOST, parse_topic, short_name};
 use crate::store::{StoreArgs, retry};
 use crate::target::{Target, is_request_id};
 use crate::{BoxError, Output};
 
 /// Republishes dead letters to a topic
 ///
-/// It is for messages that came through a dead-letter topic, which `replay` can't run. It first resets a rejected key,
-/// and skips messages that were redriven before. It stops at an error that would affect the rest too, such as a missing
-/// topic.
+/// It is for messages that came through a dead-letter topic, which `replay` can't run. Store them with `receive` first,
+/// unless a receiver does that. Each resumes under its original key, and those that were redriven before are skipped. It
+/// stops at an error that would affect the rest too, such as a missing topic.
 #[derive(Debug, Args)]
 #[command(after_long_help = REDRIVE_HELP)]
 pub(crate) struct Redrive {
@@ -39,7 +44,7 @@ pub(crate) struct Redrive {
 
 const REDRIVE_HELP: &str = "\
 With --json it prints one object per line: id, outcome (published, before, would-publish, refused, failed), and if known
-message_id, topic, at, consumer, key, task, bytes, error.
+message_id, topic, at, consumer, key, task, bytes, error. A dry run adds repeats_steps if the message has no link to its key.
 
 Exit codes: 0 success; 1 one was refused; 2 an error.";
 
@@ -61,7 +66,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NAME", requires = "all")]
     subscription: Option<String>,
     /// Destination, as projects/PROJECT/topics/TOPIC
-    #[arg(long, value_name = "TOPIC", value_parser = topic)]
+    #[arg(long, value_name = "TOPIC", value_parser = parse_topic)]
     topic: String,
     /// Also redrives messages whose key's history is gone, so that all of their steps run
     #[arg(long)]
@@ -73,24 +78,32 @@ pub(crate) struct Options {
 
 /// A redrive under way.
 struct Run {
+    inbox: Inbox,
     letters: DeadLetters,
     tasks: Tasks,
     publisher: Arc<dyn Publisher>,
     progress: ProgressBar,
     json: bool,
     refused: bool,
+    /// The keys of the dead letters that this run has published.
+    published: HashSet<Key>,
+    /// The subscriptions of the kept dead letters that `--all` has left out.
+    other_subscriptions: BTreeSet<String>,
 }
 
 impl Options {
     pub(crate) async fn run(&self, args: &StoreArgs, store: Store) -> Result<Output, BoxError> {
         let total = (!self.all).then_some(self.ids.len());
         let mut run = Run {
+            inbox: Inbox::new(&store),
             letters: DeadLetters::new(store.clone()),
             tasks: Tasks::new(store.clone()),
             publisher: publisher(args)?,
             progress: progress::start(total, "redriven"),
             json: args.json,
             refused: false,
+            published: HashSet::new(),
+            other_subscriptions: BTreeSet::new(),
         };
         match &self.subscription {
             None => {
@@ -102,6 +115,14 @@ impl Options {
                 }
             }
             Some(subscription) => Box::pin(run.all(self, subscription)).await?,
+        }
+        if let Some(subscription) = self.subscription.as_ref().filter(|_| run.progress.position() == 0) {
+            let text = if run.json {
+                String::new()
+            } else {
+                describe_nothing(subscription, &run.other_subscriptions)
+            };
+            return Ok(Output { text, refused: false });
         }
         let text = if self.dry_run && !run.json && !run.refused {
             format!("{REDRIVE_REACH}\n")
@@ -127,10 +148,13 @@ impl Run {
                         continue;
                     }
                 };
-                let wanted = entry.state == DeadLetterState::Kept
-                    && entry.source != Source::Unfinished
-                    && is_from_subscription(&entry, subscription);
-                if wanted && self.one(asked, &entry.id).await? == ControlFlow::Break(()) {
+                if entry.state != DeadLetterState::Kept || entry.source == Source::Unfinished {
+                    continue;
+                }
+                if !is_from_subscription(&entry, subscription) {
+                    self.other_subscriptions
+                        .extend(entry.subscription.as_deref().map(short_name).map(escape));
+                } else if self.one(asked, &entry.id).await? == ControlFlow::Break(()) {
                     return Ok(());
                 }
             }
@@ -146,8 +170,23 @@ impl Run {
         let redrive = if asked.from_start { redrive.from_start() } else { redrive };
         let done = redrive.to(&self.publisher, &asked.topic).await;
         let shared = done.as_ref().is_err_and(is_fatal);
-        self.refused |= done.is_err();
-        let report = RedriveReport::of(id, &done);
+        // Pub/Sub may have given up on several copies of one order. The first to succeed stands for the others.
+        let is_copy = match &done {
+            Err(RedriveError::Done { .. }) => true,
+            Err(RedriveError::Held { key, .. }) => self.published.contains(key),
+            _ => false,
+        };
+        self.refused |= done.is_err() && !(asked.all && is_copy);
+        let mut report = RedriveReport::of(id, &done);
+        if let Ok(Redriven::WouldPublish { .. } | Redriven::Published(_)) = &done {
+            // The message may have been published, so a failed read must not hide its report.
+            let event = self.inbox.event(id).await;
+            let event = if asked.dry_run { event? } else { event.ok().flatten() };
+            match event {
+                Some(event) if asked.dry_run => report.add_prediction(&event),
+                event => self.published.extend(event.and_then(|event| event.key)),
+            }
+        }
         let text = if self.json {
             line(&report)?
         } else {
@@ -160,6 +199,17 @@ impl Run {
             _ => Ok(flow),
         }
     }
+}
+
+fn describe_nothing(subscription: &str, others: &BTreeSet<String>) -> String {
+    let others = match others.iter().map(String::as_str).collect::<Vec<_>>().join(", ") {
+        names if names.is_empty() => String::new(),
+        names => format!(" It has some of {names}."),
+    };
+    format!(
+        "Nothing to redrive: the store has no open dead letter of {}.{others}\n{FORWARDED}\n",
+        escape(subscription)
+    )
 }
 
 /// The id of the one dead letter that this text stands for. Any other text is returned, and refused as an unknown id.
@@ -181,20 +231,9 @@ pub(crate) fn is_from_subscription(entry: &DeadLetterEntry, name: &str) -> bool 
     full == name || full.rsplit('/').next() == Some(name)
 }
 
-/// A topic by its full name.
-fn topic(text: &str) -> Result<String, String> {
-    let parts: Vec<_> = text.split('/').collect();
-    match parts[..] {
-        ["projects", project, "topics", topic] if !project.is_empty() && !topic.is_empty() => {
-            Ok(text.to_owned())
-        }
-        _ => Err("expected projects/PROJECT/topics/TOPIC".to_owned()),
-    }
-}
-
 fn publisher(args: &StoreArgs) -> Result<Arc<dyn Publisher>, BoxError> {
     let google = pushonce_submit::publish::CloudPubSub::builder();
-    Ok(Arc::new(match args.emulator("Pub/Sub", "PUBSUB_EMULATOR_HOST")? {
+    Ok(Arc::new(match args.emulator("Pub/Sub", EMULATOR_HOST)? {
         Some(host) => google.emulator(host).build()?,
         None => google.build()?,
     }))

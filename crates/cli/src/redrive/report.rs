@@ -1,8 +1,11 @@
 //! The result of a redrive as it is printed.
 
+use pushonce::inbox::Summary;
 use pushonce_submit::dead_letter::{RedriveError, Redriven, Republished};
 use serde::Serialize;
 
+use crate::actions::{UNLINKED, needs_from_start};
+use crate::key_text::display;
 use crate::output::{chain, format_time};
 
 /// The result for one dead letter. Scripts depend on the names of these fields.
@@ -24,6 +27,8 @@ pub(super) struct RedriveReport {
     bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    repeats_steps: bool,
     #[serde(skip)]
     pub(super) description: String,
 }
@@ -46,6 +51,22 @@ pub(super) fn is_fatal(error: &RedriveError) -> bool {
 }
 
 impl RedriveReport {
+    /// Adds to a dry run whether the message would resume after its steps.
+    pub(super) fn add_prediction(&mut self, event: &Summary) {
+        // A task's key is its id, which the copy keeps.
+        if event.key.is_none() && self.task.is_some() {
+            return;
+        }
+        self.repeats_steps = event.key.is_none() || needs_from_start(event);
+        self.description += &match &event.key {
+            Some(key) if !self.repeats_steps => {
+                format!(", and resume under {}", display(key.consumer().as_str(), key.text()))
+            }
+            Some(_) => ". The record of its steps is gone, so they will repeat".to_owned(),
+            None => format!(". {UNLINKED}"),
+        };
+    }
+
     pub(super) fn of(id: &str, done: &Result<Redriven, RedriveError>) -> Self {
         let report = Self { id: id.to_owned(), ..Self::default() };
         match done {

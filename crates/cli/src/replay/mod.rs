@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use self::report::{Report, describe};
 use self::select::{Target, check_one_path, ids_that_share_a_key, prefer_newest};
 use self::service::{Client, ServiceArgs, SuppliedArgs};
-use crate::actions::{Action, Case, Effect};
+use crate::actions::{Action, Case, Effect, FORWARDED};
 use crate::failures::failure::Kind;
 use crate::filter::Filter;
 use crate::output::{line, unless_closed};
@@ -231,7 +231,7 @@ impl Replay {
         let counts: Vec<_> =
             counts.iter().map(|(outcome, count)| format!("{count} {}", describe(*outcome))).collect();
         let total = match counts.is_empty() {
-            true if skipped.is_empty() => return self.filter.no_failure(),
+            true if skipped.is_empty() => return format!("{}{FORWARDED}\n", self.filter.no_failure()),
             true => String::new(),
             false => format!("{}.\n", counts.join(", ")),
         };
@@ -245,7 +245,8 @@ fn describe_skipped(skipped: &[Kind]) -> String {
     let without_request = skipped.len() - incomplete;
     let skipped = (without_request > 0).then(|| {
         format!(
-            "{without_request} more have no stored request, and need their sender's retry or a redrive.\n"
+            "{without_request} more have no stored request, and need a redrive, or their sender to deliver them again. \
+             {FORWARDED}\n"
         )
     });
     let incomplete = (incomplete > 0)

@@ -140,7 +140,7 @@ export async function eventsView(context) {
     ],
   });
   const unstored = matching.filter((event) => isFailure(event.event_status) && !event.can_replay).length;
-  const note = `${count(unstored, 'event')} can't be replayed. Without a stored request, an event needs its sender's retry or a redrive.`;
+  const note = `${count(unstored, 'event')} can't be replayed. Without a stored request, an event must be delivered again. If Pub/Sub has given up, use pushonce receive and pushonce redrive.`;
   const list = table(selectable.length ? [SELECT_COLUMN, ...EVENT_COLUMNS] : EVENT_COLUMNS, rows);
   const nothing = isGroup ? 'No open failure has this error' : all.length ? 'No event matches this filter' : `No ${status || 'open'} events`;
   const content = [

@@ -1,0 +1,121 @@
+//! The clients and resource names of the commands that call Pub/Sub or its emulator.
+
+use std::env;
+use std::time::Duration;
+
+use google_cloud_auth::credentials::{Credentials, anonymous};
+use google_cloud_gax::retry_policy::{Aip194Strict, RetryPolicyExt as _};
+use google_cloud_pubsub::client::{Subscriber, SubscriptionAdmin, TopicAdmin};
+use http::uri::Authority;
+
+use crate::BoxError;
+use crate::output::chain;
+
+pub(crate) const EMULATOR_HOST: &str = "PUBSUB_EMULATOR_HOST";
+const START_EMULATOR: &str = "gcloud beta emulators pubsub start --host-port=127.0.0.1:8085";
+const MAX_ATTEMPTS: u32 = 3;
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(crate) struct PubSub {
+    /// Its `host:port`. `None` for Google Cloud.
+    emulator: Option<String>,
+    credentials: Credentials,
+}
+
+impl PubSub {
+    pub(crate) fn new(emulator: Option<String>) -> Result<Self, BoxError> {
+        // An error means that the process has already chosen a provider.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let credentials = match &emulator {
+            Some(host) if host.contains('@') || host.parse::<Authority>().is_err() => {
+                return Err(format!("{EMULATOR_HOST}: expected host:port").into());
+            }
+            Some(_) => anonymous::Builder::new().build(),
+            None => pushonce_core::google::credentials()?,
+        };
+        Ok(Self { emulator, credentials })
+    }
+
+    pub(crate) fn credentials(&self) -> Credentials {
+        self.credentials.clone()
+    }
+
+    pub(crate) async fn subscriptions(&self) -> Result<SubscriptionAdmin, BoxError> {
+        let builder = SubscriptionAdmin::builder().with_endpoint(self.endpoint());
+        let builder = builder.with_retry_policy(Aip194Strict.with_attempt_limit(MAX_ATTEMPTS));
+        Ok(builder.with_credentials(self.credentials()).build().await?)
+    }
+
+    pub(crate) async fn topics(&self) -> Result<TopicAdmin, BoxError> {
+        let builder = TopicAdmin::builder().with_endpoint(self.endpoint());
+        let builder = builder.with_retry_policy(Aip194Strict.with_attempt_limit(MAX_ATTEMPTS));
+        Ok(builder.with_credentials(self.credentials()).build().await?)
+    }
+
+    pub(crate) async fn subscriber(&self) -> Result<Subscriber, BoxError> {
+        Ok(Subscriber::builder()
+            .with_endpoint(self.endpoint())
+            .with_credentials(self.credentials())
+            .build()
+            .await?)
+    }
+
+    /// Bounds a call. The outer error means that Pub/Sub has not responded, and the inner one is its response.
+    pub(crate) async fn call<T>(
+        &self,
+        call: impl Future<Output = google_cloud_gax::Result<T>>,
+    ) -> Result<Result<T, google_cloud_gax::error::rpc::Status>, BoxError> {
+        let why = match tokio::time::timeout(CALL_TIMEOUT, Box::pin(call)).await {
+            Ok(Ok(response)) => return Ok(Ok(response)),
+            Ok(Err(error)) => match error.status() {
+                Some(status) => return Ok(Err(status.clone())),
+                None => chain(&error),
+            },
+            Err(_) => format!("no response within {CALL_TIMEOUT:?}"),
+        };
+        Err(match &self.emulator {
+            Some(host) => {
+                format!("the emulator at {host} doesn't respond ({why}). `{START_EMULATOR}` starts one")
+            }
+            None => format!("can't reach Pub/Sub: {why}"),
+        }
+        .into())
+    }
+
+    fn endpoint(&self) -> String {
+        self.emulator
+            .as_ref()
+            .map_or_else(|| "https://pubsub.googleapis.com".to_owned(), |host| format!("http://{host}"))
+    }
+}
+
+/// The emulator's `host:port`, for a command that never acts on Google Cloud. `instead` names the tool that does.
+pub(crate) fn required_emulator(instead: &str) -> Result<String, BoxError> {
+    match env::var(EMULATOR_HOST).unwrap_or_default().trim() {
+        "" => Err(format!(
+            "this needs Pub/Sub's emulator: run `{START_EMULATOR}`, and set {EMULATOR_HOST}=127.0.0.1:8085. On Google \
+             Cloud, use {instead}"
+        )
+        .into()),
+        host => Ok(host.to_owned()),
+    }
+}
+
+pub(crate) fn parse_topic(text: &str) -> Result<String, &'static str> {
+    is_named(text, "topics").then(|| text.to_owned()).ok_or("expected projects/PROJECT/topics/TOPIC")
+}
+
+pub(crate) fn parse_subscription(text: &str) -> Result<String, &'static str> {
+    let expected = "expected projects/PROJECT/subscriptions/SUBSCRIPTION";
+    is_named(text, "subscriptions").then(|| text.to_owned()).ok_or(expected)
+}
+
+fn is_named(text: &str, collection: &str) -> bool {
+    let parts: Vec<_> = text.split('/').collect();
+    matches!(parts[..], ["projects", project, kind, name] if kind == collection && !project.is_empty() && !name.is_empty())
+}
+
+/// The last part of a resource's name.
+pub(crate) fn short_name(name: &str) -> &str {
+    name.rsplit('/').next().unwrap_or(name)
+}

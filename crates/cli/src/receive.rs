@@ -1,0 +1,287 @@
+//! `pushonce receive`: does once what the receiver of dead letters does all the time.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::pin::pin;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use chrono::Utc;
+use clap::Args;
+use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
+use google_cloud_gax::error::rpc::Code;
+use google_cloud_pubsub::model::Message;
+use google_cloud_pubsub::subscriber::{MessageStream, ShutdownBehavior};
+use http::HeaderMap;
+use pushonce::__private::letters;
+use pushonce::pubsub::dead_letter::{CONSUMER, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
+use pushonce::{Delivery, Store};
+use pushonce_submit::Tasks;
+use pushonce_submit::dead_letter::{Received, receiver};
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::actions::quote;
+use crate::key_text::display;
+use crate::output::{escape, line, refuse, unless_closed};
+use crate::pubsub::{EMULATOR_HOST, PubSub, parse_subscription, short_name};
+use crate::store::StoreArgs;
+use crate::{BoxError, Output, progress};
+
+/// How long Pub/Sub waits before it redelivers the messages of a `receive` that was killed. This is its minimum.
+const LEASE: Duration = Duration::from_secs(10);
+/// Pub/Sub never says that a subscription is empty, so the command ends after this long without a dead letter. It is longer
+/// than `LEASE`, so that a run also gets the messages of one that was killed just before.
+const QUIET: Duration = Duration::from_secs(15);
+const ACK_TIMEOUT: Duration = Duration::from_secs(30);
+const CONCURRENT_WRITES: usize = 16;
+/// Other messages are held until the end, because a nack would bring them back at once and use up their delivery attempts.
+const MAX_OTHERS: usize = 100;
+
+/// Stores the messages of a dead-letter subscription
+///
+/// It pulls each dead letter, stores it, and only then acks it, so it is safe to interrupt and to repeat. Afterwards `list`,
+/// `show`, `redrive` and `discard` work on them. It ends after 15 seconds without a new dead letter. Any other message stays
+/// in the subscription.
+#[derive(Debug, Args)]
+#[command(after_long_help = HELP)]
+pub(crate) struct Receive {
+    #[command(flatten)]
+    store: StoreArgs,
+    /// The subscription of the dead-letter topic, as projects/PROJECT/subscriptions/SUBSCRIPTION
+    #[arg(value_parser = parse_subscription)]
+    subscription: String,
+    /// Only prints what would be stored, and acks nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+const HELP: &str = "\
+Besides write access to the store, it needs roles/pubsub.subscriber and roles/pubsub.viewer on the subscription.
+
+With --json it prints one object per line: outcome (stored, before, would-store, no-dead-letter), message_id, and if known
+id, subscription (the one that gave up), consumer, key.
+
+Exit codes: 0 success; 1 the subscription pushes, or has a message that is no dead letter; 2 an error.";
+
+/// Scripts depend on the names of these fields.
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    outcome: &'static str,
+    message_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subscription: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+}
+
+#[derive(Default)]
+struct Tally {
+    /// The number of dead letters of each subscription that gave up.
+    letters: BTreeMap<Option<String>, usize>,
+    others: usize,
+}
+
+impl Receive {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let store = self.store.open()?;
+        let pubsub = PubSub::new(self.store.emulator("Pub/Sub", EMULATOR_HOST)?)?;
+        if let Some(why) = self.check_subscription(&pubsub).await? {
+            return Ok(refuse(&why));
+        }
+        // A dry run holds every message, so Pub/Sub must not wait for acks before it sends more.
+        let window = if self.dry_run { 0 } else { i64::try_from(2 * MAX_OTHERS)? };
+        let messages = (pubsub.subscriber().await?.subscribe(&self.subscription))
+            .set_max_lease_extension(LEASE)
+            .set_max_outstanding_messages(window)
+            .set_max_outstanding_bytes(0)
+            .set_shutdown_behavior(ShutdownBehavior::NackImmediately)
+            .build();
+        let (token, mut tally) = (messages.shutdown_token(), Tally::default());
+        let pulled = self.pull(&store, messages, &mut tally).await;
+        // This sends the last acks. Without its ack, a dead letter comes again and is found in the store.
+        let _ = timeout(ACK_TIMEOUT, token.shutdown()).await;
+        if let Err(error) = pulled {
+            writeln!(
+                io::stderr(),
+                "pushonce: what is not stored stays in the subscription, so run it again"
+            )?;
+            return Err(error);
+        }
+        let mut text = self.summarize(&pubsub, &tally).await?;
+        if self.store.json {
+            write!(io::stderr(), "{}", std::mem::take(&mut text))?;
+        }
+        Ok(Output { text, refused: tally.others > 0 })
+    }
+
+    /// Returns the reason for a refusal.
+    async fn check_subscription(&self, pubsub: &PubSub) -> Result<Option<String>, BoxError> {
+        let name = &self.subscription;
+        let request = pubsub.subscriptions().await?.get_subscription().set_subscription(name);
+        let found = pubsub.call(request.send()).await?.map_err(|status| match status.code {
+            Code::NotFound => format!("{name} doesn't exist. The Terraform module names it NAME-dead-letter"),
+            Code::PermissionDenied => {
+                format!("can't read {name}: you need roles/pubsub.viewer and roles/pubsub.subscriber on it")
+            }
+            _ => format!("can't read {name}: {}", status.message),
+        })?;
+        if found.push_config.is_none_or(|push| push.push_endpoint.is_empty()) {
+            return Ok(None);
+        }
+        Ok(Some(match found.dead_letter_policy {
+            Some(policy) => format!(
+                "{name} pushes to a service. Its dead letters go to {}, so name a subscription of that topic",
+                policy.dead_letter_topic
+            ),
+            None => format!(
+                "{name} pushes to a service. If that is the receiver of dead letters, they are stored already: see \
+                 `pushonce list --status dead-lettered`"
+            ),
+        }))
+    }
+
+    async fn pull(&self, store: &Store, messages: MessageStream, tally: &mut Tally) -> Result<(), BoxError> {
+        // Dropping a handler nacks its message. These are dropped after the stream, which would otherwise get them again.
+        let (mut held, mut seen) = (Vec::new(), HashSet::new());
+        let messages = stream::unfold(messages, async |mut all| Some((all.next().await?, all)));
+        let (mut messages, mut storing) = (pin!(messages), FuturesUnordered::new());
+        let (bar, mut deadline) = (progress::start(None, "received"), Instant::now() + QUIET);
+        while tally.others < MAX_OTHERS || !storing.is_empty() {
+            let report = tokio::select! {
+                next = messages.next(), if storing.len() < CONCURRENT_WRITES && tally.others < MAX_OTHERS => {
+                    let (message, handler) = next.ok_or("Pub/Sub has closed the stream")??;
+                    if self.is_dead_letter(&message) {
+                        storing.push(async move { (self.keep(store, message).await, handler) });
+                        continue;
+                    }
+                    held.push(handler);
+                    Report { outcome: "no-dead-letter", message_id: message.message_id, ..Report::default() }
+                }
+                Some((report, handler)) = storing.next() => {
+                    let report = report?;
+                    if self.dry_run { held.push(handler) } else { handler.ack() }
+                    report
+                }
+                () = sleep_until(deadline), if storing.is_empty() => break,
+            };
+            if !seen.insert(report.message_id.clone()) {
+                continue;
+            }
+            if report.id.is_some() {
+                *tally.letters.entry(report.subscription.clone()).or_default() += 1;
+                deadline = Instant::now() + QUIET;
+                bar.inc(1);
+            } else {
+                tally.others += 1;
+            }
+            let text = if self.store.json { line(&report)? } else { report.text() };
+            if bar.suspend(|| unless_closed(io::stdout().write_all(text.as_bytes())))?.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// A dead letter that someone has republished keeps its attributes, but they name the subscription that it is back in.
+    fn is_dead_letter(&self, Message { attributes, .. }: &Message) -> bool {
+        let text = |name| attributes.get(name).map(|text| text.trim()).filter(|text| !text.is_empty());
+        let is_own = |source| {
+            let project = text(SUBSCRIPTION_PROJECT).map(|project| format!("projects/{project}/"));
+            short_name(source) == short_name(&self.subscription)
+                && project.is_none_or(|project| self.subscription.starts_with(&project))
+        };
+        text(SUBSCRIPTION).map_or(text(CONSUMER).is_some(), |source| !is_own(source))
+    }
+
+    async fn keep(&self, store: &Store, message: Message) -> Result<Report, BoxError> {
+        let pushed = json!({
+            "subscription": self.subscription,
+            "message": {
+                "messageId": message.message_id, "publishTime": message.publish_time, "orderingKey": message.ordering_key,
+                "attributes": message.attributes, "data": BASE64_STANDARD.encode(&message.data),
+            },
+        });
+        let delivery = Delivery::decode(&HeaderMap::new(), pushed.to_string().into())?;
+        let (outcome, key, entry) = if self.dry_run {
+            let entry = letters::parse(&delivery, Utc::now())?;
+            ("would-store", letters::find_key(store, &entry).await?, entry)
+        } else {
+            match receiver(store).follow(Tasks::new(store)).keep(&delivery).await? {
+                Received::Kept(entry) => ("stored", entry.named_key(), entry),
+                Received::Copy(entry) => ("before", entry.named_key(), entry),
+            }
+        };
+        Ok(Report {
+            outcome,
+            message_id: message.message_id,
+            id: Some(entry.id),
+            subscription: entry.subscription,
+            consumer: key.as_ref().map(|key| key.consumer().to_string()),
+            key: key.map(|key| key.text().to_owned()),
+        })
+    }
+
+    async fn summarize(
+        &self,
+        pubsub: &PubSub,
+        Tally { letters, others }: &Tally,
+    ) -> Result<String, BoxError> {
+        let (count, mut text) = (letters.values().sum::<usize>(), String::new());
+        let verb = if self.dry_run { "would be stored" } else { "stored" };
+        writeln!(text, "{count} dead letter{} {verb}.", if count == 1 { "" } else { "s" })?;
+        if *others > 0 {
+            writeln!(
+                text,
+                "{others} other messages stay unacked. Is this the subscription of a dead-letter topic?"
+            )?;
+        }
+        if *others < MAX_OTHERS {
+            writeln!(
+                text,
+                "No more came for {} seconds. That doesn't prove that the subscription is empty, so run it again if its \
+                 metric num_undelivered_messages stays above zero.",
+                QUIET.as_secs()
+            )?;
+        }
+        let subscriptions = pubsub.subscriptions().await?;
+        let flag = if self.store.uses_emulator() { " --emulator" } else { "" };
+        for source in letters.keys().flatten().filter(|_| !self.dry_run) {
+            // The operator may lack the permission to read it, and the command is still of use without the topic.
+            let found = pubsub.call(subscriptions.get_subscription().set_subscription(source).send()).await;
+            let topic =
+                found.ok().and_then(Result::ok).map_or_else(|| "TOPIC".to_owned(), |found| found.topic);
+            let (source, topic) = (quote(&escape(short_name(source))), quote(&escape(&topic)));
+            writeln!(
+                text,
+                "Once the handler is fixed: pushonce redrive --all --subscription {source} --topic {topic}{flag}"
+            )?;
+        }
+        Ok(text)
+    }
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let Some(id) = &self.id else {
+            return format!("message {}: no dead letter, so it is not acked\n", escape(&self.message_id));
+        };
+        let verb = match self.outcome {
+            "stored" => "stored",
+            "before" => "stored before",
+            _ => "would be stored",
+        };
+        match self.consumer.as_deref().zip(self.key.as_deref()) {
+            Some((consumer, key)) => format!("{id}: {verb}, for the key {}\n", display(consumer, key)),
+            None => {
+                format!("{id}: {verb}, without a link to a key, so a redrive repeats any finished steps\n")
+            }
+        }
+    }
+}

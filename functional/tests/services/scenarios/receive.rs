@@ -1,0 +1,90 @@
+//! `pushonce receive` loses no message, and takes none that isn't a dead letter.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use functional::process::{Process, plain};
+use functional::programs::program;
+use functional::pubsub::{Message, PubSub, Push};
+use functional::site::Site;
+use functional::{report, wait};
+use pushonce::inbox::Inbox;
+use pushonce::pubsub::dead_letter::SUBSCRIPTION;
+
+use super::stage::{POLL, SOON};
+use super::terminal::Terminal;
+
+const LETTERS: usize = 250;
+
+async fn subscription_with(pubsub: &PubSub, messages: Vec<Message>) -> String {
+    pubsub.topic("dead").await;
+    pubsub.pull_from("dead", "dead").await;
+    pubsub.publish_all("dead", messages).await;
+    pubsub.resource("subscriptions", "dead")
+}
+
+fn letter(number: usize) -> Message {
+    Message::new(format!("po-{number}")).attribute(SUBSCRIPTION, "orders-push")
+}
+
+#[tokio::test]
+async fn a_kill_or_a_failing_store_loses_no_dead_letter() {
+    let (site, pubsub) = (Site::datastore_emulator().await, PubSub::from_env("receive").await);
+    let name = subscription_with(&pubsub, (0..LETTERS).map(letter).collect()).await;
+    let (terminal, receive) =
+        (Terminal { variables: site.variables() }, format!("pushonce receive {name} --emulator"));
+    let outage = format!("DATASTORE_EMULATOR_HOST=127.0.0.1:{} {receive}", functional::process::free_port());
+    terminal.expect(&outage, 2, "stays in the subscription").await;
+
+    let mut command = plain(&program("pushonce"));
+    command.args(["receive", &name, "--emulator"]).envs(site.variables());
+    let mut killed = Process::start("receive", command);
+    killed.await_log(Duration::from_secs(60), ": stored").await;
+    killed.kill_9().await;
+
+    // A busy emulator may take longer than one run to redeliver the messages of the killed one.
+    let is_complete = async || {
+        terminal.expect(&receive, 0, "doesn't prove that the subscription is empty").await;
+        Inbox::new(site.store()).failures().await.unwrap().found.len() == LETTERS
+    };
+    assert!(wait::until(4 * SOON, POLL, is_complete).await);
+    let redrive = "pushonce redrive --all --topic projects/p/topics/t --dry-run --emulator --subscription";
+    terminal.expect(&format!("{redrive} orders-push"), 0, "its finished steps will repeat").await;
+    terminal.expect(&format!("{redrive} orders"), 0, "It has some of orders-push").await;
+    report::test("pubsub-emulator", "a_kill_or_a_failing_store_loses_no_dead_letter");
+}
+
+#[tokio::test]
+async fn a_dry_run_or_a_typo_acks_nothing() {
+    let site = Site::datastore_emulator().await;
+    let terminal = Terminal { variables: site.variables() };
+    let (dry, live) = tokio::join!(PubSub::from_env("dry"), PubSub::from_env("live"));
+    let letters = subscription_with(&dry, (0..LETTERS).map(letter).collect()).await;
+    let republished = Message::new("po-2").attribute(SUBSCRIPTION, &live.name("dead"));
+    let orders = subscription_with(&live, vec![Message::new("po-1"), republished]).await;
+    let (dry_run, typo) = (
+        format!("pushonce receive {letters} --emulator --dry-run"),
+        format!("pushonce receive {orders} --emulator"),
+    );
+    let stored = format!("{LETTERS} dead letters would be stored");
+    tokio::join!(
+        terminal.expect(&dry_run, 0, &stored),
+        terminal.expect(&typo, 1, "2 other messages stay unacked")
+    );
+    for (pubsub, count) in [(&dry, LETTERS), (&live, 2)] {
+        let mut ids = BTreeSet::new();
+        let are_back = async || {
+            ids.extend(pubsub.left("dead").await.iter().map(|left| left["message"]["messageId"].to_string()));
+            ids.len() == count
+        };
+        assert!(wait::until(SOON, POLL, are_back).await, "{} of {count}", ids.len());
+    }
+    assert_eq!(Inbox::new(site.store()).failures().await.unwrap().found.len(), 0);
+
+    live.topic("orders").await;
+    live.push("push", "orders", "http://127.0.0.1:1/", Push::new().dead_letter("dead", 5)).await;
+    let receive = |name| format!("pushonce receive {} --emulator", live.resource("subscriptions", name));
+    terminal.expect(&receive("push"), 1, "pushes to a service. Its dead letters go to").await;
+    terminal.expect(&receive("missing"), 2, "doesn't exist").await;
+    report::test("pubsub-emulator", "a_dry_run_or_a_typo_acks_nothing");
+}

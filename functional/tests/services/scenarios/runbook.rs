@@ -1,0 +1,187 @@
+//! Pub/Sub, Datastore and a dead-letter topic, wired as the module does: duplicates, a kill, a bad deploy until Pub/Sub gives
+//! up, the fix, and the commands of the runbook.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use bytes::Bytes;
+use functional::client::{self, BoxError};
+use functional::front::Front;
+use functional::local_server::LocalServer;
+use functional::process::Instance;
+use functional::pubsub::PubSub;
+use functional::site::Site;
+use functional::supplier::{Effect, Supplier};
+use functional::{report, wait};
+use http::{HeaderMap, Request, StatusCode, Uri};
+use serde_json::Value;
+
+use super::stage::POLL;
+use super::terminal::Terminal;
+
+const MODULE: &str = include_str!("../../../../terraform/variables.tf");
+const ATTEMPTS: usize = 12;
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Service {
+    Orders,
+    /// An app behind the proxy, with the steps `charge` and `supply`.
+    Proxied,
+}
+
+/// The shell blocks of the runbook's section.
+fn commands() -> Vec<String> {
+    let runbook = std::fs::read_to_string(functional::root().join("docs/runbook.md")).unwrap();
+    let section = runbook.split_once("\n## Dead-lettered\n").unwrap().1.split("\n## ").next().unwrap();
+    let blocks = section.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap());
+    // The CLI uses an emulator only with this flag.
+    blocks.map(|block| format!("pushonce() {{ command pushonce \"$@\" --emulator; }}\n{block}")).collect()
+}
+
+async fn call(method: &str, url: &str, id: &str, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
+    let url: Uri = url.parse()?;
+    let request =
+        Request::builder().method(method).uri(url.path()).header("idempotency-key", id).body(body)?;
+    let response = client::send(client::local(url.port_u16().unwrap()), request).await?;
+    Ok((response.status(), response.into_body()))
+}
+
+async fn run_steps(urls: [String; 2], headers: HeaderMap, body: Bytes) -> Result<(), BoxError> {
+    let (steps, order) =
+        (headers["pushonce-steps"].to_str()?, pushonce::Delivery::decode(&headers, body)?.data()?);
+    for (name, url) in ["charge", "supply"].into_iter().zip(urls) {
+        let (status, begun) = call("POST", &format!("{steps}/{name}"), "", Bytes::new()).await?;
+        if status == StatusCode::CREATED {
+            let id = serde_json::from_slice::<Value>(&begun)?["id"].as_str().unwrap().to_owned();
+            if !call("POST", &url, &id, order.clone()).await?.0.is_success() {
+                call("DELETE", &format!("{steps}/{name}"), "", Bytes::new()).await?;
+                return Err("the supplier has failed".into());
+            }
+            call("PUT", &format!("{steps}/{name}"), "", "null".into()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Both services use the default key, and store no requests.
+async fn deploy(
+    service: Service,
+    site: &Site,
+    bank: &Supplier,
+    supplier: &Supplier,
+) -> (Instance, LocalServer) {
+    let handler = async |State(urls), headers, body| match run_steps(urls, headers, body).await {
+        Ok(()) => StatusCode::OK,
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    let app = Router::new().fallback(handler).with_state([bank.url("/charge"), supplier.url("/supply")]);
+    let (app, mut variables) = (LocalServer::start(app).await, site.variables());
+    variables.push(("PUSHONCE_LEASE_SECONDS", "8".to_owned()));
+    variables.extend(match service {
+        Service::Orders => vec![("SUPPLIER_URL", supplier.url("/supply"))],
+        Service::Proxied => vec![
+            ("PUSHONCE_TO", app.url("")),
+            ("PUSHONCE_ROUTES", "route = [{ consumer = 'messages' }]".into()),
+        ],
+    });
+    let variables: Vec<_> = variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let program = if service == Service::Orders { "orders" } else { "pushonce proxy" };
+    (Instance::start(program, program, &variables).await, app)
+}
+
+/// The idempotency keys of each order's requests.
+fn ids_by_order(effects: Vec<Effect>) -> BTreeMap<Bytes, Vec<String>> {
+    let mut ids = BTreeMap::<_, Vec<_>>::new();
+    for effect in effects {
+        ids.entry(effect.body.clone()).or_default().push(effect.id().to_owned());
+    }
+    ids
+}
+
+async fn play(service: Service) {
+    let (site, pubsub) = (Site::datastore_emulator().await, PubSub::from_env("runbook").await);
+    let (bank, supplier, broken) = tokio::join!(Supplier::start(), Supplier::start(), Supplier::start());
+    broken.answer(500, 1000);
+    let (mut first, second, bad) = tokio::join!(
+        deploy(service, &site, &bank, &supplier),
+        deploy(service, &site, &bank, &supplier),
+        deploy(service, &site, &bank, &broken),
+    );
+    let (front, topic) = (Front::of([&first.0]).await, pubsub.resource("topics", "orders"));
+    let mut terminal = Terminal { variables: site.variables() };
+    terminal.variables.extend([
+        ("PROJECT", "pushonce".to_owned()),
+        ("SERVICE", pubsub.name("orders")),
+        ("SUBSCRIPTION", pubsub.name("orders-push")),
+    ]);
+    terminal
+        .expect(&format!("pushonce subscribe {topic} {}", front.url("/")), 0, &format!("{ATTEMPTS} times"))
+        .await;
+    let publish =
+        async |order| terminal.expect(&format!("pushonce push {topic} {order}"), 0, "published").await;
+    let await_runs = async |count| {
+        front
+            .await_answers(TIMEOUT, |all| {
+                all.iter().filter(|answer| answer.outcome == "ran").count() >= count
+            })
+            .await;
+    };
+
+    publish("po-1").await;
+    await_runs(1).await;
+    assert_eq!(front.repeat_last().await, 204);
+
+    supplier.hold();
+    publish("po-2").await;
+    supplier.await_effects(TIMEOUT, |effects| effects.len() == 2).await;
+    front.turn_to([&second.0]);
+    first.0.process.kill_9().await;
+    await_runs(2).await;
+
+    front.turn_to([&bad.0]);
+    publish("po-3").await;
+    publish("po-4").await;
+    broken.await_effects(TIMEOUT, |effects| effects.len() == 2 * ATTEMPTS).await;
+    let [receive, redrive] = <[_; 2]>::try_from(commands()).unwrap();
+    terminal.expect(&redrive, 0, "pushonce receive SUBSCRIPTION").await;
+    terminal.expect(&receive, 0, "2 dead letters stored").await;
+    let listed = terminal.expect("pushonce list --json --emulator 2>/dev/null", 0, "").await;
+    let rows: Vec<Value> = listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let is_linked = |row: &Value| row["event_status"] == "dead-lettered" && row["consumer"] == "messages";
+    assert!(rows.len() == 2 && rows.iter().all(is_linked), "{listed}");
+
+    front.turn_to([&second.0]);
+    terminal.expect(&redrive, 0, "and resume under messages:").await;
+    await_runs(4).await;
+    assert_eq!(front.repeat_last().await, 204);
+    let is_over = async || {
+        terminal.run("pushonce failures --scan --emulator").await.1.contains("Nothing needs attention")
+    };
+    assert!(wait::until(TIMEOUT, POLL, is_over).await);
+    terminal.expect(&redrive, 0, "Nothing to redrive").await;
+
+    // Only the kill repeats a request that has had its effect.
+    let counts = |ids: BTreeMap<_, Vec<_>>| ids.values().map(Vec::len).collect::<Vec<_>>();
+    assert_eq!(counts(ids_by_order(supplier.effects())), [1, 2, 1, 1], "{supplier}");
+    assert_eq!(
+        counts(ids_by_order(bank.effects())),
+        vec![1; if service == Service::Proxied { 4 } else { 0 }]
+    );
+    let ids = ids_by_order([supplier.effects(), broken.effects()].concat());
+    assert!(ids.values().all(|ids| ids.iter().all(|id| *id == ids[0])), "{ids:?}");
+    assert_eq!(ids.values().flatten().collect::<BTreeSet<_>>().len(), 4);
+    assert_eq!(pubsub.left("orders-dead-letter").await, [Value::Null; 0]);
+    pubsub.delete("orders-push").await;
+}
+
+#[tokio::test]
+async fn each_order_ends_once_after_pub_sub_gives_up() {
+    assert!(MODULE.contains(&format!("max_delivery_attempts = optional(number, {ATTEMPTS})")));
+    tokio::join!(Box::pin(play(Service::Orders)), Box::pin(play(Service::Proxied)));
+    for server in ["datastore-emulator", "pubsub-emulator"] {
+        report::test(server, "each_order_ends_once_after_pub_sub_gives_up");
+    }
+}
