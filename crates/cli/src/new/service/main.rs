@@ -21,7 +21,8 @@ async fn charge(State(pay): State<Pay>, lease: Lease, PubSub(order): PubSub<Orde
 }
 
 fn app(store: impl Into<Store>, pay: Pay) -> pushonce::Result<Router> {
-    let once = IdempotentLayer::new("%name%", store).strict().key("/id");
+    // This gives up before Pub/Sub does, after 12 attempts, so that `pushonce replay` can run the order after a fix.
+    let once = IdempotentLayer::new("%name%", store).strict().key("/id").max_failures(10);
     once.check()?;
     Ok(Router::new().route("/", post(charge).layer(once)).with_state(pay))
 }
