@@ -199,7 +199,7 @@ fn search(kind: Kind, expected: &[&str]) {
 #[test]
 fn stored_regressions_hold() {
     let file = functional::root().join("functional/tests/proofs/ledger/regressions.jsonl");
-    for line in std::fs::read_to_string(file).unwrap().lines() {
+    for line in std::fs::read_to_string(file).unwrap().leak().lines() {
         let history: History = serde_json::from_str(line).unwrap();
         let Played { lines, violations, .. } = play_stored(&history);
         assert_eq!(violations, [], "{}:\n{}", history.name, lines.join("\n"));
