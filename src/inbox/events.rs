@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt as _, TryStreamExt as _};
 
 use super::close::{erase_event, read_work_key};
 use super::operator::Inbox;
@@ -160,17 +160,17 @@ impl Inbox {
         };
         let mut requests = self.named_in(key, stored.as_ref(), ids).await?;
         let mut found = KeyEvents { stored, own, events: summarize(requests.clone()).await?, is_cut: false };
-        let limit = match depth {
+        let is_whole = match depth {
             Depth::Named => return Ok(found),
             Depth::SearchUnlessDone if found.is_closed() && !found.stored.iter().any(Stored::is_past_ttl) => {
                 let may_have_others =
                     |key: &Stored| key.record.may_have_requests() && !key.has_only_succeeded();
                 return Ok(KeyEvents { is_cut: found.stored.iter().any(may_have_others), ..found });
             }
-            Depth::SearchUnlessDone | Depth::Search => 1,
-            Depth::All => usize::MAX,
+            Depth::SearchUnlessDone | Depth::Search => false,
+            Depth::All => true,
         };
-        let (count, mut pages) = (requests.len(), sources::requests(store).take(limit).boxed());
+        let (count, mut pages) = (requests.len(), sources::searched(sources::requests(store), is_whole));
         while let Some(page) = pages.try_next().await? {
             found.is_cut = !page.is_last;
             requests.extend(

@@ -188,7 +188,7 @@ impl Inbox {
     /// Returns `None` if the store has neither.
     ///
     /// This normally reads every stored request. If the key is done, or its record already lists an open event, it reads
-    /// only the first 500. It may then miss an older event, from before the key was reused for new work.
+    /// only the first few hundred. It may then miss an older event, from before the key was reused for new work.
     pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
         let mut found = self.events_of(key, Depth::Search).await?;
         if found.is_undecided() {
@@ -344,11 +344,11 @@ impl Inbox {
         Box::pin(erase_all(&self.store, keys, true)).await
     }
 
-    /// Finds unfinished work by the sender's event id, or by the id of a stored request. Reads at most `pages` pages of
-    /// stored requests, and as many pages of markers.
+    /// Finds unfinished work by the sender's event id, or by the id of a stored request. Unless `is_whole`, it reads only the
+    /// first few hundred stored requests and markers.
     #[doc(hidden)]
-    pub async fn search(&self, id: &str, pages: usize) -> Result<Unfinished, StoreError> {
-        search(&self.store, id, pages).await
+    pub async fn search(&self, id: &str, is_whole: bool) -> Result<Unfinished, StoreError> {
+        search(&self.store, id, is_whole).await
     }
 
     /// Returns the page's entries, except those that are done or wait for a timer. Deletes the requests of done events.

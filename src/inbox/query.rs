@@ -123,7 +123,7 @@ pub enum Depth {
     Named,
     /// Like `Search`, but like `Named` for a key that is done or cancelled.
     SearchUnlessDone,
-    /// Also searches the first page of stored requests.
+    /// Also searches the first few hundred stored requests.
     Search,
     /// Also searches every stored request.
     All,

@@ -25,11 +25,11 @@ pub struct Unfinished {
     pub is_cut: bool,
 }
 
-pub(super) async fn search(store: &Store, id: &str, pages: usize) -> Result<Unfinished, StoreError> {
+pub(super) async fn search(store: &Store, id: &str, is_whole: bool) -> Result<Unfinished, StoreError> {
     let (mut requests, mut markers, mut all_keys) = (Vec::new(), Vec::new(), Vec::new());
     let mut pages = stream::select(
-        sources::requests(store).take(pages).boxed(),
-        sources::markers(store).take(pages).boxed(),
+        sources::searched(sources::requests(store), is_whole),
+        sources::searched(sources::markers(store), is_whole),
     );
     let mut last_pages = 0;
     while let Some(page) = pages.try_next().await? {

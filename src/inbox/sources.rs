@@ -18,6 +18,9 @@ use pushonce_core::task;
 
 /// The most records in a page. The store ends a page earlier if it reaches 4 MiB.
 const PAGE_SIZE: usize = 500;
+/// After so many entries or pages, a search for one key stops.
+const SEARCH_LIMIT: usize = 300;
+const MAX_SEARCHED_PAGES: usize = 10;
 const CONCURRENT_PAGES: usize = 3;
 /// The maximum number of concurrent reads. It is high enough that a store can batch them.
 pub(super) const CONCURRENT_READS: usize = 64;
@@ -84,6 +87,23 @@ pub(super) fn markers(store: &Store) -> impl Stream<Item = Result<Sources, Store
         }
         Ok(Some((sources, listed.next.map(|next| page_after(Some(next))))))
     })
+}
+
+/// Ends a stream of pages once it has had `SEARCH_LIMIT` entries, unless `is_whole`. One page isn't enough, because a store
+/// may return a short page and still have more.
+pub(super) fn searched<'a>(
+    pages: impl Stream<Item = Result<Sources, StoreError>> + Send + 'a,
+    is_whole: bool,
+) -> BoxStream<'a, Result<Sources, StoreError>> {
+    let limited = stream::try_unfold((pages.boxed(), 0), move |(mut pages, read)| async move {
+        if read >= SEARCH_LIMIT && !is_whole {
+            return Ok(None);
+        }
+        let Some(page) = pages.try_next().await? else { return Ok(None) };
+        let read = read + (page.requests.len() + page.markers.len()).max(SEARCH_LIMIT / MAX_SEARCHED_PAGES);
+        Ok(Some((page, (pages, read))))
+    });
+    limited.boxed()
 }
 
 pub(super) fn indexed(store: &Store) -> impl Stream<Item = Result<Sources, StoreError>> + Send {

@@ -38,6 +38,7 @@ pub struct Summary {
     pub is_open: bool,
     /// Whether a copy is skipped after its discard, until a reset of its key.
     pub is_final: bool,
+    pub is_redriven: bool,
     pub failure: Option<Box<OpenFailure>>,
 }
 
@@ -65,6 +66,7 @@ impl Summary {
             wait: None,
             is_open: false,
             is_final: false,
+            is_redriven: false,
             failure: None,
         })
     }
@@ -123,6 +125,7 @@ impl Summary {
             wait,
             is_open: request.is_some_and(|request| request.is_open()),
             is_final: request.is_some_and(|request| discard_is_final(stored, request)),
+            is_redriven: request.is_some_and(|request| request.redriven.is_some()),
             failure: None,
         })
     }
@@ -156,6 +159,7 @@ impl From<OpenFailure> for Summary {
             wait: failure.retry_at.map(|at| (WaitReason::Backoff, at)),
             is_open: request.is_some(),
             is_final: failure.is_final,
+            is_redriven: false,
             failure: Some(Box::new(failure)),
         }
     }

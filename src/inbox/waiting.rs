@@ -59,6 +59,7 @@ impl Summary {
             wait: Some((reason, due_at)),
             is_open: true,
             is_final: true,
+            is_redriven: false,
             failure: None,
         }
     }

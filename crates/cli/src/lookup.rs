@@ -94,12 +94,12 @@ impl Lookup<'_> {
             };
             self.scan.run(store, visit).await?;
             hits.is_complete = true;
-            self.search_inbox(store, usize::MAX, &mut hits).await?;
+            self.search_inbox(store, true, &mut hits).await?;
         } else if hits.exact.is_empty() {
             self.search_keys(store, sample_size(args), &mut hits).await?;
             // A large inbox must not delay the answer once a key is found.
-            let pages = if hits.exact.is_empty() && self.reach == Reach::WholeInbox { usize::MAX } else { 1 };
-            self.search_inbox(store, pages, &mut hits).await?;
+            let is_whole = hits.exact.is_empty() && self.reach == Reach::WholeInbox;
+            self.search_inbox(store, is_whole, &mut hits).await?;
         }
         hits.similar.retain(|key, _| !hits.exact.contains_key(key));
         Ok(hits)
@@ -121,9 +121,9 @@ impl Lookup<'_> {
         Ok(())
     }
 
-    async fn search_inbox(&self, store: &Store, pages: usize, hits: &mut Hits) -> Result<(), BoxError> {
+    async fn search_inbox(&self, store: &Store, is_whole: bool, hits: &mut Hits) -> Result<(), BoxError> {
         let Unfinished { events, mut failed_under, all_keys, is_cut } =
-            Inbox::new(store).search(self.text.trim(), pages).await?;
+            Inbox::new(store).search(self.text.trim(), is_whole).await?;
         hits.is_cut = is_cut;
         failed_under.extend(events.iter().filter_map(|(event, _)| event.named_key()));
         failed_under.extend(all_keys.iter().filter(|key| self.is_hash_of(key)).cloned());

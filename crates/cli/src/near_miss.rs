@@ -27,8 +27,8 @@ pub(crate) async fn refuse_near_miss(
     if retry(async || store.read(key).await).await?.is_some() {
         return Ok(None);
     }
-    // Only the first page is read, so in a large inbox a typo can pass. The command then acts on the key as it was typed.
-    let mut known = Inbox::new(store).search(key.text(), 1).await?.all_keys;
+    // Only the first requests are read, so in a large inbox a typo can pass. The command then acts on the key as it was typed.
+    let mut known = Inbox::new(store).search(key.text(), false).await?.all_keys;
     if known.contains(key) {
         return Ok(None);
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
-use std::pin::pin;
+use std::mem::ManuallyDrop;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -12,7 +12,7 @@ use clap::Args;
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
 use google_cloud_gax::error::rpc::Code;
 use google_cloud_pubsub::model::Message;
-use google_cloud_pubsub::subscriber::{MessageStream, ShutdownBehavior};
+use google_cloud_pubsub::subscriber::MessageStream;
 use http::HeaderMap;
 use pushonce::__private::letters;
 use pushonce::pubsub::dead_letter::{CONSUMER, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
@@ -21,7 +21,7 @@ use pushonce_submit::Tasks;
 use pushonce_submit::dead_letter::{Received, receiver};
 use serde::Serialize;
 use serde_json::json;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use crate::actions::quote;
 use crate::key_text::display;
@@ -30,12 +30,11 @@ use crate::pubsub::{EMULATOR_HOST, PubSub, parse_subscription, short_name};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output, progress};
 
-/// How long Pub/Sub waits before it redelivers the messages of a `receive` that was killed. This is its minimum.
+/// How long Pub/Sub waits before it redelivers the messages that a `receive` has not acked. This is its minimum.
 const LEASE: Duration = Duration::from_secs(10);
 /// Pub/Sub never says that a subscription is empty, so the command ends after this long without a dead letter. It is longer
-/// than `LEASE`, so that a run also gets the messages of one that was killed just before.
+/// than `LEASE`, so that a run also gets the messages that the previous run has left.
 const QUIET: Duration = Duration::from_secs(15);
-const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 const CONCURRENT_WRITES: usize = 16;
 /// Other messages are held until the end, because a nack would bring them back at once and use up their delivery attempts.
 const MAX_OTHERS: usize = 100;
@@ -66,6 +65,9 @@ id, subscription (the one that gave up), consumer, key.
 
 Exit codes: 0 success; 1 the subscription pushes, or has a message that is no dead letter; 2 an error.";
 
+const UNLINKED_ADVICE: &str = "Unless its route has a business key, such a message starts over in a redrive. So first check \
+    `pushonce failures --scan` for keys that are still failing or stuck: their finished steps would repeat.";
+
 /// Scripts depend on the names of these fields.
 #[derive(Debug, Default, Serialize)]
 struct Report {
@@ -85,6 +87,8 @@ struct Report {
 struct Tally {
     /// The number of dead letters of each subscription that gave up.
     letters: BTreeMap<Option<String>, usize>,
+    /// How many of those have no link to a key.
+    unlinked: usize,
     others: usize,
 }
 
@@ -101,12 +105,9 @@ impl Receive {
             .set_max_lease_extension(LEASE)
             .set_max_outstanding_messages(window)
             .set_max_outstanding_bytes(0)
-            .set_shutdown_behavior(ShutdownBehavior::NackImmediately)
             .build();
-        let (token, mut tally) = (messages.shutdown_token(), Tally::default());
+        let mut tally = Tally::default();
         let pulled = self.pull(&store, messages, &mut tally).await;
-        // This sends the last acks. Without its ack, a dead letter comes again and is found in the store.
-        let _ = timeout(ACK_TIMEOUT, token.shutdown()).await;
         if let Err(error) = pulled {
             writeln!(
                 io::stderr(),
@@ -148,10 +149,11 @@ impl Receive {
     }
 
     async fn pull(&self, store: &Store, messages: MessageStream, tally: &mut Tally) -> Result<(), BoxError> {
-        // Dropping a handler nacks its message. These are dropped after the stream, which would otherwise get them again.
-        let (mut held, mut seen) = (Vec::new(), HashSet::new());
+        // The stream and the held messages are never dropped, so the process ends like one that is killed, and Pub/Sub takes
+        // the messages back after `LEASE`. The emulator misses a stream's cancellation, and keeps sending messages to it.
         let messages = stream::unfold(messages, async |mut all| Some((all.next().await?, all)));
-        let (mut messages, mut storing) = (pin!(messages), FuturesUnordered::new());
+        let (mut messages, mut held) = (ManuallyDrop::new(Box::pin(messages)), ManuallyDrop::new(Vec::new()));
+        let (mut storing, mut seen) = (FuturesUnordered::new(), HashSet::new());
         let (bar, mut deadline) = (progress::start(None, "received"), Instant::now() + QUIET);
         while tally.others < MAX_OTHERS || !storing.is_empty() {
             let report = tokio::select! {
@@ -176,6 +178,7 @@ impl Receive {
             }
             if report.id.is_some() {
                 *tally.letters.entry(report.subscription.clone()).or_default() += 1;
+                tally.unlinked += usize::from(report.key.is_none());
                 deadline = Instant::now() + QUIET;
                 bar.inc(1);
             } else {
@@ -231,7 +234,7 @@ impl Receive {
     async fn summarize(
         &self,
         pubsub: &PubSub,
-        Tally { letters, others }: &Tally,
+        Tally { letters, unlinked, others }: &Tally,
     ) -> Result<String, BoxError> {
         let (count, mut text) = (letters.values().sum::<usize>(), String::new());
         let verb = if self.dry_run { "would be stored" } else { "stored" };
@@ -243,15 +246,22 @@ impl Receive {
             )?;
         }
         if *others < MAX_OTHERS {
+            let sign = match self.store.uses_emulator() {
+                true => "you expected more",
+                false => "its metric num_undelivered_messages stays above zero",
+            };
+            let quiet = QUIET.as_secs();
             writeln!(
                 text,
-                "No more came for {} seconds. That doesn't prove that the subscription is empty, so run it again if its \
-                 metric num_undelivered_messages stays above zero.",
-                QUIET.as_secs()
+                "No more came for {quiet} seconds. That doesn't prove that the subscription is empty, so run it again if {sign}."
             )?;
+        }
+        if *unlinked > 0 {
+            writeln!(text, "Without a link to a key: {unlinked}. {UNLINKED_ADVICE}")?;
         }
         let subscriptions = pubsub.subscriptions().await?;
         let flag = if self.store.uses_emulator() { " --emulator" } else { "" };
+        let check = if *unlinked > 0 { " --dry-run" } else { "" };
         for source in letters.keys().flatten().filter(|_| !self.dry_run) {
             // The operator may lack the permission to read it, and the command is still of use without the topic.
             let found = pubsub.call(subscriptions.get_subscription().set_subscription(source).send()).await;
@@ -260,7 +270,7 @@ impl Receive {
             let (source, topic) = (quote(&escape(short_name(source))), quote(&escape(&topic)));
             writeln!(
                 text,
-                "Once the handler is fixed: pushonce redrive --all --subscription {source} --topic {topic}{flag}"
+                "Once the handler is fixed: pushonce redrive --all --subscription {source} --topic {topic}{flag}{check}"
             )?;
         }
         Ok(text)
@@ -280,7 +290,7 @@ impl Report {
         match self.consumer.as_deref().zip(self.key.as_deref()) {
             Some((consumer, key)) => format!("{id}: {verb}, for the key {}\n", display(consumer, key)),
             None => {
-                format!("{id}: {verb}, without a link to a key, so a redrive repeats any finished steps\n")
+                format!("{id}: {verb}, without a link to a key\n")
             }
         }
     }

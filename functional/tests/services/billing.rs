@@ -119,6 +119,11 @@ async fn commands_about_one_key_read_a_bounded_number() {
     let _timers = [&app, &deferring].map(ManualTimer::new);
     assert!(order("done", "").send(&app).await.acked());
 
+    assert!(order("few", "wait").send(&app).await.acked());
+    assert!(!run("show orders:few").await.1.contains("--scan"));
+    run("discard orders:few").await;
+    assert!(run("signal orders:few paid").await.1.contains("late"));
+
     let (mut waiting, mut counts) = (0, Vec::new());
     for size in by_suite([510, 700], [1_000, 10_000]) {
         let pushes =

@@ -79,6 +79,8 @@ impl Redrive {
 
     /// Publishes the message even if the store no longer has the history of its key. Finished steps whose results were lost
     /// then run again. Any step that is still recorded is skipped.
+    ///
+    /// It also publishes a dead letter that was redriven to another topic, as after a mistake.
     pub fn from_start(mut self) -> Self {
         self.from_start = true;
         self
@@ -107,7 +109,9 @@ impl Redrive {
     async fn run(self, publisher: Arc<dyn Publisher>, topic: String) -> Result<Redriven, RedriveError> {
         let record = self.read().await?;
         let entry = &record.request.letter;
-        if let Some(before) = &entry.redriven {
+        if let Some(before) =
+            entry.redriven.as_ref().filter(|before| !self.from_start || before.topic == topic)
+        {
             return Ok(Redriven::Before(before.clone()));
         }
         let (key, resumed) = self.reopen_key(&record).await?;

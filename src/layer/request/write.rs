@@ -53,9 +53,8 @@ impl RequestWriter {
             Some(own) if own.is_open() => {
                 // If Pub/Sub dead-letters the message, a link leads that dead letter to this request. Ignore a failed write:
                 // the event is then merely listed twice.
-                if event.delivery.attempt().unwrap_or(own.meta.retries.saturating_add(1))
-                    >= MIN_FORWARDED_ATTEMPT
-                {
+                let attempt = event.delivery.attempt().unwrap_or(own.meta.retries.saturating_add(1));
+                if attempt >= MIN_FORWARDED_ATTEMPT {
                     drop(Box::pin(self.write_link(event, None)).await);
                 }
             }

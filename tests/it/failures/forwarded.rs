@@ -104,6 +104,21 @@ async fn a_message_that_only_crashes_resumes_too() {
 }
 
 #[tokio::test]
+async fn a_redrive_to_the_wrong_topic_can_be_corrected() {
+    let (world, shop, topic) = (World::new(), Shop::default(), FakeTopic::new());
+    let app = app(shop.route(), world.layer());
+    order().attempt(5).send(&app).await;
+    receive(&world, forwarded("d-1")).await;
+    let id = world.letter().await.id;
+    for to in ["projects/p/topics/wrong", TOPIC] {
+        world.inbox().redrive(&id).from_start().to(&topic.publisher(), to).await.unwrap();
+    }
+    shop.fix();
+    assert_eq!(last_push(&topic).id("copy").send(&app).await.status, 200);
+    assert_eq!((topic.messages().len(), shop.charges.count()), (2, 1));
+}
+
+#[tokio::test]
 async fn a_link_serves_one_forwarded_message() {
     let world = World::new();
     order().attempt(5).send(&app(Shop::default().route(), world.layer())).await;

@@ -1,6 +1,7 @@
 //! Under `keys_per_route`, one layer around a router keeps its routes apart.
 
 use axum::Router;
+use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::{IdempotentLayer, IntoKey as _};
 use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::{ManualTimer, Push};
@@ -8,7 +9,7 @@ use tower_layer::Layer as _;
 
 use super::Shop;
 use super::topics::{TOPIC, forwarded, last_push, order, receive};
-use crate::fixture::{Runs, World};
+use crate::fixture::{Runs, World, http, send};
 
 type Options = fn(IdempotentLayer) -> IdempotentLayer;
 
@@ -94,4 +95,33 @@ async fn a_kept_request_resumes_after_the_option_is_added() {
 async fn it_conflicts_with_a_shared_consumer() {
     let error = World::new().layer().keys_per_route().shared_consumer().check().unwrap_err();
     assert!(error.to_string().contains("remove one"), "{error}");
+}
+
+#[tokio::test]
+async fn the_remedy_runs_only_the_skipped_route() {
+    let kinds: [Options; 4] = [
+        |layer| layer,
+        |layer| layer.key("/id"),
+        |layer| layer.key("/id").max_failures(5),
+        |layer| layer.keep_requests(),
+    ];
+    for (kind, options) in kinds.into_iter().enumerate() {
+        let (world, shops) = (World::new(), <[Shop; 2]>::default());
+        let routes =
+            PATHS.iter().zip(&shops).fold(Router::new(), |all, (path, shop)| all.route(path, shop.route()));
+        shops.iter().for_each(Shop::fix);
+        for path in PATHS {
+            let push = order().path(path).subscription(format!("projects/p/subscriptions{path}"));
+            assert!(push.send(&routes.clone().route_layer(options(world.layer()))).await.acked());
+        }
+        assert!(world.failure().await.error.contains("`pushonce replay --from-start ID`"));
+        let fixed = routes.route_layer(options(world.layer()).keys_per_route().allow_replay());
+        let replay = http("POST /mail", &[(GRANT_HEADER, &world.grant(true).await)], "");
+        assert_eq!(send(&fixed, replay).await.status, 200, "{kind}");
+        assert_eq!(
+            (shops.each_ref().map(|shop| shop.charges.count()), world.listed().await),
+            ([1, 1], 0),
+            "{kind}"
+        );
+    }
 }

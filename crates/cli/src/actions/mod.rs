@@ -163,6 +163,10 @@ impl Case {
                 "it was acked as a success, and its steps are not kept: do the missing step by hand",
                 [],
             ),
+            (EventStatus::Discarded, _) if event.is_redriven => refuse(
+                "it was redriven. If that was to the wrong topic, redrive it to the right one with --from-start",
+                [],
+            ),
             (EventStatus::Discarded, _) => refuse(
                 "it was discarded or reset, and its request is not stored: send it again",
                 self.reset_if_closed(),

@@ -130,9 +130,11 @@ impl Case {
         let is_behind = failure.request.as_ref().is_some_and(|request| request.source == Source::Duplicate);
         Some(match event.status {
             _ if failure.is_of_other_route => format!(
-                "a request to another path has used its key. If that was other work, add `.keys_per_route()` to their layer or \
-                 rename a route, and send this event again: `pushonce show {} --data -` prints its data. A route forgets \
-                 its keys after either change, so send it only what it has skipped. If this route keeps its consumer name, rename the other, and reset the key first",
+                "a request to another path has used its key. If that was other work under the same layer, add \
+                 `.keys_per_route().allow_replay()`, and then `pushonce replay --from-start {0}` runs it on its own route \
+                 alone. Otherwise rename a route, and send this event to its own path: `pushonce show {0} --data -` prints \
+                 its data. Either change makes a route forget its keys, so don't publish the event again. If this route \
+                 keeps its consumer name, rename the other, and reset the key first",
                 event.id.as_deref()?
             ),
             EventStatus::Lost => "check downstream, and run it again only if it had no effect".to_owned(),

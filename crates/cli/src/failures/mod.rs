@@ -9,11 +9,15 @@ use clap::Args;
 use pushonce::inbox::{EventStatus, Inbox};
 
 use self::failure::Failure;
+use crate::actions::FORWARDED;
 use crate::filter::Filter;
 use crate::rows::print_rows;
 use crate::store::StoreArgs;
 use crate::target::refuse_unknown_consumer;
 use crate::{BoxError, Output};
+
+/// Pub/Sub never gives up on a message earlier.
+const MIN_DELIVERY_ATTEMPTS: u32 = 5;
 
 /// Shows what needs attention, grouped by consumer, step and error
 ///
@@ -45,6 +49,10 @@ impl Failures {
         // A route that keeps its requests lists its crashes too.
         let may_miss_crashes =
             failures.iter().any(|event| !event.is_open || event.status == EventStatus::DeadLettered);
+        let may_be_forwarded = failures.iter().any(|event| {
+            let runs = event.failure.as_ref().map_or(0, |failure| failure.runs);
+            event.status == EventStatus::Failing && !event.is_open && runs >= MIN_DELIVERY_ATTEMPTS
+        });
         let groups = group::group(Failure::all(failures), findings);
         if groups.is_empty()
             && let Some(refusal) = refuse_unknown_consumer(&store, &self.filter).await?
@@ -54,6 +62,9 @@ impl Failures {
         let mut output = print_rows(self.store.json, &groups, &self.filter.no_failure())?;
         if !self.store.json && has_findings {
             output.text += &format!("\n{}\n", finding::ADVICE);
+        }
+        if !self.store.json && may_be_forwarded {
+            output.text += &format!("\n{FORWARDED}\n");
         }
         if !self.store.json && may_miss_crashes && !self.filter.details.scan.is_wanted() {
             output.text += &format!("\n{}", self.filter.coverage());

@@ -68,7 +68,7 @@ pub(crate) struct Options {
     /// Destination, as projects/PROJECT/topics/TOPIC
     #[arg(long, value_name = "TOPIC", value_parser = parse_topic)]
     topic: String,
-    /// Also redrives messages whose key's history is gone, so that all of their steps run
+    /// Also redrives messages whose key's history is gone, so that all of their steps run, and those that were redriven to another topic
     #[arg(long)]
     from_start: bool,
     /// Only prints what would happen
@@ -178,6 +178,10 @@ impl Run {
         };
         self.refused |= done.is_err() && !(asked.all && is_copy);
         let mut report = RedriveReport::of(id, &done);
+        if matches!(&done, Ok(Redriven::Before(before)) if before.topic != asked.topic) {
+            report.description +=
+                ". If that was the wrong topic, add --from-start, which still skips recorded steps";
+        }
         if let Ok(Redriven::WouldPublish { .. } | Redriven::Published(_)) = &done {
             // The message may have been published, so a failed read must not hide its report.
             let event = self.inbox.event(id).await;

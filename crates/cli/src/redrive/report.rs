@@ -99,8 +99,16 @@ impl RedriveReport {
             Ok(other) => Self { outcome: "published", description: format!("{other:?}"), ..report },
             Err(error) => {
                 let outcome = if is_fatal(error) { "failed" } else { "refused" };
-                let description = chain(error);
-                Self { outcome, error: Some(description.clone()), description, ..report }
+                let description = match error {
+                    RedriveError::Done { key, .. } => {
+                        format!(
+                            "nothing to do: {} is already done",
+                            display(key.consumer().as_str(), key.text())
+                        )
+                    }
+                    _ => chain(error),
+                };
+                Self { outcome, error: Some(chain(error)), description, ..report }
             }
         }
     }

@@ -245,8 +245,8 @@ fn describe_skipped(skipped: &[Kind]) -> String {
     let without_request = skipped.len() - incomplete;
     let skipped = (without_request > 0).then(|| {
         format!(
-            "{without_request} more have no stored request, and need a redrive, or their sender to deliver them again. \
-             {FORWARDED}\n"
+            "{without_request} more can't be replayed. `pushonce redrive` runs those that are dead-lettered, and the others \
+             must be delivered again. {FORWARDED}\n"
         )
     });
     let incomplete = (incomplete > 0)

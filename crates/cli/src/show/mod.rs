@@ -100,6 +100,9 @@ impl Show {
             true => pages.iter().map(line).collect::<Result<_, _>>()?,
             false => pages.iter().map(Page::text).collect::<Vec<_>>().join("\n"),
         };
+        if self.store.uses_emulator() && !self.store.json && text.contains("`pushonce ") {
+            writeln!(io::stderr(), "pushonce: add --emulator to the commands below")?;
+        }
         Ok(Output { text, refused: false })
     }
 

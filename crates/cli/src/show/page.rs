@@ -20,7 +20,8 @@ use crate::{BoxError, table};
 const NO_STATUS: &str =
     "none: nothing has failed or finished under it within its TTL, so a delivery would run";
 
-const UNREAD: &str = "not every stored event was searched, so it may have others: --scan finds them";
+const UNREAD: &str =
+    "not every stored request was searched, so this key may have further events: --scan finds them";
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct Extras {

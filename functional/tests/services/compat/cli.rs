@@ -22,6 +22,7 @@ const VOLATILE: &[&str] = &[
     ".text",
     ".error",
     ".detail",
+    ".note",
     ".age_seconds",
     ".left_seconds",
     ".task.updated_at",
@@ -48,7 +49,8 @@ async fn commands_print_the_recorded_json_for_old_records() {
             }
             let mut current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
             // A crash now names its last step. The recorded pattern is a prefix, so `--error` still matches it.
-            for pattern in current.stdout.iter_mut().filter_map(|printed| printed.get_mut("pattern")) {
+            let both = current.stdout.iter_mut().chain(&mut recorded.stdout);
+            for pattern in both.filter_map(|printed| printed.get_mut("pattern")) {
                 if let Some((start, _)) =
                     pattern.as_str().and_then(|text| text.split_once(" after the step `"))
                 {

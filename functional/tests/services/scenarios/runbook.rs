@@ -11,7 +11,7 @@ use functional::client::{self, BoxError};
 use functional::front::Front;
 use functional::local_server::LocalServer;
 use functional::process::Instance;
-use functional::pubsub::PubSub;
+use functional::pubsub::{PubSub, Push};
 use functional::site::Site;
 use functional::supplier::{Effect, Supplier};
 use functional::{report, wait};
@@ -117,9 +117,12 @@ async fn play(service: Service) {
         ("SERVICE", pubsub.name("orders")),
         ("SUBSCRIPTION", pubsub.name("orders-push")),
     ]);
-    terminal
-        .expect(&format!("pushonce subscribe {topic} {}", front.url("/")), 0, &format!("{ATTEMPTS} times"))
-        .await;
+    // The module's backoff is left out, because it would take half an hour.
+    tokio::join!(pubsub.topic("orders"), pubsub.topic("orders-dead-letter"));
+    pubsub.pull_from("orders-dead-letter", "orders-dead-letter").await;
+    let options =
+        Push::new().ack_deadline(600).dead_letter("orders-dead-letter", ATTEMPTS.try_into().unwrap());
+    pubsub.push("orders-push", "orders", &front.url("/"), options).await;
     let publish =
         async |order| terminal.expect(&format!("pushonce push {topic} {order}"), 0, "published").await;
     let await_runs = async |count| {
@@ -147,6 +150,7 @@ async fn play(service: Service) {
     broken.await_effects(TIMEOUT, |effects| effects.len() == 2 * ATTEMPTS).await;
     let [receive, redrive] = <[_; 2]>::try_from(commands()).unwrap();
     terminal.expect(&redrive, 0, "pushonce receive SUBSCRIPTION").await;
+    terminal.expect("pushonce failures --emulator", 0, "pushonce receive SUBSCRIPTION").await;
     terminal.expect(&receive, 0, "2 dead letters stored").await;
     let listed = terminal.expect("pushonce list --json --emulator 2>/dev/null", 0, "").await;
     let rows: Vec<Value> = listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
