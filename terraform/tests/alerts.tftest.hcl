@@ -11,7 +11,9 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  sizing = { time_limit_seconds = 540 } # the default would make the plan warn
+  # So that the default time limit makes no plan warn.
+  detached_work = true
+  min_instances = 1
 }
 
 run "every_alert_links_to_its_heading" {

@@ -10,7 +10,9 @@ variables {
   region  = "europe-west1"
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
 
-  sizing = { time_limit_seconds = 540 } # the default would make the plan warn
+  # So that the default time limit makes no plan warn.
+  detached_work = true
+  min_instances = 1
 }
 
 run "deprecated_inputs_combine_with_sizing" {

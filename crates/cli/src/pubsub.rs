@@ -3,10 +3,12 @@
 use std::env;
 use std::time::Duration;
 
-use google_cloud_auth::credentials::{Credentials, anonymous};
+use google_cloud_auth::credentials::{CacheableResource, Credentials, anonymous};
 use google_cloud_gax::retry_policy::{Aip194Strict, RetryPolicyExt as _};
-use google_cloud_pubsub::client::{Subscriber, SubscriptionAdmin, TopicAdmin};
+use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
 use http::uri::Authority;
+use http::{Extensions, StatusCode};
+use serde_json::Value;
 
 use crate::BoxError;
 use crate::output::chain;
@@ -14,12 +16,14 @@ use crate::output::chain;
 pub(crate) const EMULATOR_HOST: &str = "PUBSUB_EMULATOR_HOST";
 const START_EMULATOR: &str = "gcloud beta emulators pubsub start --host-port=127.0.0.1:8085";
 const MAX_ATTEMPTS: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct PubSub {
     /// Its `host:port`. `None` for Google Cloud.
     emulator: Option<String>,
     credentials: Credentials,
+    http: reqwest::Client,
 }
 
 impl PubSub {
@@ -33,7 +37,7 @@ impl PubSub {
             Some(_) => anonymous::Builder::new().build(),
             None => pushonce_core::google::credentials()?,
         };
-        Ok(Self { emulator, credentials })
+        Ok(Self { emulator, credentials, http: reqwest::Client::builder().build()? })
     }
 
     pub(crate) fn credentials(&self) -> Credentials {
@@ -52,12 +56,43 @@ impl PubSub {
         Ok(builder.with_credentials(self.credentials()).build().await?)
     }
 
-    pub(crate) async fn subscriber(&self) -> Result<Subscriber, BoxError> {
-        Ok(Subscriber::builder()
-            .with_endpoint(self.endpoint())
-            .with_credentials(self.credentials())
-            .build()
-            .await?)
+    /// Calls a method of a subscription, such as `pull`, for which Google's client has only streams. Every such method is
+    /// safe to repeat.
+    pub(crate) async fn post(
+        &self,
+        subscription: &str,
+        method: &str,
+        body: &Value,
+    ) -> Result<Value, BoxError> {
+        // Pub/Sub's names may contain a percent sign.
+        let url = format!("{}/v1/{}:{method}", self.endpoint(), subscription.replace('%', "%25"));
+        let mut attempt = 1;
+        loop {
+            let mut request = self.http.post(&url).json(body).timeout(CALL_TIMEOUT);
+            if let CacheableResource::New { data, .. } = self.credentials.headers(Extensions::new()).await? {
+                request = request.headers(data);
+            }
+            let (why, is_transient) = match request.send().await {
+                Ok(response) if response.status().is_success() => return Ok(response.json().await?),
+                Ok(response) => {
+                    let (status, body) =
+                        (response.status(), response.json::<Value>().await.unwrap_or_default());
+                    let why = match body["error"]["message"].as_str() {
+                        _ if status == StatusCode::FORBIDDEN => {
+                            "you need roles/pubsub.subscriber on it".to_owned()
+                        }
+                        message => message.map_or_else(|| format!("HTTP {status}"), str::to_owned),
+                    };
+                    (why, status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS)
+                }
+                Err(error) => (chain(&error), true),
+            };
+            if !is_transient || attempt == MAX_ATTEMPTS {
+                return Err(format!("`{method}` has failed on {subscription}: {why}").into());
+            }
+            tokio::time::sleep(RETRY_DELAY * attempt).await;
+            attempt += 1;
+        }
     }
 
     /// Bounds a call. The outer error means that Pub/Sub has not responded, and the inner one is its response.

@@ -126,9 +126,18 @@ async fn commands_about_one_key_read_a_bounded_number() {
 
     let (mut waiting, mut counts) = (0, Vec::new());
     for size in by_suite([510, 700], [1_000, 10_000]) {
-        let pushes =
-            stream::iter(waiting..size).map(|number| order(&format!("po-{number}"), "").send(&deferring));
-        assert!(pushes.buffer_unordered(16).all(async |answer| answer.acked()).await);
+        // A busy store sheds some pushes, which Pub/Sub would retry.
+        let deliver = async |number| {
+            let is_acked = async || order(&format!("po-{number}"), "").send(&deferring).await.acked();
+            wait::until(Duration::from_secs(120), Duration::from_millis(200), is_acked).await
+        };
+        assert!(
+            stream::iter(waiting..size)
+                .map(deliver)
+                .buffer_unordered(16)
+                .all(async |is_acked| is_acked)
+                .await
+        );
         waiting = size;
         for name in ["waits", "discarded"] {
             assert!(order(&format!("{name}-{size}"), "wait").send(&app).await.acked());

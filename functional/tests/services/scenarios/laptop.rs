@@ -48,7 +48,7 @@ async fn make_local_runs_its_examples_and_stops_everything() {
     terminal.expect(&script(publish_bad), 0, "published").await;
     local
         .search_log(START, "12 rejections", |log| {
-            (log.matches("the message has no key").count() >= 12).then_some(())
+            (log.lines().filter(|line| line.contains("the message has no key")).count() >= 12).then_some(())
         })
         .await;
     terminal.expect(&script(receive), 0, "1 dead letter stored").await;

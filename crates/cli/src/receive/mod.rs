@@ -1,18 +1,15 @@
 //! `pushonce receive`: does once what the receiver of dead letters does all the time.
 
+mod pull;
+
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
-use std::mem::ManuallyDrop;
-use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chrono::Utc;
 use clap::Args;
-use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
+use futures_util::stream::{self, StreamExt as _};
 use google_cloud_gax::error::rpc::Code;
-use google_cloud_pubsub::model::Message;
-use google_cloud_pubsub::subscriber::MessageStream;
 use http::HeaderMap;
 use pushonce::__private::letters;
 use pushonce::pubsub::dead_letter::{CONSUMER, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
@@ -20,9 +17,10 @@ use pushonce::{Delivery, Store};
 use pushonce_submit::Tasks;
 use pushonce_submit::dead_letter::{Received, receiver};
 use serde::Serialize;
-use serde_json::json;
-use tokio::time::{Instant, sleep_until};
+use serde_json::{Value, json};
+use tokio::time::Instant;
 
+use self::pull::{Puller, QUIET};
 use crate::actions::quote;
 use crate::key_text::display;
 use crate::output::{escape, line, refuse, unless_closed};
@@ -30,11 +28,6 @@ use crate::pubsub::{EMULATOR_HOST, PubSub, parse_subscription, short_name};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output, progress};
 
-/// How long Pub/Sub waits before it redelivers the messages that a `receive` has not acked. This is its minimum.
-const LEASE: Duration = Duration::from_secs(10);
-/// Pub/Sub never says that a subscription is empty, so the command ends after this long without a dead letter. It is longer
-/// than `LEASE`, so that a run also gets the messages that the previous run has left.
-const QUIET: Duration = Duration::from_secs(15);
 const CONCURRENT_WRITES: usize = 16;
 /// Other messages are held until the end, because a nack would bring them back at once and use up their delivery attempts.
 const MAX_OTHERS: usize = 100;
@@ -99,15 +92,10 @@ impl Receive {
         if let Some(why) = self.check_subscription(&pubsub).await? {
             return Ok(refuse(&why));
         }
-        // A dry run holds every message, so Pub/Sub must not wait for acks before it sends more.
-        let window = if self.dry_run { 0 } else { i64::try_from(2 * MAX_OTHERS)? };
-        let messages = (pubsub.subscriber().await?.subscribe(&self.subscription))
-            .set_max_lease_extension(LEASE)
-            .set_max_outstanding_messages(window)
-            .set_max_outstanding_bytes(0)
-            .build();
+        let mut puller = Puller::new(&pubsub, &self.subscription, self.store.uses_emulator());
         let mut tally = Tally::default();
-        let pulled = self.pull(&store, messages, &mut tally).await;
+        let pulled = self.pull(&store, &mut puller, &mut tally).await;
+        puller.release().await;
         if let Err(error) = pulled {
             writeln!(
                 io::stderr(),
@@ -148,53 +136,42 @@ impl Receive {
         }))
     }
 
-    async fn pull(&self, store: &Store, messages: MessageStream, tally: &mut Tally) -> Result<(), BoxError> {
-        // The stream and the held messages are never dropped, so the process ends like one that is killed, and Pub/Sub takes
-        // the messages back after `LEASE`. The emulator misses a stream's cancellation, and keeps sending messages to it.
-        let messages = stream::unfold(messages, async |mut all| Some((all.next().await?, all)));
-        let (mut messages, mut held) = (ManuallyDrop::new(Box::pin(messages)), ManuallyDrop::new(Vec::new()));
-        let (mut storing, mut seen) = (FuturesUnordered::new(), HashSet::new());
-        let (bar, mut deadline) = (progress::start(None, "received"), Instant::now() + QUIET);
-        while tally.others < MAX_OTHERS || !storing.is_empty() {
-            let report = tokio::select! {
-                next = messages.next(), if storing.len() < CONCURRENT_WRITES && tally.others < MAX_OTHERS => {
-                    let (message, handler) = next.ok_or("Pub/Sub has closed the stream")??;
-                    if self.is_dead_letter(&message) {
-                        storing.push(async move { (self.keep(store, message).await, handler) });
-                        continue;
-                    }
-                    held.push(handler);
-                    Report { outcome: "no-dead-letter", message_id: message.message_id, ..Report::default() }
+    async fn pull(&self, store: &Store, puller: &mut Puller<'_>, tally: &mut Tally) -> Result<(), BoxError> {
+        let (bar, mut seen, mut deadline) =
+            (progress::start(None, "received"), HashSet::new(), Instant::now() + QUIET);
+        while tally.others < MAX_OTHERS
+            && let Some(batch) = puller.next(deadline).await?
+        {
+            let results =
+                stream::iter(batch).map(async |(ack_id, message)| (ack_id, self.keep(store, message).await));
+            let (mut results, mut stored) = (results.buffer_unordered(CONCURRENT_WRITES), Vec::new());
+            while let Some((ack_id, report)) = results.next().await {
+                let report = report?;
+                stored.extend((report.id.is_some() && !self.dry_run).then_some(ack_id));
+                if !seen.insert(report.message_id.clone()) {
+                    continue;
                 }
-                Some((report, handler)) = storing.next() => {
-                    let report = report?;
-                    if self.dry_run { held.push(handler) } else { handler.ack() }
-                    report
+                if report.id.is_some() {
+                    *tally.letters.entry(report.subscription.clone()).or_default() += 1;
+                    tally.unlinked += usize::from(report.key.is_none());
+                    deadline = Instant::now() + QUIET;
+                    bar.inc(1);
+                } else {
+                    tally.others += 1;
                 }
-                () = sleep_until(deadline), if storing.is_empty() => break,
-            };
-            if !seen.insert(report.message_id.clone()) {
-                continue;
+                let text = if self.store.json { line(&report)? } else { report.text() };
+                if bar.suspend(|| unless_closed(io::stdout().write_all(text.as_bytes())))?.is_break() {
+                    return Err("the output was closed".into());
+                }
             }
-            if report.id.is_some() {
-                *tally.letters.entry(report.subscription.clone()).or_default() += 1;
-                tally.unlinked += usize::from(report.key.is_none());
-                deadline = Instant::now() + QUIET;
-                bar.inc(1);
-            } else {
-                tally.others += 1;
-            }
-            let text = if self.store.json { line(&report)? } else { report.text() };
-            if bar.suspend(|| unless_closed(io::stdout().write_all(text.as_bytes())))?.is_break() {
-                break;
-            }
+            puller.ack(stored).await?;
         }
         Ok(())
     }
 
     /// A dead letter that someone has republished keeps its attributes, but they name the subscription that it is back in.
-    fn is_dead_letter(&self, Message { attributes, .. }: &Message) -> bool {
-        let text = |name| attributes.get(name).map(|text| text.trim()).filter(|text| !text.is_empty());
+    fn is_dead_letter(&self, message: &Value) -> bool {
+        let text = |name| message["attributes"][name].as_str().map(str::trim).filter(|text| !text.is_empty());
         let is_own = |source| {
             let project = text(SUBSCRIPTION_PROJECT).map(|project| format!("projects/{project}/"));
             short_name(source) == short_name(&self.subscription)
@@ -203,14 +180,12 @@ impl Receive {
         text(SUBSCRIPTION).map_or(text(CONSUMER).is_some(), |source| !is_own(source))
     }
 
-    async fn keep(&self, store: &Store, message: Message) -> Result<Report, BoxError> {
-        let pushed = json!({
-            "subscription": self.subscription,
-            "message": {
-                "messageId": message.message_id, "publishTime": message.publish_time, "orderingKey": message.ordering_key,
-                "attributes": message.attributes, "data": BASE64_STANDARD.encode(&message.data),
-            },
-        });
+    async fn keep(&self, store: &Store, message: Value) -> Result<Report, BoxError> {
+        let message_id = message["messageId"].as_str().unwrap_or_default().to_owned();
+        if !self.is_dead_letter(&message) {
+            return Ok(Report { outcome: "no-dead-letter", message_id, ..Report::default() });
+        }
+        let pushed = json!({ "subscription": self.subscription, "message": message });
         let delivery = Delivery::decode(&HeaderMap::new(), pushed.to_string().into())?;
         let (outcome, key, entry) = if self.dry_run {
             let entry = letters::parse(&delivery, Utc::now())?;
@@ -223,7 +198,7 @@ impl Receive {
         };
         Ok(Report {
             outcome,
-            message_id: message.message_id,
+            message_id,
             id: Some(entry.id),
             subscription: entry.subscription,
             consumer: key.as_ref().map(|key| key.consumer().to_string()),
