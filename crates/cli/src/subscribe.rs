@@ -2,24 +2,22 @@
 
 use clap::Args;
 use google_cloud_gax::error::rpc::{Code, Status};
-use google_cloud_pubsub::model::{DeadLetterPolicy, PushConfig, RetryPolicy, Subscription};
+use google_cloud_pubsub::model::{DeadLetterPolicy, PushConfig, Subscription};
 use http::Uri;
-use serde_json::json;
 
 use crate::local::LocalService;
 use crate::pubsub::{PubSub, parse_topic, required_emulator, short_name};
 use crate::push::parse_url;
 use crate::{BoxError, Output};
 
-/// The defaults of the Terraform module.
-const MAX_DELIVERY_ATTEMPTS: i32 = 12;
+/// The emulator retries once a second, so the module's 12 attempts would end while a killed service restarts. A backoff is no
+/// remedy, because with one the emulator can stop pushing after two concurrent nacks.
+const MAX_DELIVERY_ATTEMPTS: i32 = 60;
 const ACK_DEADLINE_SECONDS: i32 = 600;
-/// Without a pause, the emulator would use up all attempts while a killed service restarts.
-const BACKOFF: &str = "4s";
 
 /// Creates a topic and its push subscription on the emulator
 ///
-/// It also creates a dead-letter topic with a subscription, for messages that fail 12 times, which takes about a minute. It needs the Pub/Sub
+/// It also creates a dead-letter topic with a subscription, for messages that fail 60 times, which takes about a minute. It needs the Pub/Sub
 /// emulator in PUBSUB_EMULATOR_HOST, and never calls Google Cloud. Run it again to change the URL, or after the emulator
 /// has restarted.
 #[derive(Debug, Args)]
@@ -64,14 +62,11 @@ impl Subscribe {
         let policy = DeadLetterPolicy::new()
             .set_dead_letter_topic(&dead_topic)
             .set_max_delivery_attempts(MAX_DELIVERY_ATTEMPTS);
-        let retries: RetryPolicy =
-            serde_json::from_value(json!({ "minimumBackoff": BACKOFF, "maximumBackoff": BACKOFF }))?;
         let subscription = Subscription::new()
             .set_name(&push)
             .set_topic(topic)
             .set_ack_deadline_seconds(ACK_DEADLINE_SECONDS)
             .set_push_config(config.clone())
-            .set_retry_policy(retries)
             .set_dead_letter_policy(policy);
         let mut replaced = String::new();
         if !create(subscription).await? {

@@ -11,11 +11,11 @@ use crate::inbox::storage::upsert::{Merge, upsert};
 use crate::layer::read::key::Event;
 use pushonce_core::store::StoreError;
 
-const SKIPPED: &str = "acked without a run, because a request to another path has used its key. If both must run under one \
-    layer, add `.keys_per_route().allow_replay()`, and run this event with `pushonce replay --from-start ID`. Otherwise give \
-    each route a consumer name of its own, or add the path's tenant to the key rule, and send this event to its own path. \
-    Don't publish it again, which can repeat the other route's work. If they share their keys on purpose, set \
-    `shared_consumer` (`shared-consumer` in the proxy), and discard it";
+const SKIPPED: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
+    `.keys_per_route().allow_replay()` to their layer, and use `pushonce replay --from-start ID`. Or give each route a consumer \
+    name of its own, or add the path's tenant to the key rule, and send this event to its own path. Each remedy changes the \
+    keys, so a late or republished copy runs again. To share keys on purpose, set `shared_consumer` (`shared-consumer` in the \
+    proxy), and discard it";
 
 impl RequestWriter {
     /// Lists a skipped delivery from the sender. If the path has no parameters, it is not part of the event's id. The event

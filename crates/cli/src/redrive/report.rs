@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::actions::{UNLINKED, needs_from_start};
 use crate::key_text::display;
 use crate::output::{chain, format_time};
+use crate::pubsub::short_name;
 
 /// The result for one dead letter. Scripts depend on the names of these fields.
 #[derive(Debug, Default, Serialize)]
@@ -60,7 +61,17 @@ impl RedriveReport {
         self.repeats_steps = event.key.is_none() || needs_from_start(event);
         self.description += &match &event.key {
             Some(key) if !self.repeats_steps => {
-                format!(", and resume under {}", display(key.consumer().as_str(), key.text()))
+                let source = event
+                    .failure
+                    .as_ref()
+                    .and_then(|failure| failure.request.as_ref()?.subscription.as_deref());
+                let condition =
+                    source.map(|source| format!(" if {} subscribes to that topic", short_name(source)));
+                format!(
+                    ", and resume under {}{}",
+                    display(key.consumer().as_str(), key.text()),
+                    condition.unwrap_or_default()
+                )
             }
             Some(_) => ". The record of its steps is gone, so they will repeat".to_owned(),
             None => format!(". {UNLINKED}"),

@@ -47,8 +47,8 @@ async fn make_local_runs_its_examples_and_stops_everything() {
     assert!(wait::until(SOON, POLL, is_done).await);
     terminal.expect(&script(publish_bad), 0, "published").await;
     local
-        .search_log(START, "12 rejections", |log| {
-            (log.lines().filter(|line| line.contains("the message has no key")).count() >= 12).then_some(())
+        .search_log(START, "60 rejections", |log| {
+            (log.lines().filter(|line| line.contains("the message has no key")).count() >= 60).then_some(())
         })
         .await;
     terminal.expect(&script(receive), 0, "1 dead letter stored").await;
