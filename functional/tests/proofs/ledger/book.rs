@@ -126,6 +126,8 @@ pub(super) struct Book {
     pub(super) requests: BTreeMap<String, (usize, Option<String>)>,
     /// When each key's unfinished work first waited.
     first_parked: BTreeMap<String, Duration>,
+    /// The key, fence and time of each success.
+    receipts: BTreeSet<(String, u64, Option<u64>)>,
     /// From that time to the success, by key. Such work stands for the events that arrive meanwhile, whatever the ttl.
     waited: Vec<(String, Duration, Duration)>,
     /// The events whose handler has begun, by key and fencing token.
@@ -165,6 +167,7 @@ impl Book {
             rejected: BTreeSet::new(),
             requests: BTreeMap::new(),
             first_parked: BTreeMap::new(),
+            receipts: BTreeSet::new(),
             waited: Vec::new(),
             running,
             finished,
@@ -528,6 +531,11 @@ impl Book {
         if record.is_cancelled() {
             self.waited.push((key.text().to_owned(), Duration::ZERO, now + record.ttl + SLACK));
             return self.note_cancel(key.text());
+        }
+        // A done key that names a skipped request is written again, which is no further success.
+        let at = record.receipt.as_ref().map(|receipt| receipt.at);
+        if !self.receipts.insert((key.text().to_owned(), record.fence, at)) {
+            return;
         }
         // Today's key is completed without a run of its own.
         let runner = self.running.get(&(key.text().to_owned(), record.fence)).copied();
