@@ -15,8 +15,9 @@ use pushonce_testing::{ManualTimer, Push};
 use serde_json::{Value, json};
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// The records that an instance writes by the clock, and the timers that Cloud Tasks replaces on Cloud Run.
-const UNCOUNTED: [&str; 3] = ["pushonce-activity:", "pushonce-backlog:", "pushonce-timers:"];
+/// The records that an instance writes at startup or by the clock, and the timers that Cloud Tasks replaces on Cloud Run.
+const UNCOUNTED: [&str; 4] =
+    ["pushonce-activity:", "pushonce-consumers:", "pushonce-backlog:", "pushonce-timers:"];
 
 type Options = fn(IdempotentLayer) -> IdempotentLayer;
 
@@ -71,7 +72,7 @@ async fn measure(name: &str, options: Options, pushes: Vec<Push>) -> String {
         );
         page().contains(&row)
     };
-    if !wait::until(Duration::from_secs(10), Duration::from_millis(50), is_documented).await {
+    if !wait::until(Duration::from_secs(30), Duration::from_millis(50), is_documented).await {
         println!("{name}: {:?}", &bill[..bill.len().min(20)]);
     }
     row
@@ -96,7 +97,7 @@ async fn the_page_on_costs_has_the_counted_operations() {
         ("a message that sleeps once", IdempotentLayer::timers, vec![order("po-1", "sleep")]),
     ];
     let rows = stream::iter(features).map(|(name, options, pushes)| measure(name, options, pushes));
-    let rows: String = rows.buffered(4).collect().await;
+    let rows: String = rows.buffered(1).collect().await;
     let table = format!("| | reads | writes | deletes |\n|---|---|---|---|\n{rows}");
     assert!(page().contains(&table), "docs/choose-a-store.md must have this table:\n{table}");
     report::test("datastore-emulator", "the_page_on_costs_has_the_counted_operations");
@@ -128,16 +129,13 @@ async fn commands_about_one_key_read_a_bounded_number() {
     for size in by_suite([510, 700], [1_000, 10_000]) {
         // A busy store sheds some pushes, which Pub/Sub would retry.
         let deliver = async |number| {
-            let is_acked = async || order(&format!("po-{number}"), "").send(&deferring).await.acked();
-            wait::until(Duration::from_secs(120), Duration::from_millis(200), is_acked).await
+            let mut last = None;
+            let is_acked =
+                async || last.insert(order(&format!("po-{number}"), "").send(&deferring).await).acked();
+            let is_acked = wait::until(Duration::from_secs(60), Duration::from_millis(200), is_acked).await;
+            assert!(is_acked, "{:?}", last.map(|answer| (answer.status, answer.error)));
         };
-        assert!(
-            stream::iter(waiting..size)
-                .map(deliver)
-                .buffer_unordered(16)
-                .all(async |is_acked| is_acked)
-                .await
-        );
+        stream::iter(waiting..size).for_each_concurrent(8, deliver).await;
         waiting = size;
         for name in ["waits", "discarded"] {
             assert!(order(&format!("{name}-{size}"), "wait").send(&app).await.acked());

@@ -27,8 +27,11 @@ impl Drop for Interrupt {
 
 #[tokio::test]
 async fn make_local_runs_its_examples_and_stops_everything() {
-    let mut make = plain(Path::new("sh"));
-    make.args(["-c", "echo group $$; exec make local"]).current_dir(functional::root()).process_group(0);
+    // If the tests run in the background, they inherit an ignored SIGINT.
+    let mut make = plain(Path::new("env"));
+    make.args(["--default-signal=INT", "sh", "-c", "echo group $$; exec make local"])
+        .current_dir(functional::root())
+        .process_group(0);
     make.env_remove("PUBSUB_EMULATOR_HOST").env_remove("DATASTORE_EMULATOR_HOST");
     let mut local = Process::start("make local", make);
     let interrupt = Interrupt(Pid::from_raw(local.await_number(SOON, "group ").await).unwrap());
