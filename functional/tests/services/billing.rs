@@ -38,7 +38,9 @@ async fn handle(lease: Lease, delivery: Delivery) -> pushonce::Result {
 }
 
 /// The long lease keeps heartbeats out of the counts.
-fn shop(store: Store, options: Options) -> Router {
+async fn shop(store: Store, options: Options) -> Router {
+    // Another test's server may use this store first, and its connection would then end with that test's runtime.
+    store.read(&functional::emulator::key()).await.unwrap();
     let layer = IdempotentLayer::without_env("orders", store).key("/id").lease(HOUR).time_limit(HOUR);
     Router::new().route("/", post(handle).layer(options(layer)))
 }
@@ -51,7 +53,7 @@ fn order(id: &str, action: &str) -> Push {
 async fn measure(name: &str, options: Options, pushes: Vec<Push>) -> String {
     let site = Site::datastore_emulator().await;
     let meter = DatastoreMeter::start(&site.emulator().host).await;
-    let app = shop(site.store_at(&meter.host), options);
+    let app = shop(site.store_at(&meter.host), options).await;
     let timer = ManualTimer::new(&app);
     for push in pushes {
         meter.take();
@@ -115,8 +117,10 @@ async fn commands_about_one_key_read_a_bounded_number() {
         assert_ne!(output.status.code(), Some(2), "{command}: {text}");
         (meter.take().into_iter().filter(|(billed, _)| *billed == Billed::Read).collect::<Vec<_>>(), text)
     };
-    let (app, deferring) =
-        (shop(site.store(), IdempotentLayer::timers), shop(site.store(), IdempotentLayer::deferred));
+    let (app, deferring) = (
+        shop(site.store(), IdempotentLayer::timers).await,
+        shop(site.store(), IdempotentLayer::deferred).await,
+    );
     let _timers = [&app, &deferring].map(ManualTimer::new);
     assert!(order("done", "").send(&app).await.acked());
 
