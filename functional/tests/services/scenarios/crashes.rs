@@ -144,18 +144,29 @@ async fn work_whose_caller_hung_up_is_recorded(stage: &Stage) {
 
 async fn a_fleet_whose_instances_are_killed_records_every_message_once(stage: &Stage) {
     const MESSAGES: usize = 20;
+    const WORK: Duration = Duration::from_millis(700);
     let (mut a, mut b, c) =
         tokio::join!(stage.instance("a", LEASE), stage.instance("b", LEASE), stage.instance("c", LEASE));
     let front = Front::of([&a, &b, &c]).await;
-    stage.supplier.take_time(Duration::from_millis(700), 3 * MESSAGES);
+    stage.supplier.take_time(WORK, MESSAGES / 2);
+    stage.supplier.hold();
+    stage.supplier.take_time(WORK, 3 * MESSAGES);
     stage.push_orders_to(&front.url("/"), Push::new()).await;
     let mut ids = Vec::new();
-    for _ in 0..MESSAGES {
+    for _ in 0..MESSAGES / 2 {
         ids.push(stage.pubsub.publish("orders", order("po-1")).await);
     }
-    // Each kill interrupts work whose effect is not recorded yet; the second one also interrupts reruns.
     stage.supplier.await_effects(SOON, |effects| effects.len() >= MESSAGES / 2).await;
+
+    // The emulator may push as few as two messages at a time, which can leave one of three instances idle. So the
+    // supplier holds a run of the first victim.
+    front.turn_to([&a]);
+    ids.push(stage.pubsub.publish("orders", order("po-1")).await);
+    stage.supplier.await_effects(SOON, |effects| effects.len() > MESSAGES / 2).await;
     front.turn_to([&b, &c]);
+    while ids.len() < MESSAGES {
+        ids.push(stage.pubsub.publish("orders", order("po-1")).await);
+    }
     a.process.kill_9().await;
     stage.supplier.await_effects(SOON, |effects| effects.len() > MESSAGES).await;
     front.turn_to([&c]);
