@@ -35,7 +35,7 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     if record.state == DeadLetterState::Discarded {
         return record.finish_erasing().await.map(|()| record.is_done());
     }
-    if !record.is_from_route()
+    if !record.is_deleted_when_done()
         || assess(read_work_key(record).await?.as_ref(), Some(record)).state != EventState::Done
     {
         return Ok(false);

@@ -139,7 +139,8 @@ async fn read_case(
     if let Some(request) = request.as_ref().filter(|_| *sweeps) {
         if is_tombstone {
             let _ = Box::pin(request.finish_erasing()).await;
-        } else if request.is_from_route() && assess(stored.as_ref(), Some(request)).state == EventState::Done
+        } else if request.is_deleted_when_done()
+            && assess(stored.as_ref(), Some(request)).state == EventState::Done
         {
             let _ = Box::pin(delete_leftover(request)).await;
         }

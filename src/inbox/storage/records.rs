@@ -172,6 +172,12 @@ impl RequestRecord {
         self.is_in(Space::Requests) || self.request.route().is_some()
     }
 
+    /// Whether a success of its key may delete it. A dead letter from a topic names its key in attributes that a publisher
+    /// can forge, so it stays unless a link confirms that key. A redriven one stays as the record of its redrive.
+    pub(crate) fn is_deleted_when_done(&self) -> bool {
+        self.is_from_route() || (self.is_open() && self.meta.since_us.is_some())
+    }
+
     /// The time at which the record was read: the time of its last write, plus the age that the store reports.
     pub(crate) fn now_us(&self) -> u64 {
         self.stored.record.written.saturating_add(duration_micros(self.stored.age))

@@ -150,8 +150,11 @@ async fn only_its_own_payload_finishes_a_checked_message() {
         let app = app(statuses, world.layer().key("/id").payload_check(check));
         assert_eq!(order().attempt(5).send(&app).await.status, 500);
         receive(&world, forwarded("d-1")).await;
+        let id = world.letter().await.id;
         assert_eq!(Push::bytes(r#"{"id":"po-1","cents":2}"#).id("other").send(&app).await.status, 200);
         assert_eq!(world.listed().await, listed, "{check:?}");
+        // The listing has deleted the payload of the finished one.
+        assert_eq!(world.inbox().show(&id).await.unwrap().is_some(), listed == 1, "{check:?}");
     }
 }
 

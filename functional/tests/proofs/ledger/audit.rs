@@ -136,6 +136,7 @@ impl World {
                 text.contains(&account.event.marker()) && !account.may_have_orphans && !is_shared;
             let is_done = account.done_at.is_some() && account.keys.len() == 1 && !account.may_stay_open;
             let is_discarded = account.discarded_at.is_some() && !account.may_have_unchecked_copy;
+            let is_forwarded = account.forwards > 0;
             if is_open && !has_stored_twin && was_stored {
                 book.violate(Invariant::Untouched, event, "has lost its stored request");
             } else if is_open && !has_stored_twin && !has_settled_twin {
@@ -144,7 +145,7 @@ impl World {
             if is_discarded && is_stored {
                 book.violate(Invariant::DecisionStays, event, "is stored again after its discard");
             }
-            if lists && has_payload && (is_done || is_discarded) {
+            if lists && has_payload && (is_done || (is_discarded && !is_forwarded)) {
                 book.violate(Invariant::Erased, event, "is closed, and its payload is still stored");
             }
         }

@@ -9,6 +9,7 @@ use pushonce::store::Record;
 use pushonce::store::record::{Progress, State};
 use pushonce::{Clock, Delivery, Key, Lease};
 
+use super::forwarding::Forwarded;
 use super::history::{Entry, Target};
 use super::operator::Row;
 use super::process::Process;
@@ -95,7 +96,9 @@ pub(super) struct Account {
     pub(super) discarded_at: Option<Duration>,
     /// Whether it was discarded in any state. It may have become a dead letter since, or unnoticed before.
     pub(super) was_discarded: bool,
-    /// A write of its payload was cut short, and chunks that no record names stay until they expire.
+    /// How often Pub/Sub has forwarded it. Each dead letter is a further copy, which needs a discard of its own.
+    pub(super) forwards: usize,
+    /// A copy of its payload stays until it expires: chunks whose write was cut short, or a dead letter without a link.
     pub(super) may_have_orphans: bool,
     /// A copy was cut short, and may not have looked under the second id, which an event has if another had its first.
     pub(super) may_have_unchecked_copy: bool,
@@ -109,6 +112,20 @@ pub(super) struct Run {
     pub(super) event: usize,
     pub(super) key: Option<String>,
     fence: Option<u64>,
+    /// Its index in [`Book::calls`].
+    call: usize,
+}
+
+/// What one call of the handler has done.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) event: usize,
+    pub(super) key: Option<String>,
+    pub(super) at: Duration,
+    /// The steps whose side effects it has had.
+    pub(super) effects: BTreeSet<&'static str>,
+    /// The steps that have returned to it, including those that it skipped.
+    pub(super) recorded: BTreeSet<&'static str>,
 }
 
 #[derive(Debug)]
@@ -145,6 +162,10 @@ pub(super) struct Book {
     pub(super) lost_tasks: Vec<Task>,
     pub(super) last_wake_at: Option<Duration>,
     pub(super) signals: Signals,
+    /// The dead letters that Pub/Sub has forwarded and nobody has redriven, by event.
+    pub(super) forwarded: BTreeMap<usize, Forwarded>,
+    /// Each call of the handler, in order.
+    pub(super) calls: Vec<Call>,
     /// The stored requests that the last audit has found.
     pub(super) rows: Vec<Row>,
     pub(super) entries: Vec<Entry>,
@@ -178,6 +199,8 @@ impl Book {
             lost_tasks: Vec::new(),
             last_wake_at: None,
             signals: Signals::default(),
+            forwarded: BTreeMap::new(),
+            calls: Vec::new(),
             rows: Vec::new(),
             entries: Vec::new(),
             lines,
@@ -224,6 +247,7 @@ impl Book {
             has_effect: false,
             discarded_at: None,
             was_discarded: false,
+            forwards: 0,
             may_have_orphans: false,
             may_have_unchecked_copy: false,
             renewed_at: None,
@@ -305,6 +329,7 @@ impl Book {
 
     pub(super) fn note_reset(&mut self, key: &str, drops_steps: bool) {
         self.signals.note_reset(key);
+        self.forwarded.values_mut().for_each(|letter| letter.note_reset(key));
         if drops_steps {
             self.signals.begin_work(key, self.clock.monotonic());
         }
@@ -405,7 +430,9 @@ impl Book {
             }
         }
         self.running.extend(key.clone().zip(lease.map(Lease::fence)).map(|claim| (claim, event)));
-        Run { event, key, fence: lease.map(Lease::fence) }
+        let (effects, recorded) = Default::default();
+        self.calls.push(Call { event, key: key.clone(), at: self.now(), effects, recorded });
+        Run { event, key, fence: lease.map(Lease::fence), call: self.calls.len() - 1 }
     }
 
     fn check_order(&mut self, event: usize) {
@@ -434,6 +461,7 @@ impl Book {
     }
 
     pub(super) fn note_effect(&mut self, process: &Process, run: &Run, step: &'static str) {
+        self.calls[run.call].effects.insert(step);
         if process.is_replay
             && !process.from_start
             && run.key.is_some()
@@ -477,6 +505,7 @@ impl Book {
 
     pub(super) fn note_recorded(&mut self, run: &Run, step: &'static str) {
         let Some(key) = run.key.clone() else { return };
+        self.calls[run.call].recorded.insert(step);
         let (now, account) = (self.now(), &mut self.accounts[run.event]);
         if account.recorded.insert(step) {
             account.recorded_at = now;
@@ -513,11 +542,15 @@ impl Book {
 
     pub(super) fn note_write(&mut self, key: &Key, record: &Record) {
         if let Some(version) = record.newest_version() {
-            let tenant = pushonce_core::key::split(key.text()).unwrap()[1];
+            // With `keys_per_route`, the path comes before the tenant.
+            let tenant = if key.text().ends_with("zeta") { "zeta" } else { "acme" };
             let claimed = self.claimed_versions.entry(tenant.to_owned()).or_default();
             *claimed = version.parse::<usize>().unwrap().max(*claimed);
         }
         let now = self.now();
+        if key.consumer().as_str() == "shop" {
+            self.signals.written.insert(key.text().to_owned());
+        }
         if record.parked().is_some() {
             self.first_parked.entry(key.text().to_owned()).or_insert(now);
         }

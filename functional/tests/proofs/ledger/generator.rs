@@ -22,6 +22,8 @@ pub(super) enum Kind {
     Erasure,
     /// The handler waits for a signal instead of sleeping, and a route with versions has `supersede`.
     Signals,
+    /// Pub/Sub sends publish times, from which a key rule may take the day, and forwards messages to a dead-letter topic.
+    Topic,
 }
 
 impl Kind {
@@ -30,7 +32,7 @@ impl Kind {
     }
 
     fn of(seed: u64) -> Self {
-        let kinds = [Self::Signals, Self::Erasure, Self::Timers];
+        let kinds = [Self::Topic, Self::Signals, Self::Erasure, Self::Timers];
         kinds.into_iter().find(|kind| seed >= kind.first_seed()).unwrap_or(Self::Plain)
     }
 }
@@ -48,7 +50,11 @@ impl Generator {
     pub(super) fn draw_route(&mut self) -> Route {
         let (rng, kind) = (&mut self.rng, self.kind);
         let mut route = Route::draw(rng);
-        if kind != Kind::Plain && (kind != Kind::Erasure || rng.chance(0.5)) {
+        if kind == Kind::Topic {
+            (route.sender, route.has_topic, route.keeps) = (Sender::PubSub, true, rng.chance(0.3));
+            route.max_failures = route.max_failures.filter(|_| rng.chance(0.3));
+            route.rule = route.draw_day(rng).unwrap_or(route.rule);
+        } else if kind != Kind::Plain && (kind != Kind::Erasure || rng.chance(0.5)) {
             let (is_under_load, stores_token) = (rng.chance(0.3), rng.chance(0.75));
             route.timers = Some(Timers::draw(rng, is_under_load, kind == Kind::Signals));
             (route.keeps, route.at_most_once) = (true, false);
@@ -89,8 +95,8 @@ impl Generator {
     }
 
     fn draw_deploy(&mut self, book: &Book) -> Option<Entry> {
-        let rule = Route::draw_rule(&mut self.rng);
-        let merges_tenants = matches!(rule, Rule::EventId | Rule::Order)
+        let rule = book.route.draw_day(&mut self.rng).unwrap_or_else(|| Route::draw_rule(&mut self.rng));
+        let merges_tenants = matches!(rule, Rule::EventId | Rule::Order | Rule::Day)
             && book.accounts.iter().any(|account| account.event.tenant != "acme");
         // A signal names a key, so it doesn't follow its event to another rule's.
         (!merges_tenants && self.kind != Kind::Signals)
@@ -120,7 +126,15 @@ impl Generator {
             let known = book.accounts.iter().flat_map(|account| account.keys.iter().cloned());
             // The next event may have either of these.
             let keys: Vec<_> = known.chain(["o1".to_owned(), format!("e{}", book.accounts.len())]).collect();
-            return Action::Signal { key: keys[self.rng.below(keys.len())].clone() };
+            let key = keys[self.rng.below(keys.len())].clone();
+            return if self.rng.chance(0.3) {
+                Action::SignalExisting { key }
+            } else {
+                Action::Signal { key }
+            };
+        }
+        if let Some(action) = self.draw_topic_action(book, bug) {
+            return action;
         }
         if let Some(action) = self.draw_timer_action(book, key.as_deref(), bug) {
             return action;
@@ -146,6 +160,20 @@ impl Generator {
                 Action::Deliver { event, bug, is_reformatted }
             }
             _ => Action::Deliver { event: events, bug, is_reformatted },
+        }
+    }
+
+    /// A forward or the redrive of one, about a third of the time.
+    fn draw_topic_action(&mut self, book: &Book, bug: Bug) -> Option<Action> {
+        let events = Some(book.accounts.len()).filter(|events| book.route.has_topic && *events > 0)?;
+        let received: Vec<_> = book.forwarded.keys().copied().collect();
+        match self.rng.below(6) {
+            0 => Some(Action::Forward { event: self.rng.below(events), bug }),
+            1 if received.is_empty() => {
+                Some(Action::Forward { event: events - 1, bug: Bug::FailsIn("mail") })
+            }
+            1 => Some(Action::RedriveForwarded { event: self.rng.pick(&received) }),
+            _ => None,
         }
     }
 

@@ -9,7 +9,7 @@ use super::route::{Bug, Event, Route, Rule};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(bound(deserialize = "'de: 'static"))]
 pub(super) struct History {
-    /// What a regression has found.
+    /// What a regression guards.
     pub(super) name: String,
     /// Seeds the random numbers of pushonce itself, such as holder ids and jitter.
     pub(super) seed: u64,
@@ -50,17 +50,58 @@ pub(super) type Target = (usize, usize);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(bound(deserialize = "'de: 'static"))]
 pub(super) enum Action {
-    Deliver { event: usize, bug: Bug, is_reformatted: bool },
-    Replay { request: Target, bug: Bug, options: Options, is_fault_in_service: bool },
-    Redrive { request: Target },
-    Discard { request: Target },
-    Reset { key: String, drops_steps: bool },
+    Deliver {
+        event: usize,
+        bug: Bug,
+        is_reformatted: bool,
+    },
+    Replay {
+        request: Target,
+        bug: Bug,
+        options: Options,
+        is_fault_in_service: bool,
+    },
+    Redrive {
+        request: Target,
+    },
+    Discard {
+        request: Target,
+    },
+    Reset {
+        key: String,
+        drops_steps: bool,
+    },
     List,
-    Wake { timer: Target, bug: Bug, is_repeated: bool, trouble: Option<Trouble<Target>> },
-    Lose { timer: Target },
-    Cancel { key: String },
-    Erase { key: String },
-    Signal { key: String },
+    Wake {
+        timer: Target,
+        bug: Bug,
+        is_repeated: bool,
+        trouble: Option<Trouble<Target>>,
+    },
+    Lose {
+        timer: Target,
+    },
+    Cancel {
+        key: String,
+    },
+    Erase {
+        key: String,
+    },
+    Signal {
+        key: String,
+    },
+    SignalExisting {
+        key: String,
+    },
+    /// Pub/Sub's last attempt. If that is nacked, the message goes to the dead-letter topic, and an operator receives it.
+    Forward {
+        event: usize,
+        bug: Bug,
+    },
+    /// Redrives the dead letter that the event's last `Forward` has left.
+    RedriveForwarded {
+        event: usize,
+    },
 }
 
 impl Action {
@@ -68,6 +109,7 @@ impl Action {
     pub(super) fn event(&self) -> Option<usize> {
         match *self {
             Self::Deliver { event, .. }
+            | Self::Forward { event, .. }
             | Self::Replay { request: (event, _), .. }
             | Self::Wake { timer: (event, _), .. } => Some(event),
             _ => None,

@@ -2,12 +2,13 @@
 //! checks after each action that every event is accounted for. `book.rs` has the invariants.
 //!
 //! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run. A history that has found a bug
-//! goes into `regressions.jsonl`, as the line that its failure prints.
+//! goes into `regressions.jsonl`, as the line that its failure prints, with a name that says what it guards.
 
 mod audit;
 mod book;
 mod deploys;
 mod erasure;
+mod forwarding;
 mod generator;
 mod history;
 mod operator;
@@ -23,6 +24,7 @@ mod world;
 
 use std::collections::BTreeSet;
 use std::mem::take;
+use std::ops::Range;
 
 use self::book::Invariant;
 use self::generator::{Generator, Kind};
@@ -32,7 +34,7 @@ use self::route::Route;
 use self::world::World;
 use crate::simulation::number;
 
-/// This many histories of a kind must reach all that is expected of the kind.
+/// This many histories of a kind must reach all that is expected of the kind. A shorter search continues until they have.
 const HISTORIES_FOR_COVERAGE: u64 = 150;
 /// A planted fault must be found within this many.
 const HISTORIES_FOR_A_FAULT: u64 = 400;
@@ -161,25 +163,55 @@ fn each_wait_for_a_signal_ends_on_one_branch() {
         "branch timeout",
         "listed signal",
         "signal already-sent",
+        "signal existing",
         "signal late",
+        "signal not-found",
         "signal sent",
     ];
     search(Kind::Signals, &expected);
 }
 
+#[test]
+fn a_forwarded_message_resumes_and_a_day_runs_once() {
+    let expected = ["day duplicate", "day ran", "forward linked", "forward resumed", "forward unlinked"];
+    search(Kind::Topic, &expected);
+}
+
 fn search(kind: Kind, expected: &[&str]) {
+    if let Some(seed) = number("PUSHONCE_SEED") {
+        return assert_sound(&[play(seed, None)]);
+    }
     let first = kind.first_seed();
     let count = number("PUSHONCE_HISTORIES").unwrap_or(functional::by_suite(20, 10_000));
-    let seeds = number("PUSHONCE_SEED").map_or(first..first + count, |seed| seed..seed + 1);
+    let mut played = play_all(first..first + count);
+    loop {
+        assert_sound(&played);
+        let missing: Vec<_> = expected
+            .iter()
+            .filter(|name| played.iter().all(|played| !played.seen.contains(**name)))
+            .collect();
+        let count = played.len() as u64;
+        if missing.is_empty() {
+            return println!("{kind:?}: {count} histories reach every state");
+        }
+        assert!(count < HISTORIES_FOR_COVERAGE, "none of {count} histories has reached {missing:?}");
+        played.push(play(first + count, None));
+    }
+}
+
+fn play_all(seeds: Range<u64>) -> Vec<Played> {
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
-    let played: Vec<_> = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let spawn = |worker| {
             let seeds = seeds.clone().skip(worker).step_by(workers);
             scope.spawn(move || seeds.map(|seed| play(seed, None)).collect::<Vec<_>>())
         };
         let threads: Vec<_> = (0..workers).map(spawn).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
+    })
+}
+
+fn assert_sound(played: &[Played]) {
     let mut broken: Vec<_> = played.iter().filter(|played| !played.violations.is_empty()).collect();
     broken.sort_by_key(|played| played.lines.len());
     for Played { history, violations, .. } in broken.iter().take(20) {
@@ -190,10 +222,6 @@ fn search(kind: Kind, expected: &[&str]) {
         let (count, seed, lines) = (broken.len(), history.seed, lines.join("\n"));
         panic!("{count} histories fail. The shortest is PUSHONCE_SEED={seed}:\n{lines}\n{violations:#?}");
     }
-    if played.len() as u64 >= HISTORIES_FOR_COVERAGE {
-        let is_missing = |name: &&&str| played.iter().all(|played| !played.seen.contains(**name));
-        assert_eq!(expected.iter().find(is_missing), None, "no history has reached this");
-    }
 }
 
 #[test]
@@ -201,6 +229,7 @@ fn stored_regressions_hold() {
     let file = functional::root().join("functional/tests/proofs/ledger/regressions.jsonl");
     for line in std::fs::read_to_string(file).unwrap().leak().lines() {
         let history: History = serde_json::from_str(line).unwrap();
+        assert!(!history.name.is_empty(), "name the history of seed {} after what it guards", history.seed);
         let Played { lines, violations, .. } = play_stored(&history);
         assert_eq!(violations, [], "{}:\n{}", history.name, lines.join("\n"));
     }
@@ -213,6 +242,7 @@ fn each_planted_fault_is_found() {
             |seed: &u64| play(*seed, Some(plant)).violations.iter().any(|(found, _)| *found == invariant);
         let first = match plant {
             Plant::WakeSetsNoTimer => Kind::Timers.first_seed(),
+            Plant::ForwardIsNotLinked => Kind::Topic.first_seed(),
             Plant::WakeMissesSignal => Kind::Signals.first_seed(),
             // Few histories find it, so the search begins at one that did.
             Plant::ReplayIgnoresNewKey => 160,
@@ -227,7 +257,7 @@ fn each_planted_fault_is_found() {
 
 #[test]
 fn a_stored_history_plays_as_it_was_drawn() {
-    for kind in [Kind::Plain, Kind::Timers, Kind::Erasure, Kind::Signals] {
+    for kind in [Kind::Plain, Kind::Timers, Kind::Erasure, Kind::Signals, Kind::Topic] {
         for drawn in (0..functional::by_suite(1, 30)).map(|number| play(kind.first_seed() + number, None)) {
             let line = serde_json::to_string(&drawn.history).unwrap().leak();
             assert_eq!(play_stored(&serde_json::from_str(line).unwrap()).lines, drawn.lines);

@@ -27,11 +27,13 @@ pub(super) enum Plant {
     WakeSetsNoTimer,
     /// A wake doesn't find the mailbox of its key.
     WakeMissesSignal,
+    /// A message that Pub/Sub has forwarded doesn't find its key.
+    ForwardIsNotLinked,
 }
 
 impl Plant {
     /// Each with the invariant that it breaks.
-    pub(super) const ALL: [(Self, Invariant); 8] = [
+    pub(super) const ALL: [(Self, Invariant); 9] = [
         (Self::LaterWorkDeletes, Invariant::Untouched),
         (Self::KeylessIsNotStored, Invariant::Accounted),
         (Self::OneRequestPerKey, Invariant::Untouched),
@@ -40,6 +42,7 @@ impl Plant {
         (Self::CrashIsNotListed, Invariant::Listed),
         (Self::WakeSetsNoTimer, Invariant::HasTimer),
         (Self::WakeMissesSignal, Invariant::OneBranch),
+        (Self::ForwardIsNotLinked, Invariant::Listed),
     ];
 
     pub(super) fn drops_timer(self, process: &Process) -> bool {
@@ -66,6 +69,9 @@ impl Plant {
         match self {
             Self::LaterWorkDeletes if is_success => {
                 forget(process, |request| request.key.as_deref() == Some(key.text())).await;
+            }
+            Self::ForwardIsNotLinked if key.consumer().as_str() == "pushonce-last-attempts" => {
+                process.memory.forget(key);
             }
             Self::KeylessIsNotStored => forget(process, |request| request.key.is_none()).await,
             Self::OneRequestPerKey if entry["key"].is_string() => {

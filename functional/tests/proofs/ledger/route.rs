@@ -15,6 +15,7 @@ use base64::prelude::BASE64_STANDARD;
 use http::request::Parts;
 use http::{Request, StatusCode};
 use pushonce::__private::ServiceDown;
+use pushonce::key::calendar;
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{GitHub, header as id_header};
 use pushonce::{
@@ -36,6 +37,16 @@ pub(super) const STEPS: [&str; 2] = ["charge", "mail"];
 /// Looks like a credential, so it is stored only if the route says so.
 pub(super) const TOKEN: &str = "pageToken";
 const SECRET: &str = "s3cr3t";
+/// After so many attempts, Pub/Sub forwards a message to the dead-letter topic.
+pub(super) const MAX_ATTEMPTS: u32 = 5;
+
+/// How one delivery of an event differs from the others.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Attempt {
+    Plain,
+    Reformatted,
+    Last,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Sender {
@@ -53,6 +64,8 @@ pub(super) enum Rule {
     TenantHeaderAndId,
     TenantAndOrder,
     Typo,
+    /// The day of the publish time in Berlin. Each order is published on a day of its own.
+    Day,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -95,6 +108,9 @@ pub(super) struct Route {
     /// Counts only where the route has one path, and doesn't share its consumer.
     #[serde(default)]
     pub(super) has_keys_per_route: bool,
+    /// Whether Pub/Sub sends publish times, and forwards what it gives up on to a dead-letter topic.
+    #[serde(default)]
+    pub(super) has_topic: bool,
     pub(super) check: Check,
     pub(super) fields: Fields,
     pub(super) ttl: Duration,
@@ -141,6 +157,13 @@ impl Event {
         self.payload / 2 + [1, 0, 2, 1, 0][self.payload % 5]
     }
 
+    /// Just after or just before midnight in Berlin. A redriven copy is published months later.
+    pub(super) fn publish_time(&self) -> Option<String> {
+        let is_copy = self.attributes.get("pushonce-redriven-from").is_some();
+        let (month, hour) = (if is_copy { 6 } else { 3 }, if self.order? == "o1" { 23 } else { 22 });
+        Some(format!("2026-{month:02}-01T{hour}:30:00.{:03}Z", self.number))
+    }
+
     pub(super) fn data(&self) -> String {
         let padding = if self.is_large { "x".repeat(46_000) } else { String::new() };
         json!({ "marker": self.marker(), "order": self.order, "tenant": self.tenant, "v": self.version(), "z": padding })
@@ -170,12 +193,18 @@ impl Route {
             ttl: Duration::from_secs(rng.pick(&[3600, 7 * 86_400])),
             timers: None,
             has_keys_per_route: rng.chance(0.3),
+            has_topic: false,
         }
     }
 
     pub(super) fn draw_rule(rng: &mut Rng) -> Rule {
         use Rule::*;
         rng.pick(&[EventId, EventId, Order, Order, Order, TenantHeaderAndId, TenantAndOrder, Typo])
+    }
+
+    /// A calendar key needs a publish time, and a ttl of two periods.
+    pub(super) fn draw_day(&self, rng: &mut Rng) -> Option<Rule> {
+        (self.has_topic && self.ttl > Duration::from_secs(2 * 86_400) && rng.chance(0.5)).then_some(Rule::Day)
     }
 
     pub(super) fn supersedes(&self) -> bool {
@@ -190,6 +219,7 @@ impl Route {
             Rule::TenantHeaderAndId => vec![event.tenant, &event.id],
             Rule::TenantAndOrder => vec![event.tenant, event.order?],
             Rule::Typo => return None,
+            Rule::Day => vec![if event.order? == "o1" { "2026-03-02" } else { "2026-03-01" }],
         };
         let parts = self.keys_per_route().then_some("/hooks").into_iter().chain(parts);
         Some(pushonce_core::key::join(&parts.map(str::to_owned).collect::<Vec<_>>()))
@@ -200,7 +230,7 @@ impl Route {
     }
 
     /// A deploy may give the sender another `version` of the URL.
-    pub(super) fn request(&self, event: &Event, version: usize, is_reformatted: bool) -> Request<Body> {
+    pub(super) fn request(&self, event: &Event, version: usize, attempt: Attempt) -> Request<Body> {
         let start = match self.region_in {
             RegionIn::Path => format!("/hooks/{}?", event.region),
             RegionIn::Query => format!("/hooks?region={}&", event.region),
@@ -209,15 +239,20 @@ impl Route {
             .header("content-type", "application/json")
             .header("x-tenant", event.tenant)
             .header("x-number", event.number);
-        let data = if is_reformatted { event.data().replace(',', ", ") } else { event.data() };
+        let data =
+            if attempt == Attempt::Reformatted { event.data().replace(',', ", ") } else { event.data() };
         let (request, body) = match self.sender {
             Sender::PubSub => {
                 let data = BASE64_STANDARD.encode(data);
                 let message = json!({ "messageId": event.id, "data": data, "attributes": event.attributes });
-                (
-                    request,
-                    json!({ "message": message, "subscription": "projects/p/subscriptions/s" }).to_string(),
-                )
+                let mut body = json!({ "message": message, "subscription": "projects/p/subscriptions/s" });
+                if let Some(time) = event.publish_time().filter(|_| self.has_topic) {
+                    body["message"]["publishTime"] = time.into();
+                }
+                if attempt == Attempt::Last {
+                    body["deliveryAttempt"] = MAX_ATTEMPTS.into();
+                }
+                (request, body.to_string())
             }
             Sender::GitHub => {
                 let signature = format!("sha256={}", signed(SECRET, &data));
@@ -245,6 +280,7 @@ impl Route {
                 Rule::TenantHeaderAndId => header("x-tenant").and(message_id()).into(),
                 Rule::TenantAndOrder => json_pointer("/tenant").and(json_pointer("/order")),
                 Rule::Typo => json_pointer("/odrer"),
+                Rule::Day => calendar::day("Europe/Berlin").into(),
             });
         layer = match self.sender {
             Sender::PubSub => layer,

@@ -1,6 +1,6 @@
 //! The histories in which the handler waits for a signal instead of sleeping, and senders signal at any time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +51,8 @@ pub(super) struct Signals {
     began: BTreeMap<String, Duration>,
     /// By key: the branch that its current work has taken.
     branches: BTreeMap<String, Option<usize>>,
+    /// The keys that have ever had a record.
+    pub(super) written: BTreeSet<String>,
 }
 
 impl Signals {
@@ -94,6 +96,7 @@ impl Book {
             }
             Some(signal) if signal.key != *key => "gets the signal of another key",
             Some(Signal { told: Some((Signalled::Late, _)), .. }) => "gets a signal that was late",
+            Some(Signal { told: Some((Signalled::NotFound, _)), .. }) => "gets a signal that was refused",
             Some(Signal { used_at: Some(at), .. }) if *at < process.started => {
                 "gets the signal of earlier work"
             }
@@ -101,6 +104,26 @@ impl Book {
             _ => return,
         };
         self.violate(Invariant::OneBranch, run.event, fault);
+    }
+
+    /// `signal_existing` refuses a key that has never had a record, and no key whose event began within the ttl.
+    fn check_existing(&mut self, process: &Process, key: &str, told: Signalled) {
+        let first = self.calls.iter().find(|call| call.key.as_deref() == Some(key));
+        let is_known = first
+            .is_some_and(|call| call.at < process.started && self.now() + SLACK < call.at + self.route.ttl);
+        let event = first.map_or(0, |call| call.event);
+        match told {
+            Signalled::NotFound if is_known => {
+                self.violate(Invariant::OneBranch, event, "is not found by its signal");
+            }
+            Signalled::NotFound => {}
+            _ if self.signals.written.contains(key) => drop(self.seen.insert("signal existing".to_owned())),
+            _ => self.violate(
+                Invariant::OneBranch,
+                event,
+                &format!("or none has {key}, whose signal is accepted"),
+            ),
+        }
     }
 
     /// The values that no record may have any more, with their keys.
@@ -113,7 +136,7 @@ impl Book {
 }
 
 impl World {
-    pub(super) async fn signal(&self, key: String, process: Arc<Process>) {
+    pub(super) async fn signal(&self, key: String, needs_event: bool, process: Arc<Process>) {
         let (route, number) = {
             let mut book = self.book();
             let signal = Signal {
@@ -129,8 +152,14 @@ impl World {
         // The sender is in the same service, whose queue it uses.
         let _app = route.app(&process, &self.book, Bug::None);
         let (inbox, to) = (Inbox::new(process.store()), ("shop", key).into_key().unwrap());
-        let told = process.run(inbox.signal(&to, SIGNAL, &number)).await.and_then(Result::ok);
-        let mut book = self.book();
+        let told = match needs_event {
+            true => process.run(inbox.signal_existing(&to, SIGNAL, &number)).await,
+            false => process.run(inbox.signal(&to, SIGNAL, &number)).await,
+        };
+        let (told, mut book) = (told.and_then(Result::ok), self.book());
+        if let Some(told) = told.filter(|_| needs_event) {
+            book.check_existing(&process, to.text(), told);
+        }
         book.log(format!("    signal {number} to {to}: {told:?}"));
         book.seen.extend(told.map(|told| format!("signal {}", told.name())));
         let now = book.now();

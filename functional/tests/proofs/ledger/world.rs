@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::{FutureExt as _, LocalBoxFuture, join_all};
 use pushonce::Clock;
 use pushonce::store::{Backend as _, Memory};
 use pushonce_testing::TokioClock;
@@ -16,7 +16,7 @@ use super::history::{Act, Action, Entry, Trouble};
 use super::operator::{self, Options, Row};
 use super::plant::Plant;
 use super::process::{Fault, Process};
-use super::route::{Bug, Event, Fields, LEASE, Route, TOKEN};
+use super::route::{Attempt, Bug, Event, Fields, LEASE, Route, Rule, TOKEN};
 use crate::simulation::rng::Rng;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -113,15 +113,27 @@ impl World {
         let work: LocalBoxFuture<'a, ()> = match *action {
             Action::Deliver { event, bug, is_reformatted } => {
                 book.accounts.get(event)?;
-                Box::pin(self.deliver(event, bug, is_reformatted, service(fault)))
+                let attempt = if is_reformatted { Attempt::Reformatted } else { Attempt::Plain };
+                Box::pin(self.deliver(event, bug, attempt, service(fault)).map(drop))
             }
+            Action::Forward { event, bug } => {
+                book.accounts.get(event)?;
+                Box::pin(self.forward(event, bug, service(fault), operator(None)))
+            }
+            Action::RedriveForwarded { event } => Box::pin(self.redrive_forwarded(
+                event,
+                book.forwarded.get(&event)?.id.clone(),
+                cli,
+                latency[0],
+            )),
             Action::Replay { request, bug, options, is_fault_in_service } => {
                 let (service, cli) =
                     if is_fault_in_service { (service(fault), operator(None)) } else { (service(None), cli) };
                 Box::pin(self.replay(book.row(request)?.clone(), bug, options, service, cli))
             }
             Action::Redrive { request } => {
-                Box::pin(self.redrive(book.row(request)?.clone(), cli, latency[0]))
+                let Row { id, event, .. } = book.row(request)?.clone();
+                Box::pin(self.redrive(event, id, cli, latency[0]).map(drop))
             }
             Action::Discard { request } => Box::pin(self.discard(book.row(request)?.clone(), cli)),
             Action::Reset { ref key, drops_steps } => Box::pin(self.reset(key, drops_steps, cli)),
@@ -145,7 +157,8 @@ impl World {
                 Box::pin(async move { self.lose(&task) })
             }
             Action::Cancel { ref key } => Box::pin(self.cancel(key, cli)),
-            Action::Signal { ref key } => Box::pin(self.signal(key.clone(), cli)),
+            Action::Signal { ref key } => Box::pin(self.signal(key.clone(), false, cli)),
+            Action::SignalExisting { ref key } => Box::pin(self.signal(key.clone(), true, cli)),
             Action::Erase { ref key } => Box::pin(self.erase(key, cli)),
         };
         Some(Box::pin(async move {
@@ -173,7 +186,8 @@ impl World {
         self.book().note_reset(key, drops_steps);
     }
 
-    async fn deliver(&self, number: usize, bug: Bug, is_reformatted: bool, service: Process) {
+    /// Returns whether the delivery was acked.
+    pub(super) async fn deliver(&self, number: usize, bug: Bug, attempt: Attempt, service: Process) -> bool {
         let fault = *service.fault.lock().unwrap();
         let process = Arc::new(Process { delivers: Some(number), serves: Some(number), ..service });
         let (route, event, version) = {
@@ -181,7 +195,7 @@ impl World {
             book.note_arrival(number);
             (book.route, book.accounts[number].event.clone(), book.url_version)
         };
-        let request = route.request(&event, version, is_reformatted);
+        let request = route.request(&event, version, attempt);
         let response = process.run(route.app(&process, &self.book, bug).oneshot(request)).await;
         let response = response.map(|response| {
             let response = response.unwrap();
@@ -230,6 +244,8 @@ impl World {
             book.violate(Invariant::Accounted, number, "is acked as stale, and no newer event has begun");
         }
         book.seen.insert(format!("delivery {outcome}"));
+        book.seen.extend((route.rule == Rule::Day).then(|| format!("day {outcome}")));
+        status < 300
     }
 
     async fn replay(&self, row: Row, bug: Bug, options: Options, service: Process, cli: Arc<Process>) {
@@ -256,17 +272,23 @@ impl World {
         }
     }
 
-    /// Each published copy is an event of its own, with the same payload.
-    async fn redrive(&self, row: Row, process: Arc<Process>, latency: u64) {
+    /// Each published copy is an event of its own, with the same payload. Returns its number.
+    pub(super) async fn redrive(
+        &self,
+        event: usize,
+        id: String,
+        process: Arc<Process>,
+        latency: u64,
+    ) -> Option<usize> {
         let topic = FakeTopic::new();
-        let result = process.run(operator::redrive(&process.store(), &row.id, topic.clone())).await;
-        self.book().log(format!("    redrove {}: {result:?}", row.id));
-        let Some(message) = topic.messages().pop() else { return };
+        let result = process.run(operator::redrive(&process.store(), &id, topic.clone())).await;
+        self.book().log(format!("    redrove {id}: {result:?}"));
+        let message = topic.messages().pop()?;
         let copy = {
             let mut book = self.book();
             book.seen.insert("redrive".to_owned());
             let (number, now) = (book.accounts.len(), book.now());
-            let original = &mut book.accounts[row.event];
+            let original = &mut book.accounts[event];
             original.settled_at = Some(now);
             let attributes = json!(message.attributes);
             let copy = Event { number, id: format!("e{number}"), attributes, ..original.event.clone() };
@@ -275,6 +297,7 @@ impl World {
             book.accounts[number].keys = keys;
             number
         };
-        self.deliver(copy, Bug::None, false, self.process(None, latency)).await;
+        self.deliver(copy, Bug::None, Attempt::Plain, self.process(None, latency)).await;
+        Some(copy)
     }
 }
