@@ -3,17 +3,26 @@
 use super::records::RequestRecord;
 use super::request::StoredVersion;
 use crate::document::read_key;
+use pushonce_core::__private::Stale;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::StoreError;
 
 impl RequestRecord {
     /// Sets `is_overtaken` if a newer event of the same entity has begun.
     pub(crate) async fn check_version(&mut self) -> Result<(), StoreError> {
-        let Some(StoredVersion { entity, value, .. }) = self.version.as_deref() else { return Ok(()) };
-        let Ok(key) = Key::new(Consumer::reserved("serialize"), entity) else { return Ok(()) };
-        let entity = Box::pin(read_key(&self.at.store, &key)).await?;
-        self.is_overtaken = entity.is_some_and(|entity| entity.record.has_newer_version(value));
+        self.is_overtaken = self.compare_version().await?.is_some();
         Ok(())
+    }
+
+    /// `Some` if a newer event of the same entity has begun.
+    pub(crate) async fn compare_version(&self) -> Result<Option<Stale>, StoreError> {
+        let Some(StoredVersion { entity, value, .. }) = self.version.as_deref() else { return Ok(None) };
+        let Ok(key) = Key::new(Consumer::reserved("serialize"), entity) else { return Ok(None) };
+        let entity = Box::pin(read_key(&self.at.store, &key)).await?;
+        let newest = entity.filter(|entity| entity.record.has_newer_version(value));
+        Ok(newest
+            .and_then(|entity| entity.record.newest_version())
+            .map(|newest| Stale::Older { own: value.clone(), newest }))
     }
 
     /// Whether the event's route has `supersede`.

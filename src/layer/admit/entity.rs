@@ -27,12 +27,10 @@ pub(super) async fn admit(
     options: ClaimOptions,
     acquired: Option<Acquired>,
 ) -> Result<Option<Acquired>, Rejection> {
-    let reject =
-        |why| Rejection::Stale { why, entity: event.entity().map(ToString::to_string).unwrap_or_default() };
     let Some(acquired) = acquired else {
         let Some(job) = &event.keyless_job else { return Ok(None) };
         return match claim::claim(job, writer, caller, &ClaimOptions { tracking: None, ..options }).await {
-            Err(NotAcquired::Stale(stale)) => Err(reject(stale)),
+            Err(NotAcquired::Stale(stale)) => Err(reject_stale(event, stale)),
             acquired => Ok(Some(acquired.map_err(RunError::from)?)),
         };
     };
@@ -57,7 +55,11 @@ pub(super) async fn admit(
         // Release the key without completing it, because a newer event may have the same key.
         Stale::Older { .. } => acquired.dismiss().await,
     }
-    Err(reject(Box::new(stale)))
+    Err(reject_stale(event, Box::new(stale)))
+}
+
+pub(super) fn reject_stale(event: &Event, why: Box<Stale>) -> Rejection {
+    Rejection::Stale { why, entity: event.entity().map(ToString::to_string).unwrap_or_default() }
 }
 
 /// Under `supersede`, raises the entity's version for an event that doesn't run because its key is cancelled. Otherwise the

@@ -122,6 +122,15 @@ impl<'a> Gate<'a> {
                 Err(error) => return error.into(),
             }
         }
+        // A late copy whose key was reused needs no operator if a newer event has replaced it.
+        if self.config.supersedes
+            && !self.writer.is_restored()
+            && matches!(why, NotRun::Rejected(Rejection::Replay(ReplayRefusal::HistoryGone)))
+            && let Some(own) = self.writer.open_record()
+            && let Ok(Some(stale)) = Box::pin(own.compare_version()).await
+        {
+            return entity::reject_stale(self.event, Box::new(stale)).into();
+        }
         let mut is_nacked = false;
         if let NotRun::Rejected(Rejection::Run(RunError::Skipped(skip))) = &why {
             is_nacked = self.event.is_nacked_conflict(self.config, skip);

@@ -161,6 +161,26 @@ async fn a_stale_event_leaves_its_key_to_a_newer_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replaced_events_late_copy_is_skipped_after_its_key_was_reused() {
+    let sync = Sync::new();
+    let layer = || {
+        sync.layer().key(attribute("po")).serialize(attribute("shop")).ttl(DAY).keep_requests().supersede()
+    };
+    let deliver = async |handler, id: &str, order: &str, version: &str| {
+        let event = json!({ "messageId": id, "attributes": { "shop": "north", "po": order, "v": version } });
+        message(&sync.app(layer(), handler), &event).await
+    };
+    assert_eq!(deliver(Handler::FailsAfterStep, "a", "1", "1").await.status, 500);
+    // An equal version leaves the failed event stored, and then a newer one replaces both.
+    assert_eq!(deliver(Handler::Works, "b", "2", "1").await.result(), RAN);
+    sleep(2 * DAY).await;
+    assert_eq!(deliver(Handler::Works, "c", "1", "2").await.result(), RAN);
+    assert_eq!(sync.failures().await.len(), 1);
+    assert_eq!(deliver(Handler::Works, "a", "1", "1").await.result(), STALE);
+    assert_eq!((sync.writes(), sync.failures().await.len()), ("b= c".to_owned(), 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn steps_belong_to_the_version_that_recorded_them() {
     for (second, expected, retry) in [("1", STALE, RAN), ("3", LISTED, (204, "duplicate"))] {
         let sync = Sync::new();
