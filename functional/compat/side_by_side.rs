@@ -12,6 +12,7 @@ use functional::programs::program;
 use functional::site::Site;
 use futures_util::future::join_all;
 use pushonce::{Lease, PermanentFailure, RunError, lock};
+use pushonce_testing::support::deadline::Deadline;
 use serde_json::{Value, json};
 
 use self::proxy::{Proxy, header, outcome, post, push};
@@ -249,7 +250,10 @@ async fn the_release_loses_neither_a_waiter_nor_its_signal(site: &Site) {
     let (request, status) = next_run(&old).await;
     assert_eq!(proxy::step(&request, "POST", "paid?wait", DAY).await.0, 400);
     status.send(500).unwrap();
-    while operate_with(site, &release(), "keys list --state failed").await.is_empty() {}
+    let deadline = Deadline::until("the key is listed as failed");
+    while operate_with(site, &release(), "keys list --state failed").await.is_empty() {
+        deadline.check();
+    }
     drop(old);
 
     let current = start_one(site, &program("pushonce"), routes).await;
@@ -277,7 +281,10 @@ async fn the_release_keeps_an_interim_wait_and_its_signal(site: &Site) {
     let (request, status) = next_run(&old).await;
     assert_eq!(proxy::step(&request, "POST", "paid?wait", INTERIM).await.0, 400);
     status.send(500).unwrap();
-    while operate_with(site, &release(), "keys list --state failed").await.is_empty() {}
+    let deadline = Deadline::until("the key is listed as failed");
+    while operate_with(site, &release(), "keys list --state failed").await.is_empty() {
+        deadline.check();
+    }
     drop(old);
 
     let current = start_one(site, &program("pushonce"), routes).await;

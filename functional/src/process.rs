@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use pushonce_core::random::number;
+use pushonce_testing::support::deadline::Deadline;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::net::TcpSocket;
@@ -63,7 +64,9 @@ impl Process {
     /// Returns when it is stopped.
     pub async fn stop(&self) {
         self.signal(Signal::STOP);
+        let deadline = Deadline::until("the process has stopped");
         while self.state() != Some('T') {
+            deadline.check();
             tokio::time::sleep(POLL).await;
         }
     }

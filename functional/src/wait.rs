@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use pushonce_testing::support::deadline::Deadline;
+
 /// Calls `probe`, with a pause between calls, until it returns a value. Returns `None` after the limit.
 pub async fn poll<T>(
     limit: Duration,
@@ -23,4 +25,9 @@ pub async fn poll<T>(
 #[must_use]
 pub async fn until(limit: Duration, pause: Duration, mut condition: impl AsyncFnMut() -> bool) -> bool {
     poll(limit, pause, async || condition().await.then_some(())).await.is_some()
+}
+
+/// Runs the body of a test, and fails if it hangs.
+pub fn bounded<T>(test: impl Future<Output = T>) -> impl Future<Output = T> {
+    Deadline::after(Duration::from_secs(crate::by_suite(400, 3600)), "the test has ended").wait(test)
 }

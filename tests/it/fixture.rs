@@ -1,6 +1,7 @@
 //! Shared by the tests: a store that can fail, handlers, and pushes with their answers.
 
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -234,7 +235,7 @@ impl Gate {
 
     /// Waits until a handler has arrived.
     pub(crate) async fn reached(&self) {
-        self.reached.notified().await;
+        Deadline::until("a handler reaches the gate").wait(self.reached.notified()).await;
     }
 
     /// Lets one handler pass.
@@ -388,6 +389,7 @@ pub(crate) fn assert_outcome(log: &Log, event: &str, level: Level) -> Line {
 }
 
 /// Polls a condition every 10 ms, and returns whether it was met within ten minutes.
+#[must_use]
 pub(crate) async fn eventually(is_met: impl AsyncFn() -> bool) -> bool {
     let met = async {
         while !is_met().await {
@@ -397,9 +399,11 @@ pub(crate) async fn eventually(is_met: impl AsyncFn() -> bool) -> bool {
     tokio::time::timeout(secs(600), met).await.is_ok()
 }
 
-/// Lets other tasks run while a condition holds. Paused time doesn't advance meanwhile.
-pub(crate) async fn yield_while(holds: impl Fn() -> bool) {
-    while holds() {
+/// Lets other tasks run until a condition holds. Paused time doesn't advance meanwhile.
+pub(crate) async fn yield_until(what: &'static str, holds: impl Fn() -> bool) {
+    let deadline = Deadline::until(what);
+    while !holds() {
+        deadline.check();
         tokio::task::yield_now().await;
     }
 }

@@ -148,6 +148,7 @@ mod tests {
             timeout(Duration::from_secs(5), credentials.headers(Extensions::new())).await,
             Ok(Ok(_))
         ) {
+            assert!(began.elapsed() < Duration::from_secs(3600), "no token within an hour");
             sleep(Duration::from_millis(50)).await;
         }
         began.elapsed()

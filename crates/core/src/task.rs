@@ -233,7 +233,9 @@ mod tests {
         let mut begun = Box::pin(outlive_caller(work()));
         assert!(poll_fn(|context| Poll::Ready(begun.as_mut().poll(context).is_pending())).await);
         drop(begun);
+        let began = tokio::time::Instant::now();
         while Arc::strong_count(&ran) > 1 {
+            assert!(began.elapsed().as_secs() < 60, "the work has not ended within a minute");
             tokio::task::yield_now().await;
         }
         assert_eq!(ran.load(Ordering::SeqCst), 1);

@@ -32,7 +32,7 @@ def test_the_installed_wheel_is_typed():
 
 def test_the_node_client_passes_its_tests():
     # On two cores, Node.js would run one file at a time, which the rest of the suite starves.
-    options = ["--test", "--test-concurrency=4", "--test-reporter=tap"]
+    options = ["--test", "--test-concurrency=4", "--test-reporter=tap", "--test-timeout=280000"]
     assert re.search(r"# pass [1-9]\d", run("node", *options, *PROJECT.glob("node/*.test.mjs")))
 
 

@@ -2,6 +2,7 @@
 
 use functional::{fake_answers, fake_gcs, report};
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -100,7 +101,9 @@ async fn a_claim_right_after_a_release_wins_within_seconds() {
     assert!(matches!(lock(&key, &store).run(fails).await, Err(RunError::Work(_))));
     assert_eq!(state(&store, &key).await, State::Released);
     let mut put_off = 0;
+    let deadline = Deadline::until("the claim wins");
     loop {
+        deadline.check();
         match lock(&key, &store).run(async { Ok(()) }).await {
             Ok(()) => break,
             // Retry, like a push that was answered 503.

@@ -2,6 +2,7 @@
 
 use functional::emulator::key;
 use functional::fake_datastore;
+use pushonce_testing::support::deadline::Deadline;
 
 use std::process::Command;
 use std::time::Duration;
@@ -175,7 +176,9 @@ async fn a_timeout_on_a_live_connection_does_not_replace_it() {
     // Only this call gets no answer, as if a transaction had locked its key.
     let (key, record) = (key(), record());
     let others = async {
+        let deadline = Deadline::until("the server has a request");
         while fake.asked().is_empty() {
+            deadline.check();
             tokio::task::yield_now().await;
         }
         store.swap(&key, None, &record).await

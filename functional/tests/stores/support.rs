@@ -7,6 +7,7 @@ use pushonce::publish::Message;
 use pushonce::store::{Backend, Filter, Found, Page, Record, Stored};
 use pushonce::{Clock, IntoKey, Key, RunError, Skip, Store, lock};
 use pushonce_testing::Push;
+use pushonce_testing::support::deadline::Deadline;
 
 pub(crate) use functional::sql::written;
 
@@ -25,7 +26,9 @@ pub(crate) async fn existing(store: &dyn Backend, key: &Key) -> Stored {
 /// Lists all matching records in pages, and checks that no page exceeds `limit`.
 pub(crate) async fn list_all(store: &dyn Backend, filter: &Filter, limit: usize) -> Vec<Found> {
     let (mut all, mut page) = (Vec::new(), Page { after: None, limit });
+    let deadline = Deadline::until("the listing ends");
     loop {
+        deadline.check();
         let listing = store.list(filter, &page).await.unwrap();
         assert!(listing.found.len() <= limit, "{} of at most {limit}", listing.found.len());
         all.extend(listing.found);

@@ -6,6 +6,7 @@ use axum::routing::post;
 use pushonce::dead_letter::{DeadLetters, Source};
 use pushonce::{DeadLetter, Failure, attribute};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
 
 use super::Shop;
@@ -109,7 +110,9 @@ async fn a_copy_that_stored_the_request_but_lost_the_claim_deletes_nothing() {
         world.chaos.next(On::Swap, Fault::Stall(Duration::from_secs(1)));
         world.chaos.next(On::Swap, Fault::Late(Duration::from_secs(1)));
         let overtakes = async {
+            let deadline = Deadline::until("the request is stored");
             while world.letters().await.is_empty() {
+                deadline.check();
                 tokio::task::yield_now().await;
             }
             push(&fast, "m").await

@@ -1,6 +1,7 @@
 //! Messages that a handler rejects go to the dead-letter topic.
 
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
@@ -331,7 +332,9 @@ async fn a_published_letter_is_acked_before_it_is_recorded() {
     // This process knows that the work is done.
     assert_eq!(push(&app, "m").await.result(), (503, "unavailable"));
     world.chaos.heal();
+    let deadline = Deadline::until("a copy is a duplicate");
     while push(&app, "m").await.result() != (204, "duplicate") {
+        deadline.check();
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     assert_eq!((topic.take_messages().len(), runs.count()), (1, 1));

@@ -13,6 +13,7 @@ use pushonce::store::Swap;
 use pushonce::store::record::{Ended, Progress, Receipt, Record, State};
 use pushonce::{IntoKey as _, attribute};
 use pushonce_testing::chaos::{Fault, On, Trips};
+use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
 use tracing::Level;
 
@@ -279,7 +280,9 @@ async fn unrecorded_work_is_acked_if_the_task_update_fails() {
             assert!(line.field("error").contains(said), "{line:?}");
         }
         world.chaos.heal();
+        let deadline = Deadline::until("a copy is a duplicate");
         while message(&app, &task("m")).await.result() != (204, "duplicate") {
+            deadline.check();
             tokio::time::sleep(Duration::from_secs(1)).await;
             follower.calls();
         }

@@ -8,6 +8,7 @@ use pushonce::store::record::{Ended, State};
 use pushonce::{IdempotentLayer, key_fn, mutex};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
 use tracing::Level;
 
@@ -70,7 +71,9 @@ async fn unrecorded_work_is_acked_as_uncertain() {
     // This process knows that the work is done, so it does not run again. It is acked once the store has recorded it.
     assert_eq!(push(&app, "m").await.result(), (503, "unavailable"));
     world.chaos.heal();
+    let deadline = Deadline::until("a copy is a duplicate");
     while push(&app, "m").await.result() != (204, "duplicate") {
+        deadline.check();
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     assert_eq!(runs.count(), 1);

@@ -10,6 +10,7 @@ use pushonce::store::Backend as _;
 use pushonce::store::record::{Ended, State};
 use pushonce::{Delivery, IdempotentLayer, IntoKey as _, Lease, attribute};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::support::deadline::Deadline;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -43,6 +44,10 @@ impl Gate {
         Self { app: app(handler, layer), permits, started }
     }
 
+    async fn wait_for_start(&mut self) {
+        Deadline::until("a handler has started").wait(self.started.recv()).await.unwrap();
+    }
+
     /// Sends a message of the order `1`, in the background.
     fn send(&self, id: &'static str) -> tokio::task::JoinHandle<Answer> {
         let app = self.app.clone();
@@ -57,7 +62,7 @@ async fn messages_of_one_entity_run_one_at_a_time() {
     let mut gate = Gate::of(layer);
     let sent = ["m-1", "m-2", "m-3"].map(|id| gate.send(id));
     for _ in 0..3 {
-        gate.started.recv().await.unwrap();
+        gate.wait_for_start().await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         gate.permits.add_permits(1);
     }
@@ -71,7 +76,7 @@ async fn messages_of_one_entity_run_one_at_a_time() {
 async fn a_message_waits_five_minutes_for_its_entity() {
     let mut gate = Gate::of(World::new().layer().serialize(attribute("po")));
     let first = gate.send("m-1");
-    gate.started.recv().await.unwrap();
+    gate.wait_for_start().await;
     let second = gate.send("m-2");
     tokio::time::sleep(Duration::from_secs(290)).await;
     gate.permits.add_permits(2);
@@ -89,7 +94,7 @@ async fn a_held_entity_is_answered_503_and_releases_the_message() {
     assert_eq!(message(&before, &order("m-2", "1")).await.result(), (500, "failed"));
     let mut gate = Gate::of(layer);
     let first = gate.send("m-1");
-    gate.started.recv().await.unwrap();
+    gate.wait_for_start().await;
     log.outcome();
     let second = message(&gate.app, &order("m-2", "1")).await;
     assert_eq!(second.result(), (503, "in-progress"));
@@ -114,12 +119,14 @@ async fn an_undone_claim_keeps_the_earlier_receipt() {
     assert!(receipt.is_some());
     // Waits on the store's clock, which is not paused.
     let key = ("orders", "m-2").into_key().unwrap();
+    let deadline = Deadline::until("the ttl has passed");
     while world.memory.read(&key).await.unwrap().unwrap().age <= ttl {
+        deadline.check();
         std::thread::yield_now();
     }
-    gate.started.recv().await.unwrap();
+    gate.wait_for_start().await;
     let first = gate.send("m-1");
-    gate.started.recv().await.unwrap();
+    gate.wait_for_start().await;
     assert_eq!(message(&gate.app, &order("m-2", "1")).await.result(), (503, "in-progress"));
     let undone = world.record(("orders", "m-2")).await.unwrap();
     assert_eq!((undone.state, undone.receipt), (State::Released, receipt));
@@ -132,7 +139,7 @@ async fn at_most_once_survives_a_held_entity() {
     let world = World::new();
     let mut gate = Gate::of(world.layer().at_most_once().serialize(attribute("po")));
     let first = gate.send("m-1");
-    gate.started.recv().await.unwrap();
+    gate.wait_for_start().await;
     assert_eq!(message(&gate.app, &order("m-2", "1")).await.result(), (503, "in-progress"));
     assert_eq!(world.state("m-2").await, Some((State::Released, Ended::Fresh, 0)));
     gate.permits.add_permits(2);
@@ -159,7 +166,7 @@ async fn consumers_share_entities_only_in_the_same_scope() {
         let other = app(Runs::default().answering(&[200]), other);
         let mut gate = Gate::of(world.layer().serialize(rule()));
         let first = gate.send("m-1");
-        gate.started.recv().await.unwrap();
+        gate.wait_for_start().await;
         let expected = if shared { (503, "in-progress") } else { (200, "ran") };
         assert_eq!(message(&other, &order("m-1", "1")).await.result(), expected);
         gate.permits.add_permits(1);
@@ -214,12 +221,12 @@ async fn the_time_limit_does_not_include_the_wait() {
     let layer = world.layer().serialize(attribute("po"));
     let mut gate = Gate::of(layer.time_limit(Duration::from_secs(20)));
     let first = gate.send("m-1");
-    gate.started.recv().await.unwrap();
+    gate.wait_for_start().await;
     let second = gate.send("m-2");
     tokio::time::sleep(Duration::from_secs(15)).await;
     gate.permits.add_permits(1);
     assert_eq!(first.await.unwrap().result(), (200, "ran"));
-    gate.started.recv().await.unwrap();
+    gate.wait_for_start().await;
     tokio::time::sleep(Duration::from_secs(15)).await;
     gate.permits.add_permits(1);
     assert_eq!(second.await.unwrap().result(), (200, "ran"));

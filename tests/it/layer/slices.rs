@@ -9,6 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use pushonce::sender::{CloudScheduler, CloudTasks};
 use pushonce::{Ack, History, IdempotentLayer, Lease, Store};
 use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::deadline::Deadline;
 use pushonce_testing::{PushSimulator, SimulationReport};
 
 use crate::fixture::{Diary, World, app, secs};
@@ -38,7 +39,9 @@ fn long_job(world: &World, diary: &Diary, steps: usize, next: &Arc<FakeTopic>) -
 async fn delivered(app: Router, next: &FakeTopic) -> SimulationReport {
     let mut simulator = PushSimulator::new(app).ack_deadline(secs(600)).dead_letter_after(5);
     simulator.publish(order("m", "po"));
+    let deadline = Deadline::until("the last slice has run");
     loop {
+        deadline.check();
         let report = simulator.run().await;
         let pushes = next.take();
         if pushes.is_empty() {

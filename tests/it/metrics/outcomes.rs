@@ -10,9 +10,10 @@ use pushonce::layer::PayloadCheck;
 use pushonce::measure::OUTCOMES;
 use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome, attribute, json_pointer, key_fn};
 use pushonce_testing::chaos::{Fault, On};
+use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
 
-use crate::fixture::{Gate, yield_while};
+use crate::fixture::{Gate, yield_until};
 use crate::metrics::fixture::{World, app, message, panics, posted, push, send, with_data, wrapped};
 use crate::metrics::given_up::AllCancelled;
 use crate::metrics::samples::{RECORDER, in_flight, listen, outcomes, times};
@@ -93,7 +94,9 @@ async fn unrecorded_work_is_counted_as_uncertain() {
     pushes.push(message_of("m")).await;
     pushes.push(message_of("m")).await;
     world.chaos.heal();
+    let deadline = Deadline::until("a copy is a duplicate");
     while pushes.outcomes.last().unwrap() != "duplicate" {
+        deadline.check();
         tokio::time::sleep(Duration::from_secs(1)).await;
         pushes.push(message_of("m")).await;
     }
@@ -216,7 +219,7 @@ async fn work_after_a_hang_up_is_counted() {
     assert!(caller.await.unwrap_err().is_cancelled());
     assert_eq!((outcomes("gone"), in_flight("gone")), (vec![], 1.0));
     gate.open();
-    yield_while(|| in_flight("gone") > 0.0).await;
+    yield_until("nothing is in flight", || in_flight("gone") == 0.0).await;
     assert_eq!(outcomes("gone"), [("ran", 1)]);
     assert!(world.record(("gone", "m")).await.is_some());
 }

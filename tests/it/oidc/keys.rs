@@ -7,7 +7,7 @@ use http::HeaderValue;
 use http::header::{AGE, CACHE_CONTROL};
 use serde_json::json;
 
-use crate::fixture::{DAY, HOUR, secs, yield_while};
+use crate::fixture::{DAY, HOUR, secs, yield_until};
 use crate::oidc::fixture::{Mode, World};
 
 pub(crate) async fn world() -> World {
@@ -148,7 +148,7 @@ async fn a_known_key_does_not_wait_for_a_fetch() {
     world.clock.advance(HOUR);
     world.keys.delay(DAY);
     let slow = tokio::spawn(world.push(&world.token()));
-    yield_while(|| world.keys.fetches() < 2).await;
+    yield_until("the keys are fetched again", || world.keys.fetches() >= 2).await;
     good(&world).await;
     assert!(!slow.is_finished());
     slow.abort();
@@ -160,7 +160,7 @@ async fn a_hang_up_does_not_cancel_the_fetch() {
     world.keys.delay(Duration::from_millis(200));
     for _ in 0..5 {
         let push = tokio::spawn(world.push(&world.token()));
-        yield_while(|| world.keys.fetches() == 0).await;
+        yield_until("the keys are fetched", || world.keys.fetches() > 0).await;
         push.abort();
         assert!(push.await.unwrap_err().is_cancelled());
     }

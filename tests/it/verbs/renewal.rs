@@ -10,8 +10,9 @@ use pushonce::store::record::{Progress, State};
 use pushonce::{History, IntoKey, Lease, RunError};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::own::log::Log;
+use pushonce_testing::support::deadline::Deadline;
 
-use crate::fixture::{Runs, SECOND, World, lines_with, secs, yield_while};
+use crate::fixture::{Runs, SECOND, World, lines_with, secs, yield_until};
 use crate::verbs::fixture::{assert_in_progress, begin, crash, slow};
 
 #[tokio::test(start_paused = true)]
@@ -119,7 +120,9 @@ async fn a_handler_that_blocks_its_thread_keeps_its_lease() {
     let holder = tokio::spawn(blocking);
     world.until("k", State::Claimed).await;
     let (claimed, began) = (world.record("k").await.unwrap().token, std::time::Instant::now());
+    let deadline = Deadline::until("the holder has finished");
     while !holder.is_finished() {
+        deadline.check();
         if began.elapsed() > lease {
             assert_ne!(world.record("k").await.unwrap().token, claimed, "never renewed");
         }
@@ -140,7 +143,9 @@ fn a_handler_that_blocks_after_a_wait_keeps_its_lease() {
         Ok(is_renewed.recv_timeout(Duration::from_secs(60))?)
     }));
     let mut tokens = HashSet::new();
+    let deadline = Deadline::until("the holder has finished");
     while !holder.is_finished() {
+        deadline.check();
         // The claim writes the first token, and each renewal another one.
         tokens.extend(world.record("k").now_or_never().flatten().map(|record| record.token));
         if tokens.len() > 3 {
@@ -161,7 +166,8 @@ async fn a_blocked_runtime_is_logged() {
         Ok(())
     };
     world.lock("k").lease(lease).run(blocking).await.unwrap();
-    yield_while(|| lines_with(&log, "spawn_blocking").is_empty()).await;
+    yield_until("the remedy is logged", || !lines_with(&log, "spawn_blocking").is_empty()).await;
+    assert_eq!(lines_with(&log, "spawn_blocking").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Tools for pushonce's own tests. They may change with every release.
 
+pub mod deadline;
 pub mod fake_topic;
 pub mod faulty_store;
 pub mod given_up;

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use pushonce_testing::support::deadline::Deadline;
 use pushonce_testing::support::log::Log;
 
 use super::script::Scripted;
@@ -163,7 +164,9 @@ async fn a_deploy_that_renames_nothing_lists_nothing() {
         let (rng, mut event, mut runs) = (&mut Rng::new(seed), Scripted::new(), Vec::new());
         let kind = rng.pick(&[Deploy::Add, Deploy::Remove, Deploy::Reorder, Deploy::ChangeLists]);
         let mut parts: Vec<_> = (0..2 + rng.below(5)).map(|id| draw_part(rng, id)).collect();
+        let deadline = Deadline::until("the event has run");
         for turn in 10.. {
+            deadline.check();
             let is_early = turn < 18;
             runs.push(if is_early { with_fault(rng, &parts) } else { parts.join(" ") });
             if event.run(runs.last().unwrap()).await == "ran" {
@@ -190,7 +193,9 @@ async fn a_step_that_is_renamed_during_a_sleep_is_listed_once() {
             assert_eq!(event.run(&parts.join(" ")).await, "waiting");
         }
         parts[place] = "pay".to_owned();
+        let deadline = Deadline::until("the event has run");
         for turn in 0.. {
+            deadline.check();
             runs.push(if turn < 5 { with_fault(rng, &parts) } else { parts.join(" ") });
             if event.run(runs.last().unwrap()).await == "ran" {
                 break;

@@ -11,6 +11,7 @@ use pushonce::__private::timer::Manual;
 use pushonce::inbox::{Finding, Inbox};
 use pushonce::{Ack, IdempotentLayer, IntoKey as _, Lease, StepError, Store};
 use pushonce_testing::Push;
+use pushonce_testing::support::deadline::Deadline;
 use tower::ServiceExt as _;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -47,7 +48,9 @@ impl Scripted {
         if !self.is_acked {
             responses.push(send(Push::empty().id("m").request()).await);
         }
+        let deadline = Deadline::until("a timer fires");
         while responses.is_empty() {
+            deadline.check();
             let due = self.timers.next_due().await.unwrap().expect("a timer");
             responses = self.timers.advance(due, send).await.unwrap();
         }

@@ -1,6 +1,7 @@
 //! Runs the real `claim`, `Claim::write` and undo of each holder, one store call at a time.
 
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -93,7 +94,9 @@ impl Holder {
     fn late(&self) {
         self.runtime.block_on(async {
             let returned = self.returned.load(Ordering::Relaxed);
+            let deadline = Deadline::until("the call returns");
             while self.returned.load(Ordering::Relaxed) == returned {
+                deadline.check();
                 drop(self.gate.take());
                 tokio::time::advance(Duration::from_millis(500)).await;
                 for _ in 0..20 {

@@ -9,6 +9,7 @@ use pushonce::store::{Backend as _, BoxError, Filter, Memory, Page, StoreError};
 use pushonce::{Lease, Store, lock};
 use pushonce_core::lease::RunError;
 use pushonce_testing::TokioClock;
+use pushonce_testing::support::deadline::Deadline;
 use tokio::time::{sleep, timeout};
 
 use super::limited_store::{FakeServer, LimitedStore, Limits};
@@ -24,7 +25,9 @@ const RARE_SEED: u64 = 343;
 /// While another run holds the `slow_link`, a delivery may be refused before its work begins, and is then repeated.
 async fn run_twice(store: Store, key: String, sizes: Vec<usize>, patience: Duration, slow_link: Arc<()>) {
     let (effects, begun) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let deadline = Deadline::until("both runs have begun");
     while let Some(&patience) = [patience, Duration::from_secs(800)].get(begun.load(Ordering::SeqCst)) {
+        deadline.check();
         let (sizes, effects, counter) = (sizes.clone(), effects.clone(), begun.clone());
         let (begun_before, is_crowded) = (begun.load(Ordering::SeqCst), Arc::strong_count(&slow_link) > 1);
         let work = move |lease: Lease| async move {

@@ -2,6 +2,12 @@
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(crate) struct Ran {
@@ -65,7 +71,12 @@ pub(crate) fn run_with(arguments: &[&str], variables: &[(&'static str, String)],
     let mut child = command.spawn().expect("it starts");
     // The program may end before it has read everything.
     let _ = child.stdin.take().expect("stdin is piped").write_all(stdin);
-    let output = child.wait_with_output().expect("it ends");
+    let (pid, (ended, output)) = (Pid::from_child(&child), mpsc::channel());
+    std::thread::spawn(move || ended.send(child.wait_with_output().expect("it ends")));
+    let output = output.recv_timeout(TIMEOUT).unwrap_or_else(|_| {
+        let _ = kill_process(pid, Signal::KILL);
+        panic!("`pushonce {}` has not ended within {TIMEOUT:?}", arguments.join(" "))
+    });
     let text = |bytes| String::from_utf8(bytes).expect("text");
     Ran { code: output.status.code().expect("no signal"), out: text(output.stdout), err: text(output.stderr) }
 }

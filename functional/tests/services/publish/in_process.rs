@@ -1,6 +1,7 @@
 //! Tests `InProcess`: the push, its repetitions and its order.
 
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ async fn a_message_is_pushed_as_pubsub_pushes_it() {
     let mut wanted = ordered("hello", "customer-7");
     wanted.attributes.insert("po_id".to_owned(), "PO-1".to_owned());
     let id = publisher.publish(TOPIC, &wanted).await.unwrap();
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
 
     let bodies = seen.bodies();
     let [body] = bodies.as_slice() else { panic!("{bodies:?}") };
@@ -95,7 +96,7 @@ async fn empty_fields_are_left_out_of_the_push() {
     let attributes = [("only".to_owned(), "this".to_owned())].into();
     publisher.publish(TOPIC, &Message { attributes, ..Message::default() }).await.unwrap();
     publisher.publish(TOPIC, &message("data")).await.unwrap();
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
 
     let bodies = seen.bodies();
     let has = |name: &str| bodies.iter().filter(|body| body["message"].get(name).is_some()).count();
@@ -116,7 +117,7 @@ async fn a_push_is_repeated_until_it_is_acked() {
         let seen = Seen::planned(&[500, 503, 404, 302, 206, ack]);
         let publisher = InProcess::new(seen.router("/"));
         let id = publisher.publish(TOPIC, &message("again")).await.unwrap();
-        publisher.idle().await;
+        Deadline::until("the publisher is idle").wait(publisher.idle()).await;
 
         let bodies = seen.bodies();
         let attempts: Vec<_> = bodies.iter().map(|body| body["deliveryAttempt"].as_u64().unwrap()).collect();
@@ -140,7 +141,7 @@ async fn a_push_that_hangs_is_aborted_and_sent_again() {
     });
     let publisher = InProcess::new(Router::new().route("/", hangs_once)).ack_deadline(Duration::from_secs(5));
     publisher.publish(TOPIC, &message("slow")).await.unwrap();
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(*calls.lock().unwrap(), 2);
 }
 
@@ -156,7 +157,7 @@ async fn a_handler_that_panics_does_not_end_the_deliveries() {
     let publisher = InProcess::new(Router::new().route("/", panics_once));
     publisher.publish(TOPIC, &ordered("first", "a")).await.unwrap();
     publisher.publish(TOPIC, &ordered("second", "a")).await.unwrap();
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     let calls = calls.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     assert_eq!(*calls, ["first", "first", "second"]);
 }
@@ -167,7 +168,7 @@ async fn after_the_last_attempt_the_next_ordered_message_is_pushed() {
     let publisher = InProcess::new(seen.router("/")).attempts(3);
     publisher.publish(TOPIC, &ordered("poison", "a")).await.unwrap();
     publisher.publish(TOPIC, &ordered("next", "a")).await.unwrap();
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(seen.texts(), ["poison", "poison", "poison", "next"]);
 }
 
@@ -178,11 +179,11 @@ async fn ordered_messages_are_pushed_one_at_a_time_in_order() {
     for data in ["1", "2", "3"] {
         publisher.publish(TOPIC, &ordered(data, "a")).await.unwrap();
     }
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(seen.texts(), ["1", "1", "1", "2", "3"]);
     // A message after a pause is pushed, too.
     publisher.publish(TOPIC, &ordered("4", "a")).await.unwrap();
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(seen.texts().last().unwrap(), "4");
 }
 
@@ -205,12 +206,14 @@ async fn other_ordering_keys_and_topics_do_not_wait() {
     publisher.publish(TOPIC, &ordered("other key", "b")).await.unwrap();
     publisher.publish("projects/p/topics/other", &ordered("other topic", "a")).await.unwrap();
     publisher.publish(TOPIC, &message("no key")).await.unwrap();
+    let deadline = Deadline::until("three messages have ended");
     while ended.lock().unwrap().len() < 3 {
+        deadline.check();
         tokio::task::yield_now().await;
     }
     assert!(!ended.lock().unwrap().contains(&"behind".to_owned()));
     gate.add_permits(1);
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(ended.lock().unwrap()[3..], ["held", "behind"]);
 }
 
@@ -227,7 +230,7 @@ async fn a_service_can_be_connected_after_its_publisher_is_made() {
         onward.publish("projects/p/topics/dead", &message).await.unwrap();
     });
     publisher.connect(dead.router("/dead").route("/", forwards));
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(dead.texts(), ["early"]);
 }
 
@@ -248,7 +251,7 @@ async fn the_layer_reads_the_push() {
     let publisher = InProcess::new(router);
     let attributes = [("kind".to_owned(), "charge".to_owned())].into();
     let id = publisher.publish(TOPIC, &Message { attributes, ..message("{}") }).await.unwrap();
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(*read.lock().unwrap(), [(id.to_string(), "charge".to_owned(), b"{}".to_vec())]);
 }
 
@@ -262,7 +265,7 @@ async fn invalid_messages_are_refused_and_not_pushed() {
     assert!(matches!(refused, Err(PublishError::Refused { .. })), "{refused:?}");
     let refused = publisher.clone().path("no path").publish(TOPIC, &message("x")).await;
     assert!(matches!(refused, Err(PublishError::Refused { .. })), "{refused:?}");
-    publisher.idle().await;
+    Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert!(seen.bodies().is_empty());
 }
 

@@ -9,6 +9,7 @@ use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::{IdempotentLayer, Store};
 use pushonce_submit::Submitter;
 use pushonce_submit::publish::{CloudPubSub, CloudTasksPublisher, InvalidPublisher};
+use pushonce_testing::support::deadline::Deadline;
 use tokio::net::TcpListener;
 
 use crate::publish::fake_pubsub::{Answer, FakePubSub};
@@ -137,7 +138,9 @@ async fn publishing_works_once_the_network_is_up() {
     let fake = FakePubSub::start_on(TcpListener::bind(address).await.unwrap(), []);
     // The client decides when to reconnect.
     let mut published = publisher.publish(TOPIC, &message("late")).await;
+    let deadline = Deadline::until("the publisher has connected");
     while matches!(published, Err(PublishError::Unavailable { .. })) {
+        deadline.check();
         published = publisher.publish(TOPIC, &message("late")).await;
     }
     published.unwrap();

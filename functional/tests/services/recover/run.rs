@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use pushonce_testing::Push;
+use pushonce_testing::support::deadline::Deadline;
 use tokio::task::JoinHandle;
 
 use crate::recover::PATIENCE;
@@ -155,7 +156,9 @@ impl Run {
         self.supplier.answer(200, usize::from(after));
         self.supplier.hold_then(answer);
         let asked = if after { 2 } else { 1 };
+        let deadline = Deadline::until("the handler has begun");
         loop {
+            deadline.check();
             let mut first = deliver(service);
             tokio::select! {
                 _ = self.supplier.await_effects(PATIENCE, |asks| asks.len() == asked) => return first,

@@ -169,7 +169,7 @@ macro_rules! scenarios {
             async fn $scenario() {
                 let site = crate::scenarios::site::Site::$server().await;
                 let stage = crate::scenarios::stage::Stage::set(stringify!($scenario), site).await;
-                super::$scenario(&stage).await;
+                functional::wait::bounded(super::$scenario(&stage)).await;
                 stage.passed().await;
             }
         )*

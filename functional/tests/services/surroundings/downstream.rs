@@ -2,6 +2,7 @@
 
 use functional::temp_dir::TempDir;
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -131,7 +132,9 @@ async fn block_a_thread(store: Store) {
     let app = app(handler, layer);
     let blocking = app.clone();
     let blocked = tokio::spawn(async move { decided(&blocking, &message("m-1", "a thread")).await });
+    let deadline = Deadline::until("the handler has begun");
     while runs.load(Ordering::SeqCst) == 0 {
+        deadline.check();
         tokio::task::yield_now().await;
     }
     let mut served = 0;
@@ -172,8 +175,11 @@ async fn running_out_of_memory_delays_the_message_by_a_lease() {
     let store = directory.sqlite_url();
     let (mut first, next) = (greedy(&store).await, greedy(&store).await);
     let (deadly, healthy) = (message("m-1", "all memory"), message("m-2", "nothing"));
+    let deadline = Deadline::until("the handler ends its process");
     // On a busy machine a claim can run out of time.
-    while push(&first, &deadly).await.is_some() {}
+    while push(&first, &deadly).await.is_some() {
+        deadline.check();
+    }
     first.process.ended(PATIENCE).await;
     assert_eq!(push_until_acked(&next, &healthy).await, "ran");
     assert_eq!(push_until_acked(&next, &deadly).await, "ran");

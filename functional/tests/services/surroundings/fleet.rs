@@ -6,6 +6,7 @@ use functional::wait;
 use pushonce::store::Version;
 use pushonce::{IntoKey as _, store};
 use pushonce_testing::Push;
+use pushonce_testing::support::deadline::Deadline;
 use tokio::task::JoinHandle;
 
 use crate::surroundings::client;
@@ -54,7 +55,9 @@ impl Fleet {
     pub(crate) async fn begin(&self, instance: &Instance, id: &str) -> JoinHandle<Option<String>> {
         let before = self.vendor.effects().len();
         self.vendor.hold();
+        let deadline = Deadline::until("the handler has begun");
         loop {
+            deadline.check();
             let mut pushed = tokio::spawn(push(instance, &message(id)));
             tokio::select! {
                 _ = self.vendor.await_effects(PATIENCE, |effects| effects.len() > before) => return pushed,

@@ -2,6 +2,7 @@
 
 use functional::wait;
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -62,7 +63,9 @@ impl Service {
     /// Delivers new messages until ten in a row are refused, because a server changes its sessions one by one.
     pub(crate) async fn is_refused(&self) {
         let mut refused = 0;
+        let deadline = Deadline::until("ten pushes in a row are refused");
         while refused < 10 {
+            deadline.check();
             let answer = Push::empty().send(&self.app).await;
             refused = if answer.status == 503 { refused + 1 } else { 0 };
         }

@@ -8,6 +8,7 @@ use pushonce::lock;
 use pushonce::store::Backend;
 use pushonce::store::{StoreError, Version};
 use pushonce_bucket::Bucket;
+use pushonce_testing::support::deadline::Deadline;
 
 use crate::bucket::fake_answers::{FakeAnswers, Instead};
 use crate::bucket::s3::S3;
@@ -104,7 +105,9 @@ async fn a_run_survives_a_restart_of_the_server() {
     let work = async move {
         // The server disappears between the claim and the completion.
         drop(fake);
+        let deadline = Deadline::until("the connection is refused");
         let error = loop {
+            deadline.check();
             // A closing connection may still take the request, so its result is unknown.
             match probe.swap(&k, None, &record(1)).await {
                 Err(error) if !error.may_have_written() => break error,

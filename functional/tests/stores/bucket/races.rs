@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use futures_util::stream;
 use pushonce::store::Backend;
 use pushonce::{Key, RunError, lock};
+use pushonce_testing::support::deadline::Deadline;
 use tokio::sync::oneshot;
 
 use crate::bucket::fake_answers::FakeAnswers;
@@ -26,7 +27,9 @@ async fn race(store: &pushonce::Store, key: &Key, racers: usize) -> usize {
     let one = || async move {
         // Each is an instance with its own admission control, so that all of them reach the server.
         let store = &pushonce_testing::chaos::Chaos::new(store);
+        let deadline = Deadline::until("a claim is confirmed");
         loop {
+            deadline.check();
             let (begin, begun) = oneshot::channel();
             let work = async move {
                 let _ = begin.send(());
@@ -70,8 +73,10 @@ async fn one_of_twenty_take_overs_wins() {
     for key in &keys {
         let _ = written(store.swap(key, None, &record(1)).await.unwrap());
     }
+    let deadline = Deadline::until("the leases have expired");
     // All leases expire together, because objects have times in whole seconds.
     while existing(&store, keys.last().unwrap()).await.age < record(1).lease {
+        deadline.check();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let store = &shared(store);

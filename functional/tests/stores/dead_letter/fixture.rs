@@ -1,6 +1,7 @@
 //! Shared helpers: pushes of dead letters, a publisher that can fail, and rejected keys.
 
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
 
 use pushonce::publish::Publisher;
@@ -66,7 +67,9 @@ pub(crate) fn plain(store: Store) -> DeadLetters {
 pub(crate) async fn all(letters: &DeadLetters) -> Vec<DeadLetterEntry> {
     let mut page = Page { after: None, limit: 2 };
     let mut all = Vec::new();
+    let deadline = Deadline::until("the listing ends");
     loop {
+        deadline.check();
         let listed = letters.list(&page).await.unwrap();
         all.extend(listed.found.into_iter().map(Result::unwrap));
         match listed.next {

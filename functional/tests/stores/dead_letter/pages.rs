@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use pushonce::store::{Filter, Page};
 use pushonce_testing::Push;
+use pushonce_testing::support::deadline::Deadline;
 
 use crate::dead_letter::fixture::keep;
 use crate::dead_letter::site::Site;
@@ -30,7 +31,9 @@ async fn a_page_has_no_chunks_and_a_bounded_size(site: &Site) {
         join_all(some.iter().map(keep)).await;
     }
     let (mut page, mut letters) = (Page { after: None, limit: 1000 }, 0);
+    let deadline = Deadline::until("the listing ends");
     loop {
+        deadline.check();
         let listing = store.list(&Filter::default(), &page).await.unwrap();
         let count = |prefix| listing.found.iter().filter(|found| found.key.starts_with(prefix)).count();
         assert!(count("pushonce-chunks:") == 0 && count("pushonce-dead-letters:") < 100);

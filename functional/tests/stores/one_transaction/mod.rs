@@ -16,7 +16,7 @@ macro_rules! on_databases {
         $(
             #[tokio::test]
             async fn $test() {
-                super::$test::<sqlx::$db>().await;
+                functional::wait::bounded(super::$test::<sqlx::$db>()).await;
                 functional::report::test(stringify!($server), stringify!($test));
             }
         )+

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use pushonce::lock;
 use pushonce::store::Backend;
 use pushonce_redis::Redis;
+use pushonce_testing::support::deadline::Deadline;
 
 use crate::redis::redis_server::{RedisCluster, RedisServer};
 use crate::redis::{
@@ -100,7 +101,9 @@ async fn a_failed_node_affects_only_its_own_keys() {
     }
     out.restart();
     for key in &theirs {
+        let deadline = Deadline::until("the node is back");
         while store.read(key).await.is_err() {
+            deadline.check();
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }

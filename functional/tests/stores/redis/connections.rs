@@ -1,6 +1,7 @@
 //! Connections that fall silent or break, before or after the server gets the request.
 
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +21,11 @@ async fn a_silent_server_times_out_and_is_dialled_again() {
     let server = RedisServer::start(&[]);
     let line = Forwarder::to(server.port);
     let store = at(line.url()).request_timeout(SHORT).build().unwrap();
+    let deadline = Deadline::until("the store has connected");
     // On a busy machine, connecting may take longer than the timeout.
-    while store.read(&key("po-1")).await.is_err() {}
+    while store.read(&key("po-1")).await.is_err() {
+        deadline.check();
+    }
     let version = written(store.swap(&key("po-1"), None, &record(1)).await);
     line.silence();
     assert_transient(&store.swap(&key("po-1"), Some(&version), &record(2)).await.unwrap_err(), true);
@@ -29,8 +33,10 @@ async fn a_silent_server_times_out_and_is_dialled_again() {
     assert_transient(&store.swap(&key("po-1"), Some(&version), &record(3)).await.unwrap_err(), false);
     assert_transient(&store.read(&key("po-1")).await.unwrap_err(), false);
     line.resume();
+    let deadline = Deadline::until("the late write has arrived");
     // The first write arrives late.
     while existing(&store, &key("po-1")).await.record.token != record(2).token {
+        deadline.check();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     line.silence();
@@ -91,7 +97,9 @@ async fn a_handler_runs_once_whichever_answer_is_lost() {
         assert!(!line.has_next(), "the completion was not cut");
         // The completion may still be on its way.
         let mut stored = existing(&*store, &key("po-1")).await;
+        let deadline = Deadline::until("the key is done");
         while stored.record.state != State::Done {
+            deadline.check();
             tokio::time::sleep(Duration::from_millis(20)).await;
             stored = existing(&*store, &key("po-1")).await;
         }

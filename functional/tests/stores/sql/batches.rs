@@ -8,6 +8,7 @@ use pushonce::store::{Backend as _, Standing, Swap, Version};
 use pushonce::{IntoKey as _, Key};
 use pushonce_core::store::Completes as _;
 use pushonce_sql::Sql;
+use pushonce_testing::support::deadline::Deadline;
 use sqlx::{MySql, Postgres, Sqlite};
 
 use crate::cutting_proxy::Proxy;
@@ -23,7 +24,7 @@ macro_rules! on_both_pools {
                 for open in [with_own_pool as Open<_>, TestDb::store] {
                     let db = $db;
                     db.store().create_table().await.unwrap();
-                    super::$name(&db, open).await;
+                    functional::wait::bounded(super::$name(&db, open)).await;
                 }
             })*
         }
@@ -192,7 +193,9 @@ async fn a_deletion_reports_what_it_did_while_locks_come_and_go<DB: Server>(db: 
         };
         let deletions = async {
             join_all(keys.iter().map(async |key| {
+                let deadline = Deadline::until("the row is deleted");
                 while !store.delete(key, &seen).await.unwrap() {
+                    deadline.check();
                     assert!(store.read(key).await.unwrap().is_some(), "round {round}: {key} is gone");
                 }
                 assert!(store.read(key).await.unwrap().is_none(), "round {round}: {key} is left");

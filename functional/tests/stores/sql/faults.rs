@@ -5,6 +5,7 @@ use std::time::Duration;
 use pushonce::IntoKey as _;
 use pushonce::store;
 use pushonce::store::Backend as _;
+use pushonce_testing::support::deadline::Deadline;
 use sqlx::{MySql, Postgres, Sqlite};
 
 use crate::sql::private::Private;
@@ -66,8 +67,10 @@ async fn a_killed_session_may_have_written<DB: Server>(db: TestDb<DB>) {
     assert!(store.read(&key()).await.unwrap().is_some());
     let (key, next) = (key(), record(2));
     let ending = async {
+        let deadline = Deadline::until("the write waits for the lock");
         // Retry until the write waits for the lock.
         while !DB::end_waiting(&db).await {
+            deadline.check();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use functional::{private_sql as private, report, sql as server};
 use pushonce_sql::Sql;
+use pushonce_testing::support::deadline::Deadline;
 use server::{Server, TestDb};
 use sqlx::Transaction;
 
@@ -33,7 +34,8 @@ macro_rules! on {
     (@tests $database:ty, $($name:ident)*) => {
         $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
-            super::$name(crate::sql::server::TestDb::<$database>::ready().await).await;
+            let db = crate::sql::server::TestDb::<$database>::ready().await;
+            functional::wait::bounded(super::$name(db)).await;
             let name = concat!(module_path!(), "::", stringify!($name)).replacen("sql::", "", 1);
             crate::sql::report::test(<$database as crate::sql::server::Server>::SHORT, &name);
         })*
@@ -86,7 +88,9 @@ async fn expire<DB: Server>(db: &TestDb<DB>) {
 
 /// Retries transient errors, because a new server may listen before it is ready.
 async fn create_table_when_ready<DB: Server>(store: &Sql<DB>) {
+    let deadline = Deadline::until("the table is created");
     while let Err(error) = store.create_table().await {
+        deadline.check();
         assert!(error.is_transient(), "{error:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -11,6 +11,7 @@ use pushonce::store::record::State;
 use pushonce::store::{Filter, Page, Standing, StoreError, Swap};
 use pushonce_core::store::{Commits as _, Completes as _};
 use pushonce_sql::Sql;
+use pushonce_testing::support::deadline::Deadline;
 
 use crate::sql::expire;
 use crate::sql::server::{Server, TestDb, key, record, written};
@@ -121,7 +122,9 @@ async fn several_purges_can_run_at_once<DB: Server>(db: TestDb<DB>) {
     expire(&db).await;
     let stores: Vec<Sql<DB>> = (0..3).map(|_| db.store()).collect();
     let mut purged = 0;
+    let deadline = Deadline::until("all rows are purged");
     while purged < 1000 {
+        deadline.check();
         for some in join_all(stores.iter().map(|store| store.purge_expired(50))).await {
             // Purges that collide may get a transient error.
             purged += some.or_else(|error| if error.is_transient() { Ok(0) } else { Err(error) }).unwrap();
@@ -163,7 +166,9 @@ async fn the_background_purge_ends_with_its_store<DB: Server>(db: TestDb<DB>) {
 async fn settled() -> usize {
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let (mut last, mut same) = (tasks(), 0);
+    let deadline = Deadline::until("the number of tasks settles");
     while same < 20 {
+        deadline.check();
         tokio::time::sleep(Duration::from_millis(5)).await;
         let now = tasks();
         same = if now == last { same + 1 } else { 0 };
@@ -197,7 +202,9 @@ async fn a_filtered_list_includes_unreadable_records<DB: Server>(db: TestDb<DB>)
     }
     // A page looks at no more records than its limit, even if few match.
     let (mut page, mut pages, mut found) = (Page { after: None, limit: 1 }, 0, 0);
+    let deadline = Deadline::until("the listing ends");
     loop {
+        deadline.check();
         let listing = store.list(&filter, &page).await.unwrap();
         (pages, found) = (pages + 1, found + listing.found.len());
         page.after = listing.next;

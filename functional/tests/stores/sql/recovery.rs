@@ -6,6 +6,7 @@ use functional::forwarder::Forwarder;
 use futures_util::future::join_all;
 use pushonce::store::{self, Filter, Page};
 use pushonce::{IntoKey as _, Store};
+use pushonce_testing::support::deadline::Deadline;
 use sqlx::Postgres;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -39,7 +40,9 @@ async fn list_at_once(store: &Store, count: usize) {
 
 async fn silently_dropped_connections_fail_no_call<DB: Server>(db: TestDb<DB>) {
     let (forwarder, store) = forwarded(&db);
+    let deadline = Deadline::until("the pool has five connections");
     while forwarder.dialled() < 5 {
+        deadline.check();
         list_at_once(&store, 10).await;
     }
     // The pool trusts a connection that was just used.

@@ -7,6 +7,7 @@ use pushonce::store::Backend as _;
 use pushonce::store::{StoreError, Version};
 use pushonce_core::store::{Commits as _, Completes as _};
 use pushonce_sql::Sql;
+use pushonce_testing::support::deadline::Deadline;
 use sqlx::{MySql, Postgres, Transaction};
 
 use crate::cutting_proxy::{Cut, Proxy};
@@ -126,7 +127,9 @@ async fn a_records_age_starts_at_its_statement<DB: Server>(db: TestDb<DB>) {
     let mut transaction = pool.begin().await.unwrap();
     // With this statement, the transaction has begun in every database.
     DB::run(&mut transaction, &format!("SELECT * FROM {}", db.table)).await.unwrap();
+    let deadline = Deadline::until("the other row has aged");
     while store.read(&other).await.unwrap().unwrap().age < half {
+        deadline.check();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(store.swap_in(&mut transaction, &key(), &seen, &record(2)).await.unwrap());

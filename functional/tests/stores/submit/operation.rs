@@ -1,6 +1,7 @@
 //! With `at_most_once`, only the first caller within the ttl runs the function and gets its result.
 
 use pushonce::Store;
+use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -44,8 +45,10 @@ async fn only_the_first_caller_runs(site: &Site) {
     let ran = Arc::default();
     assert_eq!(operation(&site.store(), DAY, &ran).await.unwrap(), (true, Some(1)));
     for _ in 0..2 {
+        let deadline = Deadline::until("the first caller has ended");
         // If the success could not be recorded, the first caller counts as running until its lease ends.
         let again = loop {
+            deadline.check();
             match operation(&site.store(), DAY, &ran).await {
                 Err(RunError::Skipped(Skip::InProgress { .. })) => {}
                 again => break again,

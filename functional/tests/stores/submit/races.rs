@@ -59,8 +59,11 @@ async fn submissions_with_other_inputs_are_conflicts(site: &Site) {
 async fn racing_retries_get_the_same_task(site: &Site) {
     let crashed = World::on(site.store()).with(|submitter| submitter.creating_lease(Duration::from_secs(1)));
     *crashed.store.left.lock().unwrap() = Some(1);
-    let creating = tokio::spawn(crashed.charge("k").send());
-    crashed.store.held.notified().await;
+    let mut creating = tokio::spawn(crashed.charge("k").send());
+    tokio::select! {
+        ended = &mut creating => panic!("the submission has ended before its second write: {ended:?}"),
+        () = crashed.store.held.notified() => {}
+    }
     let publisher = FakeTopic::new();
     let submitters = submitters(site, &publisher);
     let race = async || {

@@ -88,8 +88,11 @@ async fn another_input_is_always_a_conflict(site: &Site) {
     let world = World::on(site.store()).with(|submitter| submitter.creating_lease(Duration::from_secs(300)));
     // The first submission never finishes.
     *world.store.left.lock().unwrap() = Some(1);
-    let creating = tokio::spawn(world.charge("k").send());
-    world.store.held.notified().await;
+    let mut creating = tokio::spawn(world.charge("k").send());
+    tokio::select! {
+        ended = &mut creating => panic!("the submission has ended before its second write: {ended:?}"),
+        () = world.store.held.notified() => {}
+    }
     let other = World::on(site.store());
     assert!(is_conflict(&other.other("k").send().await));
     assert!(in_progress(&other.charge("k").send().await).is_some());

@@ -5,6 +5,7 @@ use axum::routing::post;
 use http::Method;
 use pushonce::layer::End;
 use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::deadline::Deadline;
 
 use super::fixture::{World, request, send};
 
@@ -77,7 +78,7 @@ async fn a_task_in_creation_is_409() {
     let world = World::new();
     world.plan([PublishFault::Pause]);
     let both = async {
-        world.publisher.stalled.notified().await;
+        Deadline::until("the publisher stalls").wait(world.publisher.stalled.notified()).await;
         let second = world.keyed("k").await;
         let shown = world.get(second.text("task_url")).await;
         world.publisher.resume();
@@ -190,7 +191,7 @@ async fn another_input_under_a_used_key_is_422() {
         let key = [("idempotency-key", "k")];
         world.plan([PublishFault::Pause]);
         let conflicting = async {
-            world.publisher.stalled.notified().await;
+            Deadline::until("the publisher stalls").wait(world.publisher.stalled.notified()).await;
             let other = world.submit(path, &key, &body("{\"b\":2}")).await;
             world.publisher.resume();
             other
