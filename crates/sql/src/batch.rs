@@ -91,7 +91,7 @@ impl<DB: Dialect> Session<DB> {
         let is_sent: Vec<_> = puts.iter().map(|put| expected.insert((&put.name, &put.seen))).collect();
         let sent: Vec<_> = puts.iter().zip(&is_sent).filter_map(|(put, sent)| sent.then_some(*put)).collect();
         let statement = self.statements().batch.write(&sent);
-        let output = self.execute_on(checkout, Call::Write, statement, Input::Writes(&sent)).await?;
+        let output = self.execute_on(checkout, Call::Write, statement, self.writes_input(&sent)).await?;
         let mut rows: HashMap<&str, Vec<&Row>> = HashMap::with_capacity(output.rows.len());
         for row in &output.rows {
             rows.entry(row.first().and_then(Option::as_deref).unwrap_or_default()).or_default().push(row);
@@ -134,7 +134,8 @@ impl<DB: Dialect> Session<DB> {
         }
         if !DB::RETURNS_EXISTING && binding == Binding::Inline {
             // As a batch of one, it has its limits and returns the existing row, all in one round trip.
-            let output = self.execute_on(checkout, Call::Write, &batch.write, Input::Writes(&[put])).await?;
+            let output =
+                self.execute_on(checkout, Call::Write, &batch.write, self.writes_input(&[put])).await?;
             return Ok(row::write_result(put, output.updated(), output.rows.first().as_slice()));
         }
         let values = row::values(put);

@@ -105,6 +105,7 @@ impl<DB: Dialect> SqlBuilder<DB> {
                 negotiated: OnceLock::new(),
                 wants_table: false.into(),
                 may_delete: false.into(),
+                rejects_lone_update: false.into(),
                 reconnected: None.into(),
                 counts: Default::default(),
                 basic_statements: DB::basic_statements(&table),

@@ -1,5 +1,7 @@
 //! What differs between the databases: their statements, how to run them, and what their errors mean.
 
+use std::sync::atomic::AtomicBool;
+
 use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
 use sqlx::error::DatabaseError;
@@ -172,8 +174,9 @@ pub enum Binding {
 pub enum Input<'a> {
     /// One value for each placeholder.
     Values(&'a [Value<'a>]),
-    /// For a write of [`BatchStatements`]. No two writes expect the same version of a row.
-    Writes(&'a [&'a Put]),
+    /// For a write of [`BatchStatements`]. No two writes expect the same version of a row. MySQL sets the flag once its
+    /// server, or a proxy in between, has rejected the statement for an update that is sent alone.
+    Writes(&'a [&'a Put], &'a AtomicBool),
     /// For the read of [`BatchStatements`].
     Names(&'a [&'a str]),
 }

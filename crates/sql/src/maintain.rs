@@ -50,7 +50,9 @@ impl<DB: Dialect> Sql<DB> {
         }
         if session.statements().is_batched {
             let (batch, mut checkout) = (&session.statements().batch, session.check_out().await?);
-            session.execute_on(&mut checkout, Call::Read, &batch.write, Input::Writes(&[&put])).await?;
+            session
+                .execute_on(&mut checkout, Call::Read, &batch.write, session.writes_input(&[&put]))
+                .await?;
             session.execute_on(&mut checkout, Call::Read, &batch.read, Input::Names(&[&put.name])).await?;
         }
         // A server that only speaks this dialect may lack the catalog, and still works.

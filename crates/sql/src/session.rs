@@ -13,6 +13,7 @@ use super::dialect::{Binding, Dialect, Input, Output, Row, Statements, Value};
 use super::error::{self, ErrorKind, STATEMENT_REMEDY};
 use super::pool::{IdleTest, OwnPool};
 use super::table::Table;
+use pushonce_core::store::shared::Put;
 use pushonce_core::store::shared::Writes;
 use pushonce_core::store::{StoreError, WriteCounts};
 
@@ -54,6 +55,8 @@ pub(super) struct Session<DB: Dialect> {
     pub(super) wants_table: AtomicBool,
     /// Whether the server has accepted the last deletion.
     pub(super) may_delete: AtomicBool,
+    /// See [`Input::Writes`].
+    pub(super) rejects_lone_update: AtomicBool,
     /// When a connection was last closed because its server was read-only.
     pub(super) reconnected: Mutex<Option<Instant>>,
     /// Only for a file.
@@ -98,6 +101,10 @@ impl<DB: Dialect> Session<DB> {
         };
         self.count(call, |counts| counts.committed += u64::from(output.is_ok()));
         output
+    }
+
+    pub(super) fn writes_input<'a>(&'a self, puts: &'a [&'a Put]) -> Input<'a> {
+        Input::Writes(puts, &self.rejects_lone_update)
     }
 
     fn count(&self, call: Call, change: impl FnOnce(&mut WriteCounts)) {

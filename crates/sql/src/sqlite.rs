@@ -169,7 +169,7 @@ fn bind<'a>(
     match input {
         Input::Values(values) => Ok((statement.into(), arguments::<Sqlite>(values.iter().copied())?)),
         Input::Names(names) => Ok((statement.into(), Some(bind_names(names).map_err(sqlx::Error::Encode)?))),
-        Input::Writes(puts) => {
+        Input::Writes(puts, _) => {
             // Each number of rows is another prepared statement, so rows of NULL pad a batch to one of a few sizes.
             let rows = puts.len().next_power_of_two();
             let statement = statement.replace("$1", &vec!["(?,?,?,?,?)"; rows].join(","));

@@ -17,6 +17,8 @@ pub(crate) enum Cut {
     Before,
     /// The server executes it, and the connection breaks before the answer.
     After,
+    /// The server never gets it, and the client gets the MySQL error with which ProxySQL blocks a statement.
+    RejectAsMySql,
     /// The server never gets it, and the client gets no answer.
     Hold,
     /// The server executes it, but the response is never forwarded. The connections stay open.
@@ -127,6 +129,11 @@ async fn carry(mut client: TcpStream, mut server: TcpStream, shared: &Shared) ->
                         server.write_all(bytes).await?;
                         // An answer shows that the server has executed it.
                         return server.read(&mut answered).await.map(drop);
+                    }
+                    Some(Cut::RejectAsMySql) => {
+                        let error = [&[0xff][..], &1148_u16.to_le_bytes(), b"#42000not allowed"].concat();
+                        let header = [u8::try_from(error.len()).unwrap(), 0, 0, 1];
+                        client.write_all(&[&header[..], &error].concat()).await?;
                     }
                     Some(Cut::Hold) => {
                         // Until the client hangs up.

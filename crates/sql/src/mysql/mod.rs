@@ -24,9 +24,10 @@ const EXPIRES_AT: &str = "UTC_TIMESTAMP(6) + INTERVAL $4 MICROSECOND";
 const LIMITS: &str =
     "SET SESSION lock_wait_timeout = 1, innodb_lock_wait_timeout = 1 /*M!100101 , max_statement_time = 4 */";
 /// Returns a row if the server can run batches. They need SKIP LOCKED, and READ COMMITTED, which a binary log of
-/// statements rules out. Vitess and TiDB report a version of MySQL, but lock in their own ways.
+/// statements rules out. Vitess and TiDB report a version of MySQL, but lock in their own ways. Vitess replaces
+/// `@@version` with its own, whereas it passes `VERSION()` on to MySQL.
 const CAN_BATCH: &str = "SELECT 'yes' FROM DUAL WHERE (0 /*!80003 + 1 */ /*M!100600 + 1 */) > 0 \
-    AND @@binlog_format <> 'STATEMENT' AND VERSION() NOT LIKE '%Vitess%' AND VERSION() NOT LIKE '%TiDB%'";
+    AND @@binlog_format <> 'STATEMENT' AND @@version NOT LIKE '%Vitess%' AND @@version NOT LIKE '%TiDB%'";
 /// A syntax error, a proxy's generic error, an unknown variable, an unsupported feature.
 const NOT_UNDERSTOOD: [u16; 4] = [1064, 1105, 1193, 1235];
 const NO_SAVEPOINT: u16 = 1305;
@@ -178,8 +179,15 @@ impl Syntax for MySql {
             // MySQL has no numbered placeholders.
             let mut placed = Vec::new();
             let statement = match input {
-                Input::Writes(puts) => {
-                    return Box::pin(script::write(connection, binding, statement, puts)).await;
+                Input::Writes(puts, rejects_lone_update) => {
+                    return Box::pin(script::write(
+                        connection,
+                        binding,
+                        statement,
+                        puts,
+                        rejects_lone_update,
+                    ))
+                    .await;
                 }
                 Input::Values(values) => fill(statement, |text, index| {
                     text.push('?');

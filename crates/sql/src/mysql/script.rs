@@ -4,11 +4,13 @@
 //! locks. The server never waits for the client in between. COMMIT comes last, so no error follows a commit.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use sqlx::MySqlConnection;
+use sqlx::{MySql, MySqlConnection};
 
 use super::{COLUMNS, LIMITS, run_text};
-use crate::dialect::{Binding, Output, Value, fill, hex};
+use crate::dialect::{Binding, Output, Syntax as _, Value, fill, hex};
+use crate::error::ErrorKind;
 use crate::row::{is_check, values};
 use pushonce_core::store::shared::Put;
 
@@ -147,19 +149,32 @@ pub(super) async fn write(
     binding: Binding,
     template: &str,
     puts: &[&Put],
+    rejects_lone_update: &AtomicBool,
 ) -> Result<Output, sqlx::Error> {
+    let (mut is_rejected, mut unknown) = (false, None);
     if let ([put], Binding::Inline) = (puts, binding)
-        && !(put.is_create() || put.is_deletion())
+        && !(put.is_create() || put.is_deletion() || rejects_lone_update.load(Ordering::Relaxed))
     {
-        let output = update_alone(connection, template, put).await?;
-        // The startup check tries the statements of a batch too.
-        if !is_check(put) {
-            return Ok(output);
+        match update_alone(connection, template, put).await {
+            // The startup check tries the statements of a batch too.
+            Ok(_) if is_check(put) => {}
+            // Proxies have error numbers of their own, so any unknown error may be a rejection.
+            Err(sqlx::Error::Database(error)) => match MySql::classify(&*error) {
+                ErrorKind::Unknown if !is_check(put) => (is_rejected, unknown) = (true, Some(error)),
+                ErrorKind::Unknown | ErrorKind::Permanent(_) => is_rejected = true,
+                _ => return Err(sqlx::Error::Database(error)),
+            },
+            result => return result,
         }
     }
     let mut variable = Variable((binding != Binding::Inline).then(Vec::new));
     let statements = render(template, puts, &mut variable);
-    transact(connection, &statements, variable).await
+    let output = transact(connection, &statements, variable).await;
+    match unknown {
+        // The first update may have landed after all, unless the batch has found the row unchanged.
+        Some(error) if !output.as_ref().is_ok_and(Output::updated) => Err(sqlx::Error::Database(error)),
+        _ => output.inspect(|_| _ = rejects_lone_update.fetch_or(is_rejected, Ordering::Relaxed)),
+    }
 }
 
 /// Needs neither a table of values nor a read afterwards, because the number of changed rows says whether it won.

@@ -57,7 +57,7 @@ pub(super) async fn execute(
     }
     let mut inlined = fill(statement, |text, index| match input {
         Input::Values(values) => literal(text, values.get(index)),
-        Input::Writes(puts) => list(text, puts.iter().map(|put| column(put, index))),
+        Input::Writes(puts, _) => list(text, puts.iter().map(|put| column(put, index))),
         Input::Names(names) => list(text, names.iter().copied().map(Value::Text)),
     });
     // In the handler's transaction the limits would apply to the handler's statements too.
@@ -83,7 +83,7 @@ fn bind(input: Input<'_>) -> Result<Option<PgArguments>, sqlx::Error> {
     let added = match input {
         Input::Values(values) => return arguments::<Postgres>(values.iter().copied()),
         Input::Names(names) => arrays.add(names),
-        Input::Writes(puts) => {
+        Input::Writes(puts, _) => {
             let strings = |of: fn(&Put) -> &str| puts.iter().map(|put| of(put)).collect::<Vec<_>>();
             arrays
                 .add(strings(|put| &put.name))

@@ -11,7 +11,7 @@ use pushonce_sql::Sql;
 use pushonce_testing::support::deadline::Deadline;
 use sqlx::{MySql, Postgres, Sqlite};
 
-use crate::cutting_proxy::Proxy;
+use crate::cutting_proxy::{Cut, Proxy};
 use crate::sql::server::{Server, TestDb, key, mysql_url, record, written};
 
 /// Runs each test twice. It gets a function that opens a store.
@@ -316,4 +316,27 @@ async fn mysql_limits_hold_and_end_with_their_request() {
     assert_eq!(changed_sessions().await, 0);
     drop(migration);
     db.drop_role(role).await;
+}
+
+#[tokio::test]
+async fn mysql_falls_back_to_a_batch_if_a_proxy_rejects_the_lone_update() {
+    const LONE_UPDATE: &str = "WHERE name = @pushonce";
+    for db in [TestDb::<MySql>::new(), TestDb::<MySql>::on(&mysql_url(true))] {
+        db.store().create_table().await.unwrap();
+        let (proxy, through) = Proxy::before(&db).await;
+        for (is_checked, key) in [true, false].into_iter().zip(keys(2)) {
+            let store = Sql::<MySql>::from_url(&format!("{}&ssl-mode=disabled", through.url)).unwrap();
+            proxy.cut_next(Cut::RejectAsMySql, LONE_UPDATE);
+            if is_checked {
+                store.check().await.unwrap();
+            }
+            let mut seen = written(store.swap(&key, None, &record(1)).await.unwrap());
+            for token in 2..5 {
+                seen = written(store.swap(&key, Some(&seen), &record(token)).await.unwrap());
+            }
+            assert_eq!(db.store().read(&key).await.unwrap().unwrap().record, record(4));
+            let sent = String::from_utf8_lossy(&proxy.take_sent().concat()).into_owned();
+            assert_eq!((proxy.was_cut(), sent.matches(LONE_UPDATE).count()), (true, 1));
+        }
+    }
 }
