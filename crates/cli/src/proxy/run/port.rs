@@ -2,8 +2,10 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::num::NonZeroU16;
+use std::ops::Range;
 use std::process::Command;
 use std::time::Duration;
 
@@ -16,19 +18,32 @@ use crate::BoxError;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const HINT_DELAY: Duration = Duration::from_secs(5);
 
-/// Holds a free port, which is not the proxy's.
-pub(super) fn reserve(chosen: Option<NonZeroU16>, public: u16) -> Result<TcpListener, BoxError> {
-    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    match chosen.map(NonZeroU16::get) {
-        Some(port) if port == public => {
-            Err("--service-port is the proxy's own port: set PORT to another one".into())
+/// Below the ephemeral ports of Linux, macOS and gVisor. The kernel could give one of those to any new socket between the
+/// proxy's choice and the service's `bind`, and the proxy can't hold a TCP port in a way that lets every server bind it.
+const SERVICE_PORTS: Range<u16> = 12_400..13_000;
+/// A proxy locks a port by binding the UDP port this much higher. The service may need the same number for HTTP/3.
+const LOCK_OFFSET: u16 = 600;
+
+/// Returns a free port that is not the proxy's. While the returned socket is open, no other proxy chooses it.
+pub(super) fn reserve(chosen: Option<NonZeroU16>, public: u16) -> Result<(u16, Option<UdpSocket>), BoxError> {
+    let localhost = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    if let Some(port) = chosen.map(NonZeroU16::get) {
+        if port == public {
+            return Err("--service-port is the proxy's own port: set PORT to another one".into());
         }
-        Some(port) => Ok(bind(port).map_err(|error| format!("--service-port {port}: {error}"))?),
-        None => match bind(0)? {
-            taken if taken.local_addr()?.port() == public => Ok(bind(0)?),
-            free => Ok(free),
-        },
+        TcpListener::bind(localhost(port)).map_err(|error| format!("--service-port {port}: {error}"))?;
+        return Ok((port, None));
     }
+    let claim = |port| {
+        let lock = UdpSocket::bind(localhost(port + LOCK_OFFSET)).ok()?;
+        // The proxy looks for its service on several addresses, so the port must be free on all. These sockets never
+        // listen, and lack `SO_REUSEADDR` because the service may lack it too.
+        TcpSocket::new_v4().ok()?.bind((Ipv4Addr::UNSPECIFIED, port).into()).ok()?;
+        let v6 = TcpSocket::new_v6().and_then(|socket| socket.bind((Ipv6Addr::UNSPECIFIED, port).into()));
+        (!v6.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)).then_some((port, Some(lock)))
+    };
+    let free = SERVICE_PORTS.filter(|port| *port != public).find_map(claim);
+    Ok(free.ok_or_else(|| format!("no port in {SERVICE_PORTS:?} is free: name one with --service-port"))?)
 }
 
 /// Keeps the service from taking the proxy's port, where it would be unguarded. It doesn't listen, so probes still fail.
@@ -110,7 +125,7 @@ async fn connect(port: u16) -> SocketAddr {
 async fn own_addresses() -> Vec<IpAddr> {
     let Ok(name) = env::var("HOSTNAME") else { return Vec::new() };
     let found = tokio::net::lookup_host((name, 0)).await.into_iter().flatten();
-    found.filter(|address| std::net::UdpSocket::bind(address).is_ok()).map(|address| address.ip()).collect()
+    found.filter(|address| UdpSocket::bind(address).is_ok()).map(|address| address.ip()).collect()
 }
 
 /// Whether the port has a listener that other machines can reach.
@@ -126,7 +141,7 @@ pub(super) fn is_exposed(port: u16) -> bool {
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv4Addr::UNSPECIFIED, port).into())
     });
-    bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
+    bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
 /// Reads a row of `/proc/net/tcp`, whose addresses are 32-bit words in the machine's byte order.
@@ -145,7 +160,15 @@ fn parse_listener(row: &str) -> Option<SocketAddr> {
 
 #[cfg(all(test, target_endian = "little"))]
 mod tests {
-    use super::parse_listener;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reserved_port_is_free_for_the_service_and_for_nobody_else() {
+        let ((first, _lock), (second, _other)) = (reserve(None, 8080).unwrap(), reserve(None, 8080).unwrap());
+        assert!(first != second && SERVICE_PORTS.contains(&first), "{first}, {second}");
+        TcpSocket::new_v4().unwrap().bind((Ipv4Addr::LOCALHOST, first).into()).unwrap();
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).unwrap();
+    }
 
     #[test]
     fn listeners_of_both_families_are_parsed() {

@@ -36,15 +36,13 @@ pub(super) async fn supervise(run: Run) -> Result<u8, BoxError> {
     let public = SocketAddr::new(bind?, public?);
     let held = port::hold_public(public)?;
     let laptop = Laptop::find(&options, DEFAULT_STORE);
-    let reserved = port::reserve(service_port, public.port())?;
-    let port = reserved.local_addr()?.port();
+    let (port, _reserved) = port::reserve(service_port, public.port())?;
     let (stop, kill) = (CancellationToken::new(), CancellationToken::new());
     drop(tokio::spawn(watch_signals(stop.clone(), kill.clone())?));
     let to = format!("http://127.0.0.1:{port}").parse()?;
     let server = Server::new(options, &to, Unrouted::Reject, cloud_run.is_none().then_some(DEFAULT_STORE));
     let Some(server) = stop.run_until_cancelled(Box::pin(server)).await.transpose()? else { return Ok(0) };
     let upstream = server.upstream.clone();
-    drop(reserved);
     let service = Service::spawn(&command, port, server.local)?;
     let keeper = service.keeper;
 
