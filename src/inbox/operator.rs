@@ -242,6 +242,8 @@ impl Inbox {
 
     /// Deletes an event's data and request. If the event was a dead letter, a late copy is acked without a run until the key
     /// is reset. If the event was only failing, its sender's next retry still runs.
+    ///
+    /// Unlike `pushonce discard`, it doesn't end the event's task. For that, call `Follow::ended` afterwards.
     pub async fn discard(&self, id: &str) -> Result<Discarded, DiscardError> {
         if Space::Requests.entry(&self.store, id).is_none() {
             return Ok(Discarded::Unknown);

@@ -4,7 +4,9 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
 use pushonce::dead_letter::{DiscardError, Discarded};
-use pushonce::inbox::{Depth, Inbox, Summary};
+use pushonce::inbox::{Depth, EventStatus, Inbox, Summary};
+use pushonce::layer::{End, Follow as _, Wanted};
+use pushonce_submit::Tasks;
 
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
 use crate::actions::{Action, Case};
@@ -39,9 +41,8 @@ impl Discard {
             Ok(targets) => into_events(&store, targets).await?,
             Err(nothing) => return Ok(nothing),
         };
-        let inbox = Inbox::new(&store);
         let changes = stream::iter(events).map(async |event| match event {
-            Ok(event) => Box::pin(discard(&inbox, &event, self.dry_run)).await,
+            Ok(event) => Box::pin(discard(&store, &event, self.dry_run)).await,
             Err(refusal) => Ok(refusal),
         });
         print_all(self.store.json, changes.buffered(CONCURRENT_CHANGES)).await
@@ -87,8 +88,8 @@ pub(crate) async fn into_events(
     Ok(events)
 }
 
-pub(crate) async fn discard(inbox: &Inbox, event: &Summary, is_dry_run: bool) -> Result<Change, BoxError> {
-    let change = Change::of_event(event);
+pub(crate) async fn discard(store: &Store, event: &Summary, is_dry_run: bool) -> Result<Change, BoxError> {
+    let (inbox, change) = (Inbox::new(store), Change::of_event(event));
     let planned = Case::of_event(event).plan(&Action::Discard);
     let Some(id) = &event.id else { return Ok(change.refused(&planned.err().unwrap_or_default())) };
     if !event.is_open && inbox.show(id).await?.is_some_and(|request| request.redriven.is_some()) {
@@ -96,12 +97,18 @@ pub(crate) async fn discard(inbox: &Inbox, event: &Summary, is_dry_run: bool) ->
     }
     // A discard that a crash has interrupted is finished by the next one.
     if !is_dry_run {
+        // The discard erases the attribute that names the task.
+        let task = find_task(store, event, id).await?;
         match inbox.discard(id).await {
             Err(busy @ DiscardError::InProgress { .. }) => {
                 return Ok(change.with(Outcome::Refused, format!("{busy}.")));
             }
             Err(error) => return Err(error.into()),
-            Ok(Discarded::Discarded(_)) => {}
+            Ok(Discarded::Discarded(_)) => {
+                if let Some((task, end)) = task {
+                    Tasks::new(store).ended(&task, end).await?;
+                }
+            }
             Ok(Discarded::Redriven(_)) => {
                 return Ok(change.with(Outcome::Refused, REDRIVEN));
             }
@@ -116,4 +123,23 @@ pub(crate) async fn discard(inbox: &Inbox, event: &Summary, is_dry_run: bool) ->
             change.with(Outcome::Unchanged, format!("it is {} already: {}.", event.status, event.detail))
         }
     })
+}
+
+/// The open task of an event that no run will end after its discard, and how that task ends.
+async fn find_task(store: &Store, event: &Summary, id: &str) -> Result<Option<(String, End)>, BoxError> {
+    let end = match event.status {
+        // As the layer does when it skips a stale event.
+        EventStatus::Stale => End::Completed(None),
+        EventStatus::Waiting | EventStatus::Failing | EventStatus::Stuck if event.is_final => {
+            End::DeadLettered
+        }
+        _ => return Ok(None),
+    };
+    let (tasks, Some(request)) = (Tasks::new(store), Inbox::new(store).show(id).await?) else {
+        return Ok(None);
+    };
+    let Some((task, data)) = request.attributes.get(tasks.attribute()).zip(request.data.as_ref()) else {
+        return Ok(None);
+    };
+    Ok((tasks.wanted(task, data).await? == Wanted::Yes).then(|| (task.clone(), end)))
 }

@@ -1,8 +1,14 @@
 //! Tests `pushonce tasks`: the state of a task and its cancellation.
 
+use std::time::Duration;
+
+use axum::{Router, routing::post};
 use pushonce::layer::{End, Follow as _};
-use pushonce_submit::Tasks;
-use serde_json::json;
+use pushonce::{Ack, IdempotentLayer, Lease, PubSub};
+use pushonce_submit::{Submitter, Tasks};
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::{ManualTimer, Push};
+use serde_json::{Value, json};
 
 use crate::command::fixture::Asked;
 
@@ -53,5 +59,37 @@ async fn unknown_and_invalid_task_ids_have_their_own_codes() {
         let printed = asked.run(&["tasks", command, &UNKNOWN.to_uppercase()]).await;
         assert_eq!((printed.code, &*printed.out), (2, ""));
         assert!(printed.err.contains("expected a UUID in lower case"), "{}", printed.err);
+    }
+}
+
+#[tokio::test]
+async fn a_discard_ends_the_task_of_a_stale_or_waiting_event() {
+    let (asked, topic) = (Asked::sqlite().await, FakeTopic::new());
+    let submitter = Submitter::new(asked.store.clone(), topic.clone(), "projects/p/topics/t");
+    let layer = IdempotentLayer::without_env("orders", asked.store.clone()).follow(Tasks::new(&asked.store));
+    let handler = async |lease: Lease, PubSub(order): PubSub<Value>| -> pushonce::Result {
+        match order["v"] == 1 {
+            true => Err("down".into()),
+            false => Ok(lease.sleep("trial", Duration::from_secs(3600)).await.map(|()| Ack)?),
+        }
+    };
+    let app = Router::new()
+        .route("/", post(handler).layer(layer.serialize("/shop").newest("/v").timers()))
+        .with_state(());
+    let _timers = ManualTimer::new(&app);
+    let mut ids = Vec::new();
+    for (version, status) in [(1, 500), (2, 202)] {
+        let submitted = submitter.submit("charge", &json!({ "shop": "north", "v": version })).send().await;
+        ids.push(submitted.unwrap().task.task_id.to_string());
+        let message = topic.messages().pop().unwrap();
+        let push = message
+            .attributes
+            .into_iter()
+            .fold(Push::bytes(message.data), |push, (name, value)| push.attribute(name, value));
+        assert_eq!(push.send(&app).await.status, status);
+    }
+    for (id, state) in ids.iter().zip(["completed", "failed"]) {
+        asked.stdout(&["discard", &format!("orders:{id}")]).await;
+        assert_eq!(asked.json(&["tasks", "get", id]).await.1["state"], state);
     }
 }

@@ -146,7 +146,7 @@ async fn discard_all(store: &Store, texts: &[String], json: bool) -> Result<Outp
         results.extend(target.is_none().then(|| (missing.clone(), unknown(text))));
         for event in into_events(store, Vec::from_iter(target)).await? {
             let (id, change) = match event {
-                Ok(event) => (event.id.clone(), discard(&inbox, &event, false).await?),
+                Ok(event) => (event.id.clone(), discard(store, &event, false).await?),
                 Err(refusal) => (None, refusal),
             };
             let Some(entry) = inbox.show(id.as_deref().unwrap_or_default()).await? else {
