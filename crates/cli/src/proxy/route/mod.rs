@@ -1,41 +1,28 @@
-//! One route: its options, and the guard that they make.
+//! The options of one route, which are both flags and keys of `routes.toml`.
 
 mod endpoint;
 #[cfg_attr(not(unix), expect(dead_code, reason = "only `function` builds such a route"))]
 mod function;
+mod layer;
 pub(super) mod original_body;
+mod parse;
 mod queue;
 mod sender;
 
-use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use http::{Method, StatusCode};
-use pushonce::layer::PayloadCheck;
-use pushonce::publish::Publisher;
-use pushonce::pubsub::KeyRuleError;
-use pushonce::sender::Sender;
-use pushonce::{IdempotentLayer, KeyInLogs, KeyRule, Store};
-use pushonce_submit::Tasks;
-use pushonce_submit::publish::{CloudPubSub, InvalidPublisher};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
 pub(super) use self::endpoint::Endpoint;
 pub(super) use self::function::Trigger;
+pub(super) use self::layer::Parts;
+use self::parse::{deserialize_duration, one_or_more, path_parameter, paths};
 use self::sender::{AlgorithmName, EncodingName, TimeUnit};
 use super::path;
-use super::steps::Runs;
-use super::terminal::print_steps_in_terminal;
-use super::upstream::Upstream;
-use crate::BoxError;
-use crate::duration;
+use crate::{BoxError, duration};
 
 const SIGNED_WEBHOOK: &str = "Options of --sender signed-webhook";
-/// GitHub sends up to 25 MB, and never retries.
-const GITHUB_BODY_LIMIT: usize = 25 * 1024 * 1024;
-/// A small server has few threads, and the wakes that queue up in it delay its pages and use their time limit.
-const DEFAULT_CONCURRENCY: usize = 4;
 
 /// The options of a route.
 #[derive(Debug, Clone, Default, PartialEq, Args, Deserialize)]
@@ -240,33 +227,6 @@ enum Check {
     Refuse,
 }
 
-/// What all routes share.
-pub(super) struct Parts {
-    pub(super) store: Store,
-    /// Only a route with a topic builds it, because its credentials load every root certificate and fetch a token.
-    publisher: LazyLock<Result<CloudPubSub, InvalidPublisher>>,
-    pub(super) tasks: Option<Tasks>,
-    pub(super) upstream: Arc<Upstream>,
-    pub(super) runs: Runs,
-}
-
-impl Parts {
-    pub(super) fn new(store: Store, runs: Runs, upstream: Arc<Upstream>, tasks: Option<Tasks>) -> Self {
-        Self { store, publisher: LazyLock::new(CloudPubSub::from_env), tasks, upstream, runs }
-    }
-
-    fn publisher(&self, topic: &str) -> Result<Arc<dyn Publisher>, BoxError> {
-        if !topic.starts_with("projects/") || !topic.contains("/topics/") {
-            return Err(
-                format!("the topic {topic:?} is invalid: expected projects/PROJECT/topics/TOPIC").into()
-            );
-        }
-        let publisher = self.publisher.as_ref().map_err(ToString::to_string)?;
-        publisher.check(topic)?;
-        Ok(Arc::new(publisher.clone()))
-    }
-}
-
 pub(super) fn path_table(routes: &[Route]) -> Result<path::PathTable, String> {
     let patterns =
         routes.iter().enumerate().flat_map(|(index, route)| route.paths().map(move |path| (index, path)));
@@ -297,163 +257,7 @@ impl Route {
         Ok(consumer.ok_or_else(missing)?)
     }
 
-    fn layer(&self, sender: Option<Arc<dyn Sender>>, parts: &Parts) -> Result<IdempotentLayer, BoxError> {
-        // The platform has authenticated a function's event, and keeps its token.
-        let new = if self.trigger.is_some() { IdempotentLayer::without_env } else { IdempotentLayer::new };
-        let mut layer = new(self.consumer()?, parts.store.clone()).guard_methods(self.more_methods()?);
-        if let Some(status) = self.duplicate_status {
-            let invalid = |_| "the duplicate status is not an HTTP status: expected one such as 200";
-            layer = layer.duplicate_status(StatusCode::from_u16(status).map_err(invalid)?);
-        }
-        layer = set_if_some(layer, sender, IdempotentLayer::sender);
-        layer = set_if_some(layer, self.lease, IdempotentLayer::lease);
-        layer = set_if_some(layer, self.time_limit, IdempotentLayer::time_limit);
-        layer = set_if_some(layer, self.ttl, IdempotentLayer::ttl);
-        layer = set_if_some(layer, self.wait, IdempotentLayer::wait);
-        let body_limit = self.body_limit.or((self.sender_name() == "github").then_some(GITHUB_BODY_LIMIT));
-        layer = set_if_some(layer, body_limit, IdempotentLayer::body_limit);
-        // The process takes up to twice its budget, and must fit Cloud Run's default of 512 MiB.
-        layer = layer.body_budget(body_limit.unwrap_or(0).saturating_mul(8).clamp(128 << 20, 256 << 20));
-        let [key, entity, version] = self.rules().map(|rule| self.rule_with_fallback(rule));
-        layer = set_if_some(layer, key?, IdempotentLayer::key);
-        layer = set_if_some(layer, entity?, IdempotentLayer::serialize);
-        layer = set_if_some(layer, version?, IdempotentLayer::newest);
-        let concurrency = self.concurrency.or(self.has_timers().then_some(DEFAULT_CONCURRENCY));
-        layer = set_if_some(layer, concurrency, IdempotentLayer::concurrency);
-        layer = set_if_some(layer, self.max_failures, IdempotentLayer::max_failures);
-        layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields);
-        let switches: [(bool, fn(_) -> _); 10] = [
-            (self.supersede, IdempotentLayer::supersede),
-            (self.shared_consumer, IdempotentLayer::shared_consumer),
-            (self.strict, IdempotentLayer::strict),
-            (self.at_most_once, IdempotentLayer::at_most_once),
-            (self.allow_unguarded, IdempotentLayer::allow_unguarded),
-            (self.keep_requests, IdempotentLayer::keep_requests),
-            (self.timers, IdempotentLayer::timers),
-            (self.deferred, IdempotentLayer::deferred),
-            (self.allow_replay, IdempotentLayer::allow_replay),
-            (self.omit_errors, IdempotentLayer::omit_errors),
-        ];
-        layer = switches.into_iter().filter(|(is_on, _)| *is_on).fold(layer, |layer, (_, set)| set(layer));
-        if self.hash_keys {
-            layer = layer.key_in_logs(KeyInLogs::Hashed);
-        }
-        layer = match self.payload_check {
-            None => layer,
-            Some(Check::Off) => layer.payload_check(PayloadCheck::Off),
-            Some(Check::Alert) => layer.payload_check(PayloadCheck::Alert),
-            Some(Check::Refuse) => layer.payload_check(PayloadCheck::Refuse),
-        };
-        if let Some(topic) = &self.dead_letters {
-            layer = layer.dead_letters(parts.publisher(topic)?, topic.as_str());
-        }
-        layer = set_if_some(layer, parts.tasks.clone(), IdempotentLayer::follow);
-        layer = print_steps_in_terminal(layer);
-        layer.check()?;
-        Ok(layer)
-    }
-
     fn has_timers(&self) -> bool {
         self.timers || self.deferred
-    }
-
-    /// The name of each option that is a rule, its parts, and those of its fallback.
-    fn rules(&self) -> [(&str, &[String], &[String]); 3] {
-        [
-            ("key", &self.key, &self.key_fallback),
-            ("serialize", &self.serialize, &self.serialize_fallback),
-            ("newest", self.newest.as_slice(), self.newest_fallback.as_slice()),
-        ]
-    }
-
-    fn rule_with_fallback(
-        &self,
-        (name, rule, fallback): (&str, &[String], &[String]),
-    ) -> Result<Option<KeyRule>, BoxError> {
-        if fallback.len() > 1 && fallback.iter().any(|part| part.trim() == "message-id") {
-            tracing::warn!(
-                "the parts of `{name}-fallback` are joined, and not tried in turn, so each message that needs it is new, and \
-                 one that lacks a part is rejected: keep either message-id or the other parts"
-            );
-        }
-        match (self.rule(rule)?, self.rule(fallback)?) {
-            (Some(rule), Some(fallback)) => Ok(Some(rule.with_fallback(fallback))),
-            (None, Some(_)) => Err(format!("`{name}-fallback` needs `{name}`").into()),
-            (rule, None) => Ok(rule),
-        }
-    }
-
-    /// The rule for a key of these parts.
-    fn rule(&self, parts: &[String]) -> Result<Option<KeyRule>, BoxError> {
-        let rules = parts.iter().map(|part| self.parse_rule(part)).collect::<Result<Vec<_>, _>>()?;
-        Ok(rules.into_iter().reduce(KeyRule::and))
-    }
-
-    fn parse_rule(&self, text: &str) -> Result<KeyRule, String> {
-        let why = match text.parse::<KeyRule>() {
-            Ok(_) if self.lacks_parameter(text) => "the route's path has no such parameter".to_owned(),
-            Ok(rule) => return Ok(rule),
-            Err(KeyRuleError::Rule { reason }) => reason.to_owned(),
-            Err(error) => error.to_string(),
-        };
-        Err(format!("the key {text:?} is invalid: {why}"))
-    }
-
-    fn lacks_parameter(&self, rule: &str) -> bool {
-        path_parameter(rule).is_some_and(|name| path::parameters(self.path()).all(|known| known != name))
-    }
-
-    /// The methods of `--guard-methods`.
-    fn more_methods(&self) -> Result<Vec<Method>, BoxError> {
-        let parse = |name: &String| {
-            let mut known = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE].into_iter();
-            let method = known.find(|method| method.as_str().eq_ignore_ascii_case(name.trim()));
-            method.ok_or_else(|| {
-                format!("the method {name:?} can't be guarded: expected PUT, PATCH or DELETE").into()
-            })
-        };
-        self.guard_methods.iter().map(parse).collect()
-    }
-}
-
-fn set_if_some<B, T>(builder: B, value: Option<T>, set: impl Fn(B, T) -> B) -> B {
-    value.into_iter().fold(builder, set)
-}
-
-/// The name in `path:NAME`.
-fn path_parameter(rule: &str) -> Option<&str> {
-    rule.split_once(':').filter(|(kind, _)| kind.trim() == "path").map(|(_, name)| name.trim())
-}
-
-/// Reads a string or a list of them.
-fn one_or_more<'de, D: Deserializer<'de>>(value: D) -> Result<Vec<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a string or a list of strings")]
-    enum Texts {
-        One(String),
-        More(Vec<String>),
-    }
-    Ok(match Texts::deserialize(value)? {
-        Texts::One(text) => vec![text],
-        Texts::More(texts) => texts,
-    })
-}
-
-fn paths<'de, D: Deserializer<'de>>(value: D) -> Result<Vec<String>, D::Error> {
-    Some(one_or_more(value)?)
-        .filter(|paths| !paths.is_empty())
-        .ok_or_else(|| serde::de::Error::custom("expected at least one path"))
-}
-
-fn deserialize_duration<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Duration>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected whole seconds, or a time such as \"15m\"")]
-    enum Time {
-        Seconds(u64),
-        Text(String),
-    }
-    match Time::deserialize(value)? {
-        Time::Seconds(seconds) => Ok(Some(Duration::from_secs(seconds))),
-        Time::Text(text) => duration::parse(text.trim()).map(Some).map_err(serde::de::Error::custom),
     }
 }

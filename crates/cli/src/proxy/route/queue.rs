@@ -13,7 +13,8 @@ use pushonce::sender::{Sender, enqueue_with_attributes};
 use pushonce_submit::dead_letter::{Receiver, receiver};
 use tower_service::Service as _;
 
-use super::{Parts, Route, set_if_some};
+use super::layer::set_if_some;
+use super::{Parts, Route};
 use crate::BoxError;
 
 impl Route {
