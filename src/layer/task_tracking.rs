@@ -6,8 +6,9 @@ use std::time::Duration;
 use super::config::Config;
 use super::read::key::{Event, task_id};
 use super::rejection::Rejection;
-use crate::delivery::Delivery;
+use super::request::RequestWriter;
 use crate::follow::{End, Follow, Wanted};
+use crate::inbox::storage::letter::Source;
 use pushonce_core::lease::{Inspected, RunError, Skip, Status};
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::time::{NoAnswer, answer_within};
@@ -54,12 +55,19 @@ pub(super) async fn check_wanted(config: &Config, event: &Event) -> Result<(), R
     Err(Rejection::Unwanted { why })
 }
 
-/// Prepares the message's task, if it has one, for a replay.
-pub(super) async fn resume(follow: &(dyn Follow + 'static), delivery: &Delivery) -> Result<(), Rejection> {
-    let Some(id) = task_id(follow, delivery) else { return Ok(()) };
-    let data = delivery.data()?;
-    let resume = async { if follow.knows(id, &data).await? { follow.redriven(id).await } else { Ok(()) } };
-    with_timeout(|| Box::pin(resume)).await.map_err(Rejection::TaskUnavailable)
+/// Reopens the task for a replay, and checks that it still wants a replay or a wake. An incomplete event was acked as a
+/// success, so its task stays completed.
+pub(super) async fn resume(writer: &RequestWriter, event: &Event) -> Result<(), Rejection> {
+    let is_incomplete = writer.open_record().is_some_and(|own| own.source == Source::Incomplete);
+    let follow = writer.config().follow.as_deref().filter(|_| writer.is_restored() && !is_incomplete);
+    let Some(follow) = follow else { return Ok(()) };
+    if let Some(id) = task_id(follow, &event.delivery).filter(|_| !writer.is_wake()) {
+        let data = event.delivery.data()?;
+        let resume =
+            async { if follow.knows(id, &data).await? { follow.redriven(id).await } else { Ok(()) } };
+        with_timeout(|| Box::pin(resume)).await.map_err(Rejection::TaskUnavailable)?;
+    }
+    check_wanted(writer.config(), event).await
 }
 
 /// Updates the task with the result of its work. `is_recorded` is true if the result is saved with the key. In that case a

@@ -1,7 +1,7 @@
 //! Admits an event: may it run, and under which key?
 //!
 //! A sender's delivery, a replay and a wake all take three steps. `load.rs` reads the event's records, `decide.rs` has
-//! the rules as a pure function, and `gate.rs` applies its decision. `decisions.md` shows the rules as tables.
+//! the rules as a pure function, and `gate/` applies its decision. `decisions.md` shows the rules as tables.
 
 mod claim;
 mod consumer_collision;

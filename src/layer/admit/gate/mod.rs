@@ -1,17 +1,17 @@
 //! `Gate`: loads an event's records, calls `decide`, and applies its decisions until the event can run or is turned away.
 
+mod listing;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::request::Parts;
 
 use super::decide::{
-    Arrival, Candidate, CurrentRuleKey, Decision, Keys, Listing, Paths, Policy, Request, RequestPath,
-    Snapshot, Target, Trigger, decide, decide_listing,
+    Arrival, Candidate, CurrentRuleKey, Decision, Keys, Policy, Request, Snapshot, Target, Trigger, decide,
 };
-use super::{claim, consumer_collision, entity, load};
+use super::{claim, entity, load};
 use crate::inbox::reopen::reopen_for_replay;
-use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::request::Binding;
 use crate::inbox::storage::restarts::Restarts;
 use crate::layer::config::Config;
@@ -25,8 +25,8 @@ use crate::layer::task_tracking;
 use crate::pubsub::dead_letter::REDRIVEN_FROM;
 use pushonce_core::__private::{Acquired, Approval, ClaimOptions, NotAcquired, Terms, acquire};
 use pushonce_core::lease::{RunError, Skip};
+use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Progress, Verb};
-use pushonce_core::store::{StoreError, Stored};
 use pushonce_core::task::Caller;
 
 /// Limits the loop in `apply`, which calls `decide` again each time that a record changes during admission.
@@ -34,8 +34,6 @@ const MAX_DECISIONS: usize = 8;
 
 const COPY_OF_DEAD_LETTER: &str =
     "acked without a run, because it repeats a dead letter: replay that, or reset the key and send it again";
-const OTHER_PAYLOAD: &str = "its key was used with another payload, or by other work: discard it, unless every step should \
-    run for it too, which `replay --from-start` does";
 
 pub(in crate::layer) struct Gate<'a> {
     config: &'a Config,
@@ -109,70 +107,6 @@ impl<'a> Gate<'a> {
         Box::pin(self.admit_to_entity(acquired)).await
     }
 
-    /// Lists an event that was not admitted, if it would otherwise be lost. Returns the final reason why it didn't run.
-    pub(in crate::layer) async fn turn_away(&mut self, why: NotRun) -> NotRun {
-        if self.config.supersedes
-            && let NotRun::Acked(Acked::Done { .. })
-            | NotRun::Rejected(Rejection::Run(RunError::Skipped(Skip::Duplicate { .. }))) = &why
-        {
-            let options = self.options();
-            match Box::pin(entity::replace_if_cancelled(self.event, self.writer, self.caller, options)).await
-            {
-                Ok(replaced) => self.event.replaced = replaced,
-                Err(error) => return error.into(),
-            }
-        }
-        // A late copy whose key was reused needs no operator if a newer event has replaced it.
-        if self.config.supersedes
-            && !self.writer.is_restored()
-            && matches!(why, NotRun::Rejected(Rejection::Replay(ReplayRefusal::HistoryGone)))
-            && let Some(own) = self.writer.open_record()
-            && let Ok(Some(stale)) = Box::pin(own.compare_version()).await
-        {
-            return entity::reject_stale(self.event, Box::new(stale)).into();
-        }
-        let mut is_nacked = false;
-        if let NotRun::Rejected(Rejection::Run(RunError::Skipped(skip))) = &why {
-            is_nacked = self.event.is_nacked_conflict(self.config, skip);
-        }
-        let why = match decide_listing(self.trigger(), &why, is_nacked, self.paths()) {
-            Listing::Nothing => why,
-            listing => Box::pin(self.list(listing, why)).await.unwrap_or_else(Into::into),
-        };
-        if let NotRun::Rejected(Rejection::Run(RunError::Skipped(Skip::Duplicate {
-            receipt: Some(receipt),
-            ..
-        }))) = &why
-            && !self.is_done_by_other_path
-        {
-            consumer_collision::log_other_source(self.config, receipt, self.event);
-        }
-        why
-    }
-
-    async fn list(&mut self, listing: Listing, why: NotRun) -> Result<NotRun, StoreError> {
-        match (listing, why) {
-            (Listing::DeadLetter, NotRun::Rejected(why)) => {
-                let needs_own_payload = self.writer.open_record().is_some_and(|own| own.needs_own_payload());
-                let reason = match why {
-                    Rejection::Replay(ReplayRefusal::HistoryGone) if needs_own_payload => {
-                        OTHER_PAYLOAD.to_owned()
-                    }
-                    _ => format!("its timer could not run it: {}", self.config.error_to_store(&why)),
-                };
-                self.writer.give_up(self.event, Source::Failures, &reason).await?;
-                Ok(Acked::GivenUp(Box::new(why)).into())
-            }
-            _ if self.writer.is_wake() => {
-                self.writer.list_skipped_wake(self.event).await.map(|()| Acked::Listed.into())
-            }
-            (_, why) => {
-                let listed = self.writer.list_skipped(self.event).await;
-                Ok(NotRun::OtherPath(Box::new(listed.map_or_else(Into::into, |()| why))))
-            }
-        }
-    }
-
     /// Stores the request and claims the key, concurrently where that is safe. A key that was never used skips `decide`.
     async fn store_and_claim(&mut self, rejection: Option<Rejection>) -> Admitted {
         let permit = if self.event.is_admitted { None } else { Some(self.config.store.admit().await?) };
@@ -241,7 +175,9 @@ impl<'a> Gate<'a> {
         for _ in 0..MAX_DECISIONS {
             let arrival = self.arrival(deferral.is_some());
             let terms = match decide(&self.policy(), &arrival, &found, rejection.take()) {
-                Decision::Run => return self.resume_task().await.map(|()| None),
+                Decision::Run => {
+                    return Ok(task_tracking::resume(self.writer, self.event).await.map(|()| None)?);
+                }
                 Decision::Claim(terms) => terms,
                 Decision::Reopen => match self.reopen(&mut found).await? {
                     true => Terms::default(),
@@ -292,7 +228,7 @@ impl<'a> Gate<'a> {
                 Decision::Refuse(why) => return Err(why.into()),
             };
             if !found.is_contended {
-                self.resume_task().await?;
+                task_tracking::resume(self.writer, self.event).await?;
             }
             match self.claim(&found, arrival, terms).await? {
                 Ok(acquired) => return self.confirm(acquired, &found).await,
@@ -446,20 +382,6 @@ impl<'a> Gate<'a> {
         Ok(())
     }
 
-    /// Reopens the `follow` task for a replay. An incomplete event was acked as a success, so its task stays completed.
-    async fn resume_task(&mut self) -> Result<(), NotRun> {
-        let is_incomplete = self.writer.open_record().is_some_and(|own| own.source == Source::Incomplete);
-        if let Some(follow) =
-            self.config.follow.as_ref().filter(|_| self.writer.is_restored() && !is_incomplete)
-        {
-            if !self.writer.is_wake() {
-                task_tracking::resume(&**follow, &self.event.delivery).await?;
-            }
-            task_tracking::check_wanted(self.config, self.event).await?;
-        }
-        Ok(())
-    }
-
     fn trigger(&self) -> Trigger {
         match self.writer.wake() {
             Some(token) => Trigger::Wake { timer: token.timer },
@@ -468,19 +390,6 @@ impl<'a> Gate<'a> {
             }
             None => Trigger::Sender,
         }
-    }
-
-    fn paths(&self) -> Paths {
-        let own = self
-            .writer
-            .record()
-            .and_then(|found| Some((found.route? == self.writer.route()?, found.is_pending())));
-        let request = match own {
-            Some((true, is_pending)) => RequestPath::Own { is_pending },
-            Some((false, _)) => RequestPath::Other,
-            None => RequestPath::Unknown,
-        };
-        Paths { is_done_by_other: self.is_done_by_other_path, request }
     }
 
     fn policy(&self) -> Policy {
