@@ -133,7 +133,7 @@ async fn write_body(lease: &Lease, body: &Bytes, ttl: Duration) -> Option<Blob> 
     }
     tokio::select! {
             biased;
-            written = timeout(CHUNKS_TIMEOUT.min(lease.time_left() / 2), lease.write_blob(body, ttl)) => written.ok()?.ok(),
+            written = timeout(CHUNKS_TIMEOUT.min(lease.holder().time_left() / 2), lease.holder().write_blob(body, ttl)) => written.ok()?.ok(),
             () = task::cancelled() => None,
     }
 }

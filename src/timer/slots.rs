@@ -91,7 +91,7 @@ impl Drop for Slot {
         if let Some(entity) = &self.entity {
             state.entities.remove(entity);
         }
-        // If slots were free before, each waiter lacks its entity. So at most one more wake can run.
+        // This frees one slot and one entity. A wake waits only for those two things, so at most one more wake can run.
         let next = loop {
             let State { waiting, entities, .. } = &mut *state;
             let first = waiting.iter().find(|(_, (entity, sender))| {

@@ -63,12 +63,7 @@ pub mod __private {
         DEAD_LETTER_TTL, EventTag, KeyHistory, Subject, TrackedEvent, UrlTag, event_name, short_digest,
     };
     pub use crate::lease::machine::{has_other_payload, has_payload_value};
-    pub use crate::lease::{
-        Approval, Blob, ClaimOptions, Diagnosis, EventVersion, FailedStep, Intent, InvalidVersion, LossyStep,
-        MAX_SIGNALS, MAX_WAIT, Mailbox, NamedError, OutgoingEvent, Parked, PayloadHint, Point, Posted, Probe,
-        Remark, Repair, Retain, SIGNALS_LIMIT, Sleeper, Stale, StepEnd, StepLine, Story, Terms, Tracking,
-        UnfinishedStep, VALUE_LIMIT, Versioned, WaitEnd, Waiter, crash_of, is_step_or_item, signal_name,
-    };
+    pub use crate::lease::plumbing::*;
     pub use crate::measure::CONSUMERS as MAX_CONSUMERS;
     pub use crate::operator::reopen::{dismissed, reopened};
     pub use crate::store::activity::Activity;

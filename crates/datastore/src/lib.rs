@@ -21,7 +21,6 @@
 #![warn(clippy::disallowed_methods)]
 
 mod client;
-mod commit_traits;
 mod compat;
 mod config;
 mod connection;

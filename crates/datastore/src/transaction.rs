@@ -7,7 +7,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::client::on_version;
-use super::commit_traits::commit_traits;
 use super::{Datastore, entity, pb};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{CommitError, Lease, StepError, WorkError};
@@ -39,11 +38,14 @@ impl Commits<pb::CommitRequest> for Datastore {
     }
 }
 
-commit_traits! {
+pushonce_core::commit_traits! {
     Datastore,
     pb::CommitRequest,
     /// The request must be `TRANSACTIONAL`, and for the store's project and database. If the commit fails, roll back a
     /// transaction that you began, or its locks stay until it expires.
+    commit,
+    /// `work` returns a commit request, as for [`commit`](Self::commit).
+    step
 }
 
 impl Datastore {

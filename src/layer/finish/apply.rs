@@ -69,7 +69,7 @@ pub(in crate::layer) async fn apply(
         let executor = Executor {
             ended,
             lease: lease.cloned(),
-            completed: lease.and_then(Lease::take_completed),
+            completed: lease.and_then(|lease| lease.holder().reported(|report| report.completed.take())),
             latest: None,
             is_deleted: false,
         };
@@ -132,7 +132,7 @@ impl Executor {
             (Write::SweepSignals, Some(key), _) => {
                 let Some(signals) = Mailbox::of(store, key)?.sweep().await? else { return Ok(Next::Stop) };
                 if let Some(lease) = &self.lease {
-                    report_remarks(store, event, lease.audit_signals(&signals)).await;
+                    report_remarks(store, event, lease.holder().audit_signals(&signals)).await;
                 }
             }
             (Write::SweepLeftoverSignals, _, Some(own)) => {

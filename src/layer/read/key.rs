@@ -82,7 +82,7 @@ impl Event {
 
     /// The stored request of the older event that this one has replaced under `newest`, if that is still open.
     pub(in crate::layer) fn replaced_request<'a>(&'a self, lease: Option<&'a Lease>) -> Option<&'a str> {
-        lease.map_or(self.replaced.as_deref(), Lease::replaced_request)
+        lease.map_or(self.replaced.as_deref(), |lease| lease.holder().replaced_request())
     }
 
     pub(in crate::layer) fn entity(&self) -> Option<&Key> {

@@ -140,7 +140,7 @@ pub(in crate::layer) async fn schedule(
     // Whoever sends a signal looks for the wait in the stored request, and wakes the event. A signal sent after the handler
     // checked for it, but before the wait was written above, woke nothing. So check for the signal again.
     if let Some((awaited, lease)) = awaited.zip(lease)
-        && lease.is_signalled(&awaited.name).await?
+        && lease.holder().is_signalled(&awaited.name).await?
     {
         let now_us = writer.now_us();
         let overdue_us = now_us.saturating_add(prepared.wait.overdue_us - prepared.at_us);

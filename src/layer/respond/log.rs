@@ -86,12 +86,12 @@ struct Gaps {
 impl Gaps {
     /// `None` if there are none, or if the run has neither succeeded nor parked.
     fn of(report: &Report<'_>) -> Option<Self> {
-        let lease = report.lease.filter(|lease| lease.may_have_steps())?;
+        let lease = report.lease.filter(|lease| lease.holder().may_have_steps())?;
         let has_failed =
             |step: &StepLine| matches!(step.end, StepEnd::Accepted | StepEnd::Failed) && !step.is_skipped;
         let steps = match report.outcome {
-            Outcome::Ran => lease.story(|step| has_failed(step) || step.is_skipped),
-            Outcome::Waiting => lease.story(has_failed),
+            Outcome::Ran => lease.holder().story(|step| has_failed(step) || step.is_skipped),
+            Outcome::Waiting => lease.holder().story(has_failed),
             _ => return None,
         };
         let example = match steps.iter().min_by_key(|(step, _)| step.is_skipped)? {

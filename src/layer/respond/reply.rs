@@ -126,7 +126,8 @@ impl Reply {
             // The error comes from the store, a shutdown or the handler's transaction, and not from the handler itself.
             (Err(error), _) => Self::new(outcome_of(&error), error),
         };
-        let reply = match lease.and_then(Lease::late_step).filter(|_| reply.verdict.outcome == Outcome::Ran) {
+        let late = lease.and_then(|lease| lease.holder().steps().late);
+        let reply = match late.filter(|_| reply.verdict.outcome == Outcome::Ran) {
             Some(UnfinishedStep { name, cause }) => Self {
                 verdict: Verdict::new(Outcome::Incomplete, reply.verdict.status),
                 error: Some(format!("the step `{name}` did not run: {cause}").into()),

@@ -29,9 +29,10 @@ pub(super) fn check_success(
     is_truncated: bool,
 ) -> Result<Option<UnfinishedStep>, BoxError> {
     // A message without a key has no lease, so the proxy reports its unfinished step in the response's extensions.
-    let unfinished = lease.and_then(Lease::unfinished_step).or_else(|| response.extensions().get().cloned());
+    let reported = || response.extensions().get().cloned();
+    let unfinished = lease.and_then(|lease| lease.holder().unfinished_step()).or_else(reported);
     // Strict mode fails a run so that it is retried. That is pointless once the handler's transaction has completed the key.
-    let may_fail = config.is_strict && !lease.is_some_and(Lease::is_handed_over);
+    let may_fail = config.is_strict && !lease.is_some_and(|lease| lease.holder().has_receipt());
     if let Some(step) = unfinished.as_ref().filter(|_| may_fail) {
         return Err(step.clone().into());
     }

@@ -24,7 +24,8 @@ use pushonce_core::store::BoxError;
 /// error, and the current run creates the dead letter without calling the handler.
 pub(super) async fn check_failures(max: u32, event: &Event, lease: &Lease) -> Result<(), Unsuccessful> {
     let is_due = matches!(lease.history(), History::Unknown { .. }) && !event.delivery.is_replay();
-    if is_due && lease.failed_runs().await >= max { Err(Unsuccessful::TooManyFailures) } else { Ok(()) }
+    let has_used_all = is_due && lease.holder().failed_runs().await >= max;
+    if has_used_all { Err(Unsuccessful::TooManyFailures) } else { Ok(()) }
 }
 
 /// Makes the event a dead letter if its handler has rejected it, or if `max_failures` is reached. Pass `None` as
@@ -36,11 +37,9 @@ pub(super) async fn give_up_if_due(
     max_failures: Option<u32>,
 ) -> (Option<RunEnd>, BoxError) {
     let Run { config, lease, .. } = *run;
+    let has_run = !matches!(failed, Unsuccessful::TooManyFailures);
     let failures = match lease.filter(|_| max_failures.is_some()) {
-        Some(lease) => lease
-            .failed_runs()
-            .await
-            .saturating_add((!matches!(failed, Unsuccessful::TooManyFailures)).into()),
+        Some(lease) => lease.holder().failed_runs().await.saturating_add(has_run.into()),
         None => 0,
     };
     let failed = failed.into_error();
@@ -65,12 +64,12 @@ pub(super) async fn give_up_if_due(
 /// Logs a success with an unfinished step. If a replay can finish the step, stores a dead letter and returns true.
 pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -> Result<bool, BoxError> {
     let Run { config, event, lease, .. } = *run;
-    let is_replayable =
-        config.allows_replay && config.stores_dead_letters() && !lease.is_some_and(Lease::is_handed_over);
+    let is_committed = lease.is_some_and(|lease| lease.holder().has_receipt());
+    let is_replayable = config.allows_replay && config.stores_dead_letters() && !is_committed;
     let reason = config.text_to_store(&step.to_string());
     // If a step began after the handler's transaction committed, the delivery's log line reports it. Don't warn twice.
-    if let Some(lease) = lease.filter(|lease| !is_replayable && lease.late_step().is_some()) {
-        lease.mark_incomplete(step);
+    if let Some(lease) = lease.filter(|lease| !is_replayable && lease.holder().steps().late.is_some()) {
+        lease.holder().report().incomplete = Some(step);
         return Ok(false);
     }
     if is_replayable {
@@ -94,7 +93,7 @@ pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -
          the step's failure",
         if is_replayable { "`pushonce replay KEY` finishes it" } else { "The step is not retried" }
     );
-    lease.inspect(|lease| lease.mark_incomplete(step));
+    lease.inspect(|lease| lease.holder().report().incomplete = Some(step));
     Ok(is_replayable)
 }
 
@@ -103,11 +102,11 @@ pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> 
     let Run { config, event, lease, .. } = *run;
     let not_stored = |error| NotOurs::Unknown(chain(&error));
     if let Some(lease) = lease.filter(|_| config.stores_dead_letters()) {
-        lease.retain_for_dead_letter(run.writer.id(event), run.writer.tag(event)).await;
+        lease.holder().retain_for_dead_letter(run.writer.id(event), run.writer.tag(event)).await;
     }
     let limit = prove(lease).await?;
     if let Some(lease) = lease {
-        lease.retain_steps().await.map_err(not_stored)?;
+        lease.holder().retain_steps().await.map_err(not_stored)?;
     }
     if config.stores_dead_letters() {
         run.writer.give_up(event, source, reason).await.map_err(not_stored)?;

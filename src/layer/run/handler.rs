@@ -22,7 +22,7 @@ use crate::layer::span;
 use crate::layer::stored_response::{self, Retryable};
 use pushonce_core::__private::{FailedStep, Intent, Probe};
 use pushonce_core::chain::chain;
-use pushonce_core::lease::{Cause, Continued, Lease, RetryAfter, StepError};
+use pushonce_core::lease::{Cause, Continued, DeadLetter, Lease, RetryAfter, StepError};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
@@ -71,15 +71,8 @@ pub(super) async fn call<B>(
 ) -> Result<Response<Bytes>, Unsuccessful> {
     layer_guards();
     if let Some(lease) = &lease {
-        if config.is_strict {
-            lease.set_strict();
-        }
-        if let Some(traceparent) = span::traceparent(request.headers(), request.extensions().get()) {
-            lease.set_traceparent(traceparent);
-        }
-        if let Some(probe) = request.extensions().get::<Probe>() {
-            lease.set_probe(probe.clone());
-        }
+        let traceparent = span::traceparent(request.headers(), request.extensions().get());
+        lease.holder().prepare(config.is_strict, traceparent, request.extensions().get::<Probe>().cloned());
         request.extensions_mut().insert(lease.clone());
     }
     let routing = Routing::of(config, &request);
@@ -112,8 +105,9 @@ pub(super) async fn call<B>(
     // The status alone isn't enough: a `Failure` has the status 204 if a `lock` inside the handler has found a duplicate.
     let is_retryable = response.extensions().get::<Verdict>().is_some()
         || response.extensions().get::<Retryable>().is_some()
-        || (!status.is_success() && lease.as_ref().and_then(Lease::rejection).is_some())
-        || (status.is_server_error() && lease.as_ref().is_some_and(Lease::has_failed_step));
+        || (!status.is_success() && rejection(lease.as_ref()).is_some())
+        || (status.is_server_error()
+            && lease.as_ref().is_some_and(|lease| lease.holder().steps().has_failed));
     if !is_retryable && (status.is_success() || (replays_responses && status.is_redirection())) {
         match check_success(config, lease.as_ref(), &response, is_truncated) {
             Ok(None) => {}
@@ -153,13 +147,18 @@ fn find_hidden_cause(
     created: Option<Box<Intent>>,
     is_opaque: bool,
 ) -> Option<Failure> {
-    match (lease.and_then(Lease::rejection), created.map(|intent| *intent)) {
+    match (rejection(lease), created.map(|intent| *intent)) {
         (Some(letter), _) => Some(letter.into()),
         _ if !is_opaque => None,
         (_, Some(Intent::Reject(letter))) => Some(letter.into()),
         (_, Some(Intent::Retry(wait))) => Some(RetryAfter::new(wait).into()),
-        (_, None) => lease?.rejection_by_step().map(Failure::from),
+        (_, None) => lease?.holder().steps().rejection.map(Failure::from),
     }
+}
+
+/// What the deprecated `Lease::dead_letter` has returned.
+fn rejection(lease: Option<&Lease>) -> Option<DeadLetter> {
+    lease?.holder().reported(|report| report.rejection.clone()).map(|reason| DeadLetter { reason })
 }
 
 /// Reads a body to its end. `None` if it is longer than `limit`.
@@ -241,7 +240,7 @@ impl HandlerFailed {
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         }
         let after_step = || {
-            let FailedStep { name, error } = lease?.failed_step()?;
+            let FailedStep { name, error } = lease?.holder().steps().failed?;
             Some(format!(", and its step `{name}` had failed: {}", error?))
         };
         let detail = cause.is_none().then(|| describe(&response).or_else(after_step)).flatten();

@@ -44,8 +44,8 @@ impl Retry {
     /// Decides who retries. If the handler asks for a delay that no timer can provide, `failed` becomes a `Misuse` error.
     pub(super) fn of(run: &Run<'_>, failed: &mut Unsuccessful) -> Self {
         // Several steps may have asked for a delay, but the handler returns only one error. Use the longest delay.
-        let of_steps =
-            run.lease.filter(|_| DeadLetter::find(failed.error()).is_none()).and_then(Lease::longest_delay);
+        let lease = run.lease.filter(|_| DeadLetter::find(failed.error()).is_none());
+        let of_steps = lease.and_then(|lease| lease.holder().steps().longest_delay);
         let Some(delay) = RetryAfter::find(failed.error()).max(of_steps) else {
             return Self::by_default(run);
         };
@@ -67,7 +67,8 @@ fn misuse(why: String) -> Unsuccessful {
 pub(super) fn begin(run @ Run { event, writer, .. }: &Run<'_>, lease: &Lease) -> Option<NextWake> {
     let wait =
         writer.open_record().and_then(|own| own.meta.wait.as_deref()).filter(|wait| wait.reason.parks());
-    lease.allow_sleep(wait.filter(|_| event.overrides.skips_wait).and_then(|wait| wait.step.clone()));
+    let skipped = wait.filter(|_| event.overrides.skips_wait).and_then(|wait| wait.step.clone());
+    lease.holder().allow_sleep(skipped);
     let is_early = |due_us| writer.is_wake() && !event.overrides.skips_wait && due_us > writer.now_us();
     wait.filter(|wait| is_early(wait.due_us)).and_then(|_| current_wait(run))
 }
@@ -87,8 +88,8 @@ pub(super) fn reached_sleep(
     lease: &Lease,
     has_failed: bool,
 ) -> Option<Result<NextWake, Unsuccessful>> {
-    let Sleeper { name, until_us, awaits_signal } = lease.sleeper()?;
-    if let Some(why) = lease.why_not_asleep() {
+    let Sleeper { name, until_us, awaits_signal } = lease.holder().steps().sleeper?;
+    if let Some(why) = lease.holder().why_not_asleep() {
         return (!has_failed).then(|| Err(Unsuccessful::Error(why.into())));
     }
     let reason = if awaits_signal { WaitReason::Signal } else { WaitReason::Sleep };
@@ -124,7 +125,7 @@ pub(super) async fn retry_later(
         Retry::BySender => return None,
         Retry::After(delay) => (WaitReason::RetryAfter, Outcome::Waiting, delay),
         Retry::WithBackoff => {
-            let backoff = MIN_BACKOFF.saturating_mul(1 << lease.failed_runs().await.min(20));
+            let backoff = MIN_BACKOFF.saturating_mul(1 << lease.holder().failed_runs().await.min(20));
             (WaitReason::Backoff, Outcome::Failed, random::jitter(backoff.min(MAX_BACKOFF)))
         }
     };
@@ -157,6 +158,6 @@ async fn park(
     let parked =
         schedule(run.writer, run.event, next, error, Some(lease)).await.map_err(|error| chain(&error))?;
     let until = WaitsUntil(parked.due_us);
-    lease.park_afterwards(parked).await;
+    lease.holder().park_afterwards(parked).await;
     Ok(until)
 }

@@ -42,11 +42,11 @@ pub(super) async fn list_stale(run: &mut Run<'_>, (stale, has_steps): &(Stale, b
 pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxError)> {
     let lease = run.lease?;
     let key = lease.key();
-    let give_up_at = Instant::now() + CHECK_TIMEOUT.min(lease.time_left() / 2);
-    let mut checked = lease.is_overtaken().await;
+    let give_up_at = Instant::now() + CHECK_TIMEOUT.min(lease.holder().time_left() / 2);
+    let mut checked = lease.holder().is_overtaken().await;
     while checked.is_err() && Instant::now() < give_up_at {
         sleep(CHECK_INTERVAL).await;
-        checked = lease.is_overtaken().await;
+        checked = lease.holder().is_overtaken().await;
     }
     match checked {
         Ok(true) if !matches!(lease.prove().await, Err(NotOurs::Committed)) => {}
@@ -54,7 +54,7 @@ pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxE
         Err(error) => {
             tracing::error!(%key, error = chain_about(key, &error),
                 "the run may have lost its entity and overwritten newer state: check that state");
-            lease.note_unobserved_end().await;
+            lease.holder().note_unobserved_end().await;
             return None;
         }
     }

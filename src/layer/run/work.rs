@@ -63,8 +63,8 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             }
             _ => call(ready, request, lease.cloned(), config).await,
         };
-        if let Some(lease) = lease.filter(|lease| lease.has_suspects()) {
-            Box::pin(lease.clear_suspects()).await;
+        if let Some(lease) = lease {
+            lease.holder().clear_suspects().await;
         }
         if config.newest.is_some()
             && let Some(listed) = Box::pin(list_if_overtaken(run)).await
@@ -79,15 +79,15 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             match park::reached_sleep(run, lease, has_failed) {
                 Some(Ok(next)) => {
                     Box::pin(audit(config, event, lease)).await;
-                    Box::pin(lease.forget_failures()).await;
+                    Box::pin(lease.holder().forget_failures()).await;
                     return Err(notes.stop(Box::pin(park::pause(run, lease, next)).await));
                 }
                 Some(Err(failed)) => result = Err(failed),
                 None => {}
             }
         }
-        if let Some(lease) = lease.filter(|lease| lease.may_have_steps() && result.is_ok()) {
-            lease.pass(Point::End);
+        if let Some(lease) = lease.filter(|lease| lease.holder().may_have_steps() && result.is_ok()) {
+            lease.holder().pass(Point::End);
             Box::pin(audit(config, event, lease)).await;
         }
         match result {
@@ -137,18 +137,18 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
 
 /// This comes before the key is completed or parked, so that after a crash the next run finds the same.
 async fn audit(config: &Config, event: &Event, lease: &Lease) {
-    if lease.reopened_signal().is_some() {
+    if lease.holder().steps().reopened_signal.is_some() {
         config.warn_once(
             "the handler waits for a signal again after `wait_for` has timed out, so a signal between the two waits is \
              dropped as late: call `interim_wait` (`interimWait` in TypeScript) for every wait but the last",
         );
     }
-    if lease.has_signals() && !event.has_derived_key {
+    if lease.holder().steps().has_signals && !event.has_derived_key {
         tracing::warn!(event = "signal-other-key", key = %lease.key(),
             "this event waits for signals under another key than the route's key rule now gives it, so it gets no signal that \
              was sent to the rule's key: signal this key too, until the events from before the change have ended");
     }
-    report_remarks(&config.store, event, lease.audit().await).await;
+    report_remarks(&config.store, event, lease.holder().audit().await).await;
 }
 
 /// Writes the dead letter, timer or marker of an unsuccessful run. The returned error releases or rejects the key.
@@ -161,7 +161,7 @@ async fn stop(run: &mut Run<'_>, mut failed: Unsuccessful, notes: &mut RunNotes)
     let diagnosis = diagnose(lease, &failed);
     let max_failures = retry.max_failures(run).filter(|_| diagnosis.outcome != Outcome::InProgress);
     notes.diagnosis = Some(diagnosis.error.clone());
-    lease.inspect(|lease| lease.diagnose(diagnosis));
+    lease.inspect(|lease| lease.holder().report().diagnosis = Some(diagnosis));
     if let Unsuccessful::Responded(handler) = &mut failed {
         notes.handler_status = Some(handler.status);
         notes.end = Some(RunEnd::Failed {

@@ -38,11 +38,25 @@ pub struct Claim {
     pub(super) idle: bool,
     /// The steps of the key, once the work has asked for one.
     pub(super) journal: Option<Box<Journal>>,
+    /// The time limit of the work, which its chunks must outlive.
+    pub(super) time_limit: Duration,
     /// Set if the run records its attempt.
     pub(crate) attempt: Option<OpenAttempt>,
 }
 
 impl Claim {
+    /// A claim that is not given back when it is dropped.
+    pub(super) fn new(
+        entry: Arc<Entry>,
+        holder: Id,
+        record: Box<Record>,
+        version: Version,
+        since: Stopwatch,
+    ) -> Self {
+        let (found, journal, attempt, time_limit) = Default::default();
+        Self { entry, holder, record, version, found, since, idle: false, journal, time_limit, attempt }
+    }
+
     /// What is left of the lease, as its holder counts it.
     pub fn left(&self) -> Duration {
         self.record.lease.saturating_sub(self.since.elapsed())
@@ -81,17 +95,11 @@ impl Claim {
 
     /// A copy of the claim, for another task that ends it.
     pub fn twin(&self) -> Self {
-        Self {
-            entry: self.entry.clone(),
-            holder: self.holder,
-            record: self.record.clone(),
-            version: self.version.clone(),
-            found: self.found.clone(),
-            since: self.since.clone(),
-            idle: false,
-            journal: self.journal.clone(),
-            attempt: self.attempt.clone(),
-        }
+        let (record, version, since) = (self.record.clone(), self.version.clone(), self.since.clone());
+        let mut twin = Self::new(self.entry.clone(), self.holder, record, version, since);
+        (twin.found, twin.time_limit) = (self.found.clone(), self.time_limit);
+        (twin.journal, twin.attempt) = (self.journal.clone(), self.attempt.clone());
+        twin
     }
 }
 
@@ -282,10 +290,10 @@ impl Attempt {
     }
 
     fn to_claim(&self, record: Box<Record>, version: Version) -> Claim {
-        let found = self.found.clone();
         let since = self.since.clone().unwrap_or_else(|| Stopwatch::start(self.entry.store.clock()));
-        let (entry, holder) = (self.entry.clone(), self.ask.holder);
-        Claim { entry, holder, record, version, found, since, idle: true, journal: None, attempt: None }
+        let mut claim = Claim::new(self.entry.clone(), self.ask.holder, record, version, since);
+        (claim.found, claim.idle) = (self.found.clone(), true);
+        claim
     }
 
     /// Returns the claim if more than half of its lease is left. Otherwise it renews the lease first.

@@ -3,9 +3,10 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use super::holder::Holder;
 use super::machine::{Decision, HolderWrite, Note, Op};
-use super::steps::{Checkpoint, Doubt, Point, Running};
-use super::{Claim, Claims, CommitError, Lease, MAX_ATTEMPTS, Misuse};
+use super::steps::{Checkpoint, Doubt, Running, record, transfer};
+use super::{Claim, Claims, CommitError, Lease, MAX_ATTEMPTS, Misuse, Point};
 use crate::store::record::Verb;
 use crate::store::{Backend, BoxError, Commits, Completes, StoreError, Version};
 use crate::time::Stopwatch;
@@ -26,20 +27,16 @@ impl Lease {
     /// [`completion`](Self::completion) before you begin it.
     ///
     /// # Errors
-    /// [`CommitError`]. Return it, or any error, and don't repeat the work. The record decides about the answer.
+    /// [`CommitError`]. Return it, or any error, and don't repeat the work. The record decides about the response.
     #[doc(hidden)]
     pub async fn commit_to<B, Tx>(&self, tx: Tx) -> Result<(), CommitError>
     where
         B: Commits<Tx>,
         Tx: Send + 'static,
     {
-        let given = self.hand_over::<B>(false).await?;
-        let committed = self.complete_and_commit::<B, Tx>(given, tx).await;
-        if let Some(mut held) = self.claims().await
-            && let Some(claims) = &mut *held
-        {
-            claims.commit = Some(committed.clone());
-        }
+        let given = hand_over::<B>(&self.holder, false).await?;
+        let committed = complete_and_commit::<B, Tx>(&self.holder, given, tx).await;
+        self.holder.with_claims(|claims| claims.commit = Some(committed.clone())).await;
         committed
     }
 
@@ -56,129 +53,138 @@ impl Lease {
     /// # Errors
     /// [`CommitError`]. Return it, and begin no transaction.
     pub async fn completion<B: Backend>(&self) -> Result<Completion<B>, CommitError> {
-        let given = self.hand_over::<B>(true).await?;
+        let given = hand_over::<B>(&self.holder, true).await?;
         Ok(Completion { given, backend: PhantomData })
     }
+}
 
-    /// Gives the claim to a transaction of the work, and ends its renewals. With `renew`, the lease is renewed a last
-    /// time. `None` under `PUSHONCE_DISABLED`.
-    async fn hand_over<B: Backend>(&self, renew: bool) -> Result<Option<TransactionClaim>, CommitError> {
-        self.pass(Point::End);
-        let Some(mut held) = self.claims().await else { return Ok(None) };
-        let misuse = |why| CommitError::Misuse(Misuse::Transaction { key: self.key().clone(), why });
-        let Some(Claims { key, commit, .. }) = held.as_deref_mut() else {
-            return Err(misuse("the work has ended"));
-        };
-        if commit.is_some() {
-            return Err(misuse("`commit` or `completion` was already called for this lease"));
+/// Gives the claim to a transaction of the work, and ends its renewals. With `renew`, the lease is renewed a last
+/// time. `None` under `PUSHONCE_DISABLED`.
+async fn hand_over<B: Backend>(
+    holder: &Arc<Holder>,
+    renew: bool,
+) -> Result<Option<TransactionClaim>, CommitError> {
+    holder.pass(Point::End);
+    let Some(mut held) = holder.claims().await else { return Ok(None) };
+    let misuse = |why| CommitError::Misuse(Misuse::Transaction { key: holder.key().clone(), why });
+    let Some(Claims { key, commit, .. }) = held.as_deref_mut() else {
+        return Err(misuse("the work has ended"));
+    };
+    if commit.is_some() {
+        return Err(misuse("`commit` or `completion` was already called for this lease"));
+    }
+    let begun = match check_completable::<B>(key) {
+        Ok(()) if holder.is_strict() && holder.unfinished_step().is_some() => {
+            Err(misuse("a step has not finished, and no retry would run it after the commit"))
         }
-        let begun = match check_completable::<B>(key) {
-            Ok(()) if self.is_strict() && self.unfinished_step().is_some() => {
-                Err(misuse("a step has not finished, and no retry would run it after the commit"))
-            }
-            Err(why) => Err(misuse(why)),
-            Ok(()) if renew && key.since.steady() > key.record.lease / 10 => {
-                match key.renew_with(MAX_ATTEMPTS).await {
-                    Ok(HolderWrite::Recorded) => {
-                        self.renewed(key);
-                        Ok(())
-                    }
-                    Ok(HolderWrite::AlreadyDone | HolderWrite::FencedOut) => {
-                        Err(CommitError::FencedOut { key: self.key().clone() })
-                    }
-                    Err(error) => Err(CommitError::RolledBack { source: Some(Arc::new(error)) }),
+        Err(why) => Err(misuse(why)),
+        Ok(()) if renew && key.since.steady() > key.record.lease / 10 => {
+            match key.renew_with(MAX_ATTEMPTS).await {
+                Ok(HolderWrite::Recorded) => {
+                    holder.renewed(key);
+                    Ok(())
                 }
-            }
-            Ok(()) => Ok(()),
-        };
-        self.note_end(key);
-        // Unknown until the commit has ended. After `completion` only the record knows.
-        *commit = Some(begun.clone().and(Err(CommitError::Unknown { source: None })));
-        begun.map(|()| Some(TransactionClaim { claim: key.twin(), note: self.note(), lease: self.clone() }))
-    }
-
-    /// Writes a step in `tx`, and commits it.
-    pub(super) async fn commit_step<B, Tx>(
-        &self,
-        mut running: Running,
-        step: Checkpoint,
-        mut tx: Tx,
-    ) -> Result<(), BoxError>
-    where
-        B: Commits<Tx>,
-        Tx: Send + 'static,
-    {
-        let step = Arc::new(step);
-        let sealed = Box::pin(self.upload_step_in::<B, Tx>(&step, &mut tx)).await;
-        let sealed = sealed.map_err(|error| CommitError::RolledBack { source: Some(Arc::new(error)) })?;
-        self.wait_for_uploads().await;
-        self.confirm_entity().await?;
-        let Some(mut held) = self.claims().await else {
-            return Ok(self.commit_only::<B, Tx>(tx).await.map(drop)?);
-        };
-        let fenced_out = || CommitError::FencedOut { key: self.key().clone() };
-        let claims = held.as_mut().ok_or_else(fenced_out)?;
-        let (name, time_limit) = (step.name.clone(), self.0.time_limit);
-        let mut claim = claims.key.with_step(step, sealed, time_limit)?;
-        claim.since = Stopwatch::start(claim.entry.store.clock());
-        claim.write_in_transaction::<B, Tx>(&Op::Renew, &mut tx).await?;
-        claims.key.journal(time_limit)?.doubt(claim.journal(time_limit)?);
-        running.doubt = Doubt::Commit;
-        let committed = match self.commit_only::<B, Tx>(tx).await {
-            Ok(version) => {
-                if let Some(version) = version {
-                    claim.version = version;
+                Ok(HolderWrite::AlreadyDone | HolderWrite::FencedOut) => {
+                    Err(CommitError::FencedOut { key: holder.key().clone() })
                 }
-                claim.journal(time_limit)?.evict();
-                claims.key = claim;
-                self.renewed(&claims.key);
-                Ok(())
+                Err(error) => Err(CommitError::RolledBack { source: Some(Arc::new(error)) }),
             }
-            Err(CommitError::Unknown { source }) => {
-                // No renewal is stored before the transaction has ended, and then it makes a later commit fail.
-                if self.store_steps(&name, claims).await.is_err() {
-                    return Err(CommitError::Unknown { source }.into());
-                }
-                let is_committed = claims.key.journal(time_limit)?.get(&name).is_some();
-                if is_committed { Ok(()) } else { Err(CommitError::RolledBack { source }) }
-            }
-            Err(error) => Err(error),
-        };
-        running.doubt = Doubt::None;
-        Ok(committed?)
-    }
-
-    async fn complete_and_commit<B, Tx>(
-        &self,
-        given: Option<TransactionClaim>,
-        mut tx: Tx,
-    ) -> Result<(), CommitError>
-    where
-        B: Commits<Tx>,
-        Tx: Send + 'static,
-    {
-        if let Some(TransactionClaim { mut claim, note, .. }) = given {
-            claim.entry.store.before_transaction_completes(&claim.entry.key).await;
-            claim.write_in_transaction::<B, Tx>(&Op::Complete(note), &mut tx).await?;
-            self.confirm_entity().await?;
         }
-        self.commit_only::<B, Tx>(tx).await.map(drop)
-    }
+        Ok(()) => Ok(()),
+    };
+    holder.note_end(key);
+    // Unknown until the commit has ended. After `completion` only the record knows.
+    *commit = Some(begun.clone().and(Err(CommitError::Unknown { source: None })));
+    begun.map(|()| {
+        Some(TransactionClaim { claim: key.twin(), note: holder.success_note(), holder: holder.clone() })
+    })
+}
 
-    async fn commit_only<B, Tx>(&self, tx: Tx) -> Result<Option<Version>, CommitError>
-    where
-        B: Commits<Tx>,
-        Tx: Send + 'static,
-    {
-        let entry = &self.0.entry;
-        let misuse = || CommitError::Misuse(Misuse::Transaction { key: entry.key.clone(), why: WRONG_STORE });
-        let backend = entry.store.backend::<B>().ok_or_else(misuse)?;
-        entry.commit(backend, tx).await.map_err(|error| {
-            let is_unknown = error.may_have_written();
-            let source = Some(Arc::new(error));
-            if is_unknown { CommitError::Unknown { source } } else { CommitError::RolledBack { source } }
-        })
+/// Writes a step in `tx`, and commits it.
+pub(super) async fn commit_step<B, Tx>(
+    holder: &Holder,
+    mut running: Running,
+    step: Checkpoint,
+    mut tx: Tx,
+) -> Result<(), BoxError>
+where
+    B: Commits<Tx>,
+    Tx: Send + 'static,
+{
+    let step = Arc::new(step);
+    let sealed = Box::pin(transfer::upload_in::<B, Tx>(holder, &step, &mut tx)).await;
+    let sealed = sealed.map_err(|error| CommitError::RolledBack { source: Some(Arc::new(error)) })?;
+    // Wait for the uploads of other steps.
+    let turn = holder.steps.lock().pending.turn();
+    drop(turn.lock().await);
+    holder.confirm_entity().await?;
+    let Some(mut held) = holder.claims().await else {
+        return Ok(commit_only::<B, Tx>(holder, tx).await.map(drop)?);
+    };
+    let fenced_out = || CommitError::FencedOut { key: holder.key().clone() };
+    let claims = held.as_mut().ok_or_else(fenced_out)?;
+    let name = step.name.clone();
+    let mut claim = claims.key.with_step(step, sealed)?;
+    claim.since = Stopwatch::start(claim.entry.store.clock());
+    claim.write_in_transaction::<B, Tx>(&Op::Renew, &mut tx).await?;
+    claims.key.journal()?.doubt(claim.journal()?);
+    running.doubt = Doubt::Commit;
+    let committed = match commit_only::<B, Tx>(holder, tx).await {
+        Ok(version) => {
+            if let Some(version) = version {
+                claim.version = version;
+            }
+            claim.journal()?.evict();
+            claims.key = claim;
+            holder.renewed(&claims.key);
+            Ok(())
+        }
+        Err(CommitError::Unknown { source }) => {
+            // The commit may have landed, or may still be in flight. A renewal settles that: it waits for the transaction's
+            // lock on the record, and changes the version, so that the transaction can't commit afterwards. If it has
+            // committed, the renewal finds the step in the record.
+            if record::store(holder, &name, claims).await.is_err() {
+                return Err(CommitError::Unknown { source }.into());
+            }
+            let is_committed = claims.key.journal()?.get(&name).is_some();
+            if is_committed { Ok(()) } else { Err(CommitError::RolledBack { source }) }
+        }
+        Err(error) => Err(error),
+    };
+    running.doubt = Doubt::None;
+    Ok(committed?)
+}
+
+async fn complete_and_commit<B, Tx>(
+    holder: &Holder,
+    given: Option<TransactionClaim>,
+    mut tx: Tx,
+) -> Result<(), CommitError>
+where
+    B: Commits<Tx>,
+    Tx: Send + 'static,
+{
+    if let Some(TransactionClaim { mut claim, note, .. }) = given {
+        claim.entry.store.before_transaction_completes(&claim.entry.key).await;
+        claim.write_in_transaction::<B, Tx>(&Op::Complete(note), &mut tx).await?;
+        holder.confirm_entity().await?;
     }
+    commit_only::<B, Tx>(holder, tx).await.map(drop)
+}
+
+async fn commit_only<B, Tx>(holder: &Holder, tx: Tx) -> Result<Option<Version>, CommitError>
+where
+    B: Commits<Tx>,
+    Tx: Send + 'static,
+{
+    let entry = &holder.entry;
+    let misuse = || CommitError::Misuse(Misuse::Transaction { key: entry.key.clone(), why: WRONG_STORE });
+    let backend = entry.store.backend::<B>().ok_or_else(misuse)?;
+    entry.commit(backend, tx).await.map_err(|error| {
+        let is_unknown = error.may_have_written();
+        let source = Some(Arc::new(error));
+        if is_unknown { CommitError::Unknown { source } } else { CommitError::RolledBack { source } }
+    })
 }
 
 /// Checks that the key can be completed in a transaction of that backend. The error says why not.
@@ -217,10 +223,10 @@ impl<B> Completion<B> {
         B: Completes<Tx>,
         Tx: Send,
     {
-        let Some(TransactionClaim { claim, note, lease }) = &self.given else { return Ok(()) };
+        let Some(TransactionClaim { claim, note, holder }) = &self.given else { return Ok(()) };
         claim.entry.store.before_transaction_completes(&claim.entry.key).await;
         claim.twin().write_in_transaction::<B, Tx>(&Op::Complete(note.clone()), tx).await?;
-        lease.confirm_entity().await
+        holder.confirm_entity().await
     }
 }
 
@@ -229,7 +235,7 @@ impl<B> Completion<B> {
 struct TransactionClaim {
     claim: Claim,
     note: Note,
-    lease: Lease,
+    holder: Arc<Holder>,
 }
 
 impl Claim {

@@ -13,7 +13,6 @@ use crate::store::members::Member;
 use crate::store::record::Verb;
 
 /// What a layer adds to a claim.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct ClaimOptions {
     /// Whether the store has admitted this work already, so that its claim doesn't queue again.
@@ -33,7 +32,6 @@ pub struct ClaimOptions {
 
 /// The layer's decision to claim a key. Another event can change the key's record at any moment, so the claim is
 /// conditional on a record that the layer has approved.
-#[doc(hidden)]
 pub struct Approval {
     /// The record that the layer has decided about, from which the claim starts, and what it has decided.
     pub seen: Option<(Stored, Terms)>,
@@ -50,7 +48,6 @@ impl fmt::Debug for Approval {
 }
 
 /// What a claim may do beyond the rules of the lease.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Terms {
     /// Resume after the key's steps, even if its ttl has passed.

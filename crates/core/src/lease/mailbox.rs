@@ -38,7 +38,6 @@ const MAX_DROPPED: usize = 8;
 const OPEN_TTL: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 /// How a wait has ended.
-#[doc(hidden)]
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WaitEnd {
@@ -53,7 +52,6 @@ impl std::fmt::Debug for WaitEnd {
 }
 
 /// What has become of a signal.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Posted {
     New,
@@ -73,7 +71,6 @@ pub(super) enum NotReceived {
 }
 
 /// What a key's mailbox had when the key was done. Signals have their stored names.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Swept {
     /// With the time of each.
@@ -117,7 +114,6 @@ type Slots = BTreeMap<String, Slot>;
 /// The slots to write with their ttl, and the result.
 type Change<T> = (Option<(Slots, Duration)>, T);
 
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Mailbox {
     at: Entry,

@@ -8,14 +8,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::machine::{Stamp, higher};
-use super::{Amend, Entry, First, Lease, Status};
+use super::{Amend, Entry, First, Status};
 use crate::history::KeyHistory;
 use crate::store::members::Member;
 use crate::store::record::{Id, State};
 use crate::store::{Record, StoreError, Stored};
 
 /// A stored request. Its id alone could also name one that has replaced it.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
     pub request: String,
@@ -23,7 +22,6 @@ pub struct Waiter {
 }
 
 /// Times are microseconds since the Unix epoch.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parked {
     #[serde(flatten)]
@@ -36,7 +34,7 @@ pub struct Parked {
     pub overdue_us: u64,
 }
 
-/// An older release copies the member into its own claims, so it counts only for its holder.
+/// An older release copies this member into its own claims, so the member is valid only while `holder` has the key.
 #[derive(Serialize, Deserialize)]
 struct Stamped {
     #[serde(flatten)]
@@ -99,17 +97,5 @@ impl Entry {
             }))
         });
         released.await.map(drop)
-    }
-}
-
-impl Lease {
-    /// Parks the key when the run ends, unless the run completes or rejects it.
-    #[doc(hidden)]
-    pub async fn park_afterwards(&self, parked: Parked) {
-        if let Some(mut held) = self.claims().await
-            && let Some(attempt) = held.as_mut().and_then(|claims| claims.key.attempt.as_mut())
-        {
-            attempt.parked = Some(Box::new(parked));
-        }
     }
 }

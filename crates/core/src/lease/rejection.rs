@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt;
 
-use super::{Intent, Lease};
+use super::Intent;
 use crate::chain::{DeadLetterMarker, find, find_map};
 
 const PREFIX: &str = "a dead letter: ";
@@ -61,33 +61,5 @@ impl DeadLetter {
                 find_map(error, |error| error.source()?.is::<DeadLetterMarker>().then(|| error.to_string()))?;
             Some(Self { reason: text.strip_prefix(PREFIX).unwrap_or(&text).to_owned() })
         })
-    }
-}
-
-impl Lease {
-    /// A [`DeadLetter`] for a handler whose error type doesn't pass its cause on to the layer. If the handler fails
-    /// after this call, with any response, its message is rejected. So call it only to return it: `ok_or_else`, not
-    /// `ok_or`.
-    #[doc(hidden)]
-    #[deprecated(note = "use `DeadLetter::new`")]
-    #[must_use = "the message is only rejected if the handler fails"]
-    pub fn dead_letter(&self, reason: impl Into<String>) -> DeadLetter {
-        let reason = reason.into();
-        self.steps().rejection = Some(reason.clone());
-        DeadLetter { reason }
-    }
-
-    /// What [`dead_letter`](Self::dead_letter) has returned.
-    #[doc(hidden)]
-    pub fn rejection(&self) -> Option<DeadLetter> {
-        self.steps().rejection.clone().map(|reason| DeadLetter { reason })
-    }
-
-    /// The dead letter with which the last failed step has failed, unless that is accepted.
-    #[doc(hidden)]
-    pub fn rejection_by_step(&self) -> Option<DeadLetter> {
-        let steps = self.0.steps.get().map(|_| self.steps())?;
-        let name = &steps.failed.as_ref().filter(|step| steps.unfinished.is_open(&step.name))?.name;
-        if let Intent::Reject(letter) = steps.intents.get(name)? { Some(letter.clone()) } else { None }
     }
 }

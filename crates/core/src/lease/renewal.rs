@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::handle::Shared;
-use super::{Claims, HolderWrite, Lease};
+use super::holder::Holder;
+use super::{Claims, HolderWrite};
 use crate::background::{Renewable, RenewalGuard, Renewer, background};
 use crate::chain::chain_about;
 use crate::random::{self, Id};
@@ -17,52 +17,52 @@ const LARGE_RECORD_BYTES: usize = 16 * 1024;
 const LARGE_RECORD_REMEDY: &str = "; each renewal rewrites over 16 KiB of step values: if the link to the store is \
     slow, lengthen the lease or return smaller values";
 
-impl Lease {
+impl Holder {
     /// Renews the lease while the work runs, the first time after `first`.
-    pub(crate) fn start_renewals(&self, renewer: Arc<Renewer>, first: Duration) -> RenewalGuard {
-        background().renewers.schedule(renewer, self.0.began + first.min(self.0.time_limit), self.0.clone())
+    pub(crate) fn start_renewals(self: &Arc<Self>, renewer: Arc<Renewer>, first: Duration) -> RenewalGuard {
+        background().renewers.schedule(renewer, self.began + first.min(self.time_limit), self.clone())
     }
 }
 
-impl Renewable for Shared {
+impl Renewable for Holder {
     fn renew(self: Arc<Self>) -> BoxFuture<'static, Option<Instant>> {
-        Box::pin(async { renew_lease(&Lease(self)).await })
+        Box::pin(async move { renew_lease(&self).await })
     }
 
     fn is_held_by(&self, store: usize, holder: Id) -> bool {
         let has_ended =
             || self.claims.iter().flat_map(|claims| claims.try_lock()).any(|claims| claims.is_none());
-        self.entry.store.address() == store && self.has_holder(holder) && !has_ended()
+        self.entry.store.address() == store && self.has_id(holder) && !has_ended()
     }
 }
 
-async fn renew_lease(lease: &Lease) -> Option<Instant> {
-    let deadline = lease.0.began + lease.0.time_limit;
+async fn renew_lease(holder: &Holder) -> Option<Instant> {
+    let deadline = holder.began + holder.time_limit;
     let began = Instant::now();
-    let claims = lease.0.claims.as_ref()?;
+    let claims = holder.claims.as_ref()?;
     let locked = timeout_at(deadline, claims.lock()).await;
     let (Ok(mut held), true) = (locked, began < deadline) else {
-        lease.0.timed_out.notify_one();
+        holder.timed_out.notify_one();
         return None;
     };
     let claims = held.as_mut()?;
     let length = claims.key.record.lease;
     let again = random::jitter(length / 12);
     let wanted = async {
-        lease.0.wanted.notified().await;
+        holder.wanted.notified().await;
         sleep(RENEWAL_GRACE).await;
     };
     let due = tokio::select! {
         biased;
-        renewed = claims.renew(lease) => match renewed {
+        renewed = claims.renew(holder) => match renewed {
             Ok(HolderWrite::Recorded) => began + length / 3,
             Ok(HolderWrite::AlreadyDone | HolderWrite::FencedOut) => {
-                lease.mark_lost();
+                holder.mark_lost();
                 deadline
             }
             // A lease that has expired can still be renewed, until another run has the key.
             Err(error) => {
-                let (key, mut error) = (lease.key().to_string(), chain_about(lease.key(), &error));
+                let (key, mut error) = (holder.key().to_string(), chain_about(holder.key(), &error));
                 if claims.key.record.data.len() > LARGE_RECORD_BYTES {
                     error.push_str(LARGE_RECORD_REMEDY);
                 }
@@ -72,7 +72,7 @@ async fn renew_lease(lease: &Lease) -> Option<Instant> {
         },
         () = wanted => Instant::now() + again,
     };
-    // A renewal that has waited for its turn is due at once. That is no sign of a blocked runtime.
+    // After a slow renewal, `due` is in the past. The scheduler would take that delay for a blocked runtime, and warn.
     Some(due.max(Instant::now()).min(deadline))
 }
 
@@ -80,7 +80,7 @@ impl Claims {
     /// Renews the key and the entity. If the work completes its key in its own transaction, only the entity is renewed,
     /// because the transaction needs the key's record unchanged.
     /// A key whose entity is lost is still renewed, because a copy of its message would run beside the work.
-    async fn renew(&mut self, lease: &Lease) -> Result<HolderWrite, StoreError> {
+    async fn renew(&mut self, holder: &Holder) -> Result<HolderWrite, StoreError> {
         let is_committing = self.is_committing();
         let key = async {
             if is_committing {
@@ -91,7 +91,7 @@ impl Claims {
         };
         let entity = async {
             match &mut self.entity {
-                Some(entity) => lease.renew_entity(entity, RENEWAL_ATTEMPTS).await,
+                Some(entity) => holder.renew_entity(entity, RENEWAL_ATTEMPTS).await,
                 None => Ok(true),
             }
         };
@@ -99,7 +99,7 @@ impl Claims {
         if key? != HolderWrite::Recorded {
             return Ok(HolderWrite::FencedOut);
         }
-        lease.renewed(&self.key);
+        holder.renewed(&self.key);
         entity.map(|_| HolderWrite::Recorded)
     }
 }

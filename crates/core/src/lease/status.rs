@@ -1,10 +1,40 @@
-//! `Status`: the state of a key, by its record and its age.
+//! What a record says about its key: the `Status`, and the `History` of its runs.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::store::Stored;
-use crate::store::record::{Progress, Record, State};
+use crate::store::record::{Ended, Progress, Record, State};
+
+/// How earlier runs of the key ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum History {
+    /// The store knows of no earlier run. Earlier slices of the same work don't count.
+    Fresh,
+    /// The last run returned an error. It may still have had its effect.
+    Failed {
+        /// Runs that began and were not recorded.
+        runs: u32,
+    },
+    /// The last run crashed, panicked, was cancelled or lost its lease, or an operator reset its key. It may have had
+    /// its effect, and may even still be running.
+    Unknown {
+        /// Runs that began and were not recorded.
+        runs: u32,
+    },
+}
+
+impl History {
+    /// The history that a record has for its holder.
+    pub fn of(record: &Record) -> Self {
+        let runs = record.runs;
+        match record.ended {
+            Ended::Fresh => Self::Fresh,
+            Ended::Failed => Self::Failed { runs },
+            Ended::Unknown => Self::Unknown { runs },
+        }
+    }
+}
 
 /// The state of a key, by its record and its age.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::{Attempt, AttemptLog, AttemptOutcome};
+use super::holder::Holder;
 use super::machine::{Ask, Note, Op, Stamp};
 use super::payload_hint::PayloadHint;
 use super::status::Status;
 use super::steps::RunRecord;
-use super::{Amend, Claim, Continued, First, Lease, Panicked, Parked, Rejected, RunError, TimedOut};
+use super::{Amend, Claim, Continued, First, Panicked, Parked, Rejected, RunError, TimedOut};
 use crate::chain::chain;
 use crate::history::{EventTag, KeyHistory, TrackedEvent};
 use crate::key::hex;
@@ -21,7 +22,6 @@ const MAX_STEP_BYTES: usize = 200;
 const MAX_ERROR_BYTES: usize = 500;
 
 /// What a layer wants recorded about a run.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Tracking {
     pub trace_id: Option<[u8; 16]>,
@@ -38,7 +38,6 @@ pub struct Tracking {
 }
 
 /// When a key starts to live as long as a dead letter.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retain {
     OnRejection,
@@ -73,8 +72,7 @@ pub(crate) struct RunFailure {
     marker: Option<Version>,
 }
 
-/// The layer's reading of a handler's failure.
-#[doc(hidden)]
+/// The cause of a handler's failure, as the layer has determined it.
 #[derive(Debug, Clone)]
 pub struct Diagnosis {
     pub outcome: Outcome,
@@ -249,14 +247,14 @@ impl Record {
 
 impl Claim {
     /// Adds the attempt of an incomplete run to the record that its own transaction has completed.
-    pub(crate) async fn record_incomplete(&self, lease: &Lease) {
+    pub(crate) async fn record_incomplete(&self, holder: &Holder) {
         let Some(mut attempt) = self.attempt.clone() else { return };
         let Some(failure) = &mut attempt.failure else { return };
-        if let Some(step) = lease.late_step() {
-            *failure = lease.failure(AttemptOutcome::Incomplete, Some(step.name), step.cause);
+        if let Some(step) = holder.steps().late {
+            *failure = RunFailure::new(holder, AttemptOutcome::Incomplete, Some(step.name), step.cause);
         } else if failure.outcome != AttemptOutcome::Incomplete {
             let error = format!("the handler failed after its commit, and is not retried: {}", failure.error);
-            *failure = lease.failure(AttemptOutcome::Incomplete, failure.step.take(), error);
+            *failure = RunFailure::new(holder, AttemptOutcome::Incomplete, failure.step.take(), error);
         }
         let amended = self.entry.amend(First::Unread, |current, stamp| {
             let Some(stored) = current.filter(|stored| stored.record.holder == Some(self.holder)) else {
@@ -272,74 +270,18 @@ impl Claim {
             );
             Ok(Amend::Write(next, ()))
         });
-        // The layer logs it too.
+        // An error is ignored, because the layer logs the incomplete run too.
         let _ = amended.await;
     }
 }
 
-impl Lease {
-    /// Sets how the attempt describes the handler's error.
-    #[doc(hidden)]
-    pub fn diagnose(&self, diagnosis: Diagnosis) {
-        self.steps().diagnosis = Some(diagnosis);
-    }
-
-    /// Makes the release of the key name its marker.
-    #[doc(hidden)]
-    pub fn note_marker(&self, version: Option<Version>) {
-        self.steps().marker = version;
-    }
-
-    pub(crate) fn note_completed(&self, key: &Claim) {
-        if key.record.may_have_requests() {
-            let (record, version) = ((*key.record).clone(), key.version.clone());
-            self.steps().completed = Some(Box::new(Stored { record, version, age: Duration::ZERO }));
+impl RunFailure {
+    /// `None` if the run has succeeded completely, or if its work continues in another delivery.
+    pub(crate) fn of(holder: &Holder, error: Option<&RunError>) -> Option<Box<Self>> {
+        if let Some(step) = holder.reported(|report| report.incomplete.clone()) {
+            return Some(Self::new(holder, AttemptOutcome::Incomplete, Some(step.name), step.cause));
         }
-    }
-
-    /// The record with which a run has completed a key that had failed before and has stored requests.
-    #[doc(hidden)]
-    pub fn take_completed(&self) -> Option<Box<Stored>> {
-        self.0.steps.get().and_then(|_| self.steps().completed.take())
-    }
-
-    /// Makes the key outlive this dead letter, from the run's next write on.
-    #[doc(hidden)]
-    pub async fn retain_for_dead_letter(&self, id: String, event: EventTag) {
-        if let Some(mut held) = self.claims().await
-            && let Some(attempt) = held.as_mut().and_then(|claims| claims.key.attempt.as_mut())
-        {
-            attempt.dead_letter = Some(Box::new((id, event)));
-        }
-    }
-
-    /// Starts the count of failed runs again with the run's next write, because the work has made progress.
-    #[doc(hidden)]
-    pub async fn forget_failures(&self) {
-        if let Some(mut held) = self.claims().await
-            && let Some(attempt) = held.as_mut().and_then(|claims| claims.key.attempt.as_mut())
-        {
-            attempt.forgets_failures = true;
-        }
-    }
-
-    /// The failed runs before this one, since the last success, sleep or reset.
-    #[doc(hidden)]
-    pub async fn failed_runs(&self) -> u32 {
-        let claims = self.claims().await;
-        let record = claims.as_ref().and_then(|claims| Some(&claims.as_ref()?.key.record));
-        record.and_then(|record| AttemptLog::read(record)).map_or(0, |log| log.failures)
-    }
-
-    /// `None` unless the layer has marked the run.
-    pub(crate) fn describe_incomplete(&self) -> Option<Box<RunFailure>> {
-        let step = self.0.steps.get().and_then(|_| self.steps().unfinished.reported.clone())?;
-        Some(self.failure(AttemptOutcome::Incomplete, Some(step.name), step.cause))
-    }
-
-    /// `None` if the work continues in another delivery.
-    pub(crate) fn describe_failure(&self, error: &RunError) -> Option<Box<RunFailure>> {
-        let diagnosis = self.steps().diagnosis.take();
+        let (error, diagnosis) = (error?, holder.reported(|report| report.diagnosis.take()));
         let is_contended = diagnosis.as_ref().is_some_and(|found| found.outcome == Outcome::InProgress);
         let (outcome, text) = match error {
             RunError::Work(error) if error.is::<Continued>() => return None,
@@ -352,18 +294,18 @@ impl Lease {
         };
         let (step, error) = match diagnosis {
             Some(Diagnosis { step, error, .. }) => (step, error),
-            None => (self.failed_step().map(|step| step.name), text),
+            None => (holder.steps().failed.map(|step| step.name), text),
         };
-        Some(self.failure(outcome, step, error))
+        Some(Self::new(holder, outcome, step, error))
     }
 
-    fn failure(&self, outcome: AttemptOutcome, step: Option<String>, error: String) -> Box<RunFailure> {
-        Box::new(RunFailure {
+    fn new(holder: &Holder, outcome: AttemptOutcome, step: Option<String>, error: String) -> Box<Self> {
+        Box::new(Self {
             outcome,
             step: step.map(|step| truncate(step, MAX_STEP_BYTES)),
             error: truncate(error, MAX_ERROR_BYTES),
-            message: self.0.note.message.as_deref().map(str::to_owned),
-            marker: self.steps().marker.take(),
+            message: holder.note.message.as_deref().map(str::to_owned),
+            marker: holder.reported(|report| report.marker.take()),
         })
     }
 }

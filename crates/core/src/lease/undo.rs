@@ -80,17 +80,10 @@ async fn claim_blocked(
     };
     match standing {
         Some(stored) if stored.record.holder == Some(ask.holder) => {
-            let mut claim = Claim {
-                entry: entry.clone(),
-                holder: ask.holder,
-                record: Box::new(stored.record),
-                version: stored.version,
-                found: condition.and_then(|stored| stored.record.receipt.clone()),
-                since: Stopwatch::start(entry.store.clock()),
-                idle: false,
-                journal: None,
-                attempt: None,
-            };
+            let since = Stopwatch::start(entry.store.clock());
+            let mut claim =
+                Claim::new(entry.clone(), ask.holder, stored.record.into(), stored.version, since);
+            claim.found = condition.and_then(|stored| stored.record.receipt.clone());
             let op = Op::Undo(claim.found.clone());
             claim.write(&op).await.map(|_| true)
         }

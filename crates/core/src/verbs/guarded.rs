@@ -13,7 +13,7 @@ use super::run::{run, unguarded};
 use super::settings::Settings;
 use crate::disabled::disabled;
 use crate::key::{InvalidKey, Key};
-use crate::lease::{Entry, Lease, Misuse, Note, RunError, Skip};
+use crate::lease::{Entry, Holder, Lease, Misuse, Note, RunError, Skip};
 use crate::store::{BoxError, BoxFuture, Store};
 use crate::task::outlive_caller;
 
@@ -125,7 +125,7 @@ impl<V: sealed::Named> Guarded<V> {
         let guarded = outlive_caller(move |caller| async move {
             let ran = if disabled {
                 let (Entry { store, key }, limit) = (&*job.entry, job.settings.time_limit);
-                let lease = Lease::unguarded(job.entry.clone(), limit);
+                let lease = Holder::unguarded(job.entry.clone(), limit);
                 let work = Box::pin(async { work(lease).await });
                 // Boxed, to keep the usual future small.
                 Box::pin(unguarded(key.consumer(), store.clock(), limit, work)).await

@@ -42,7 +42,7 @@ impl LegacyOptions {
             return work;
         }
         Box::new(|lease: Lease| {
-            lease.set_cancel_safe();
+            let _ = lease.holder.is_cancel_safe.set(());
             work(lease)
         })
     }

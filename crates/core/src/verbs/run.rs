@@ -19,7 +19,8 @@ use super::settle::settle;
 use crate::background::{Renewer, background};
 use crate::key::{Consumer, hidden};
 use crate::lease::{
-    Amend, ClaimOptions, Claims, DeadLetter, First, Lease, Panicked, RunError, Shutdown, Stale, TimedOut,
+    Amend, ClaimOptions, Claims, DeadLetter, First, Holder, Panicked, RunError, Shutdown, Stale, TimedOut,
+    load_steps, settle_steps,
 };
 use crate::meter::Run;
 use crate::store::members::Member;
@@ -40,7 +41,7 @@ pub async fn run<T>(job: &Job, mut caller: Caller, work: Work<'_, T>) -> Ran<T> 
 
 fn log_what_only_a_layer_records<T>(job: &Job, ran: &Ran<T>) {
     let key = &job.entry.key;
-    match (&ran.result, ran.lease.as_ref().and_then(Lease::unfinished_step)) {
+    match (&ran.result, ran.lease.as_ref().and_then(|lease| lease.holder().unfinished_step())) {
         (Ok(_), Some(step)) => tracing::warn!(
             event = "incomplete",
             %key,
@@ -145,29 +146,25 @@ impl Acquired {
     pub async fn run<T>(self, job: &Job, work: Work<'_, T>) -> Ran<T> {
         let Self { claims, renewer, mut times, slice_deadline } = self;
         let renew_in = claims.renew_in();
-        let with_steps = (!claims.key.record.data.is_empty())
-            .then(|| (claims.key.record.clone(), claims.key.chunk_retention(job.settings.time_limit)));
-        let lease = Lease::begin(claims, job.note.clone(), slice_deadline, job.settings.time_limit);
-        let renewals = lease.start_renewals(renewer, renew_in);
+        let has_steps = !claims.key.record.data.is_empty();
+        let lease = Holder::begin(claims, job.note.clone(), slice_deadline, job.settings.time_limit);
+        let renewals = lease.holder.start_renewals(renewer, renew_in);
         let mut unfinished = Unfinished(Some(job));
         // The call is part of the future, because it may panic too.
         let given = lease.clone();
         let (mut not_loaded, mut is_loaded) = (None, false);
         let work = track_held_keys(job, async {
-            if let Some((claimed, retention)) = with_steps
-                && let Err(error) = Box::pin(given.load_steps(claimed, retention)).await
-            {
+            if has_steps && let Err(error) = Box::pin(load_steps(&given.holder)).await {
                 return Err(not_loaded.insert(Box::new(error)).to_string().into());
             }
             is_loaded = true;
             let result = work(given).await;
             if result.is_err() {
-                Box::pin(lease.wait_for_running_steps()).await;
-                Box::pin(lease.upload_before_release()).await;
+                Box::pin(settle_steps(&lease.holder)).await;
             }
             result
         });
-        let result = supervise(work, job.settings.time_limit, lease.timed_out()).await;
+        let result = supervise(work, job.settings.time_limit, lease.holder.timed_out.notified()).await;
         // Nothing of the work can still be running, so its key is given back instead of left to expire.
         if !is_loaded && matches!(&result, Err(RunError::Work(error)) if error.is::<TimedOut>()) {
             not_loaded =
@@ -176,8 +173,8 @@ impl Acquired {
         let has_begun = not_loaded.is_none();
         let result = not_loaded.map_or(result, |error| Err(RunError::Store(*error)));
         if result.as_ref().is_err_and(is_cut_off) {
-            Box::pin(lease.clear_suspects()).await;
-            Box::pin(lease.note_cut_off()).await;
+            lease.holder().clear_suspects().await;
+            Box::pin(lease.holder.note_cut_off()).await;
         }
         times.worked(Some(&lease));
         drop(renewals);

@@ -8,7 +8,7 @@ use crate::background::background;
 use crate::chain::chain_about;
 use crate::lease::{
     AfterCommit, Claim, Claims, CommitError, Continued, Entry, HolderWrite, Lease, MAX_ATTEMPTS, Op,
-    Panicked, Rejected, RunError, TimedOut, claim_timeout,
+    Panicked, Rejected, RunError, RunFailure, TimedOut, claim_timeout,
 };
 use crate::meter::Run;
 use crate::store::record::{Ended, Verb};
@@ -25,13 +25,12 @@ pub(super) async fn settle<T>(
     times: &mut Run,
 ) -> (Result<T, RunError>, Option<Uncertain>) {
     // Until a renewal in flight has ended, this process must not run the key again.
-    let Some(mut claims) = lease.end(|| background().pending.insert(job.entry.id())).await else {
+    let Some(mut claims) = lease.holder.end(|| background().pending.insert(job.entry.id())).await else {
         return (result, None);
     };
-    lease.note_end(&mut claims.key);
+    lease.holder.note_end(&mut claims.key);
     if let Some(attempt) = &mut claims.key.attempt {
-        attempt.failure =
-            lease.describe_incomplete().or_else(|| lease.describe_failure(result.as_ref().err()?));
+        attempt.failure = RunFailure::of(&lease.holder, result.as_ref().err());
     }
     match claims.commit.take() {
         None => settle_by_result(job, lease, &mut claims, result, times).await,
@@ -51,7 +50,7 @@ pub(super) async fn settle<T>(
 /// How the run ended, for the history of the next one. `None` if the work was cancelled: things that it started may go
 /// on, so its lease must expire, unless it is cancel safe.
 fn classify_end<T>(lease: &Lease, result: &Result<T, RunError>) -> Option<Ended> {
-    let cancelled = || lease.is_cancel_safe().then_some(Ended::Unknown);
+    let cancelled = || lease.holder.is_cancel_safe.get().map(|()| Ended::Unknown);
     match result {
         Ok(_) => Some(Ended::Fresh),
         Err(RunError::Shutdown(_)) => cancelled(),
@@ -71,9 +70,9 @@ async fn settle_by_result<T>(
 ) -> (Result<T, RunError>, Option<Uncertain>) {
     let (ended, verb) = (classify_end(lease, &result), job.settings.verb);
     let op = match (&result, ended) {
-        (Ok(_), _) if verb != Verb::Mutex => Op::Complete(lease.note()),
+        (Ok(_), _) if verb != Verb::Mutex => Op::Complete(lease.holder.success_note()),
         (Err(RunError::Work(error)), _) if error.is::<Rejected>() && verb != Verb::Mutex => {
-            Op::Reject(lease.rejection_note())
+            Op::Reject(lease.holder.rejection_note())
         }
         // The steps of earlier runs could not be read, so the work never began.
         (Err(RunError::Store(_)), _) => Op::Undo(claims.key.found.clone()),
@@ -104,7 +103,7 @@ async fn settle_by_result<T>(
     };
     times.settled();
     if key.record.runs > 0 && is_completed && stored == Some(HolderWrite::Recorded) {
-        lease.note_completed(key);
+        lease.holder.note_completed(key);
     }
     let uncertain = match stored {
         Some(HolderWrite::Recorded | HolderWrite::AlreadyDone) => None,
@@ -136,7 +135,7 @@ async fn settle_by_record<T>(
         Err(_) => within(COMPLETION_TIMEOUT, pin!(write_with_retry(&mut key, &op))).await,
     };
     if known == Some(HolderWrite::AlreadyDone) {
-        key.record_incomplete(lease).await;
+        key.record_incomplete(&lease.holder).await;
     }
     let rest = async move {
         match known {

@@ -8,7 +8,6 @@ use serde::de::DeserializeOwned;
 use super::client::Write;
 use super::v1::write::Operation;
 use super::{Firestore, document, v1};
-use crate::commit_traits::commit_traits;
 use crate::error;
 use crate::target::Call;
 use pushonce_core::key::Key;
@@ -93,9 +92,12 @@ impl Firestore {
     }
 }
 
-commit_traits! {
+pushonce_core::commit_traits! {
     Firestore,
     v1::CommitRequest,
     /// The request's `database` may be empty. It needs a `transaction` only if the handler has read in one. If the
     /// commit fails, roll that transaction back, or its locks stay until it expires.
+    commit,
+    /// `work` returns a commit request, as for [`commit`](Self::commit).
+    step
 }

@@ -93,16 +93,18 @@ impl Played {
 
     fn note_run(&mut self, lease: &Lease) {
         // A step that this run lacks stays as it was, because it may be inside a finished step.
-        for (step, _) in lease.story(|_| true) {
+        for (step, _) in lease.holder().story(|_| true) {
             match step.end {
                 StepEnd::Accepted | StepEnd::Unknown if !step.is_skipped => self.given_up.insert(step.name),
                 _ => self.given_up.remove(&step.name),
             };
         }
-        self.optional
-            .extend(self.begun.iter().map(|(name, _)| name.clone()).filter(|name| lease.may_skip(name)));
-        self.reopened = self.reopened.take().or(lease.reopened_signal());
-        (self.key, self.has_ignored_error) = (Some(lease.key().clone()), lease.unfinished_step().is_some());
+        self.optional.extend(
+            self.begun.iter().map(|(name, _)| name.clone()).filter(|name| lease.holder().may_skip(name)),
+        );
+        self.reopened = self.reopened.take().or(lease.holder().steps().reopened_signal);
+        (self.key, self.has_ignored_error) =
+            (Some(lease.key().clone()), lease.holder().unfinished_step().is_some());
     }
 }
 
@@ -132,7 +134,7 @@ pub(super) async fn play(
     while let Some(answer) = next {
         is_acked |= answer.acked();
         let lease = player.note_answer(answer);
-        match (player.played.outcome, lease.as_ref().map(Lease::sleeper)) {
+        match (player.played.outcome, lease.as_ref().map(|lease| lease.holder().steps().sleeper)) {
             (Some(Outcome::Waiting), Some(Some(_))) if player.played.waits().len() >= MAX_WAITS => break,
             (Some(Outcome::Waiting), Some(Some(sleeper))) => {
                 if history.has_duplicates {

@@ -42,7 +42,7 @@ pub(super) async fn execute(
         }
     };
     if let Some(error) = permanent.get().filter(|_| at_most_once) {
-        return Err(lease.record_step_failure(name, error.clone().into()).await?.into());
+        return Err(lease.holder().record_step_failure(name, error.clone().into()).await?.into());
     }
     match ended {
         Err(StepError::Failed { source, .. }) => Err(source),

@@ -134,13 +134,13 @@ impl Activity {
 impl Running {
     fn note_failed_step(&self, name: &str, error: &str) {
         match &self.lease {
-            Some(lease) => lease.note_failed_step(name, error),
+            Some(lease) => lease.holder().note_failed_step(name, error),
             None => drop(lock(&self.reported).failed_steps.insert(name.to_owned(), error.to_owned())),
         }
     }
 
     fn is_asleep(&self) -> bool {
-        self.lease.as_ref().is_some_and(|lease| lease.sleeper().is_some())
+        self.lease.as_ref().is_some_and(|lease| lease.holder().steps().sleeper.is_some())
     }
 
     fn key(&self) -> Option<&Key> {
@@ -230,7 +230,7 @@ impl Run {
     /// Waits for a handler that has responded early. If it doesn't end, the run has failed.
     pub(super) async fn wait_for_handler(&self, grace: Duration, service_exited: &CancellationToken) {
         let Running { activity, lease, reported, .. } = &*self.running;
-        let grace = lease.as_ref().map_or(grace, |lease| grace.min(lease.time_left().mul_f32(0.9)));
+        let grace = lease.as_ref().map_or(grace, |lease| grace.min(lease.holder().time_left().mul_f32(0.9)));
         let ended = async { drop(activity.subscribe().wait_for(|activity| !activity.is_held).await) };
         service_exited.run_until_cancelled(tokio::time::timeout(grace, ended)).await;
         if activity.borrow().is_held {
@@ -246,7 +246,7 @@ impl Run {
         self.end_rejected_steps().await;
         let open = activity.borrow().steps.first().cloned()?;
         // The time limit would discard the service's response.
-        let grace = grace.min(lease.as_ref()?.time_left().mul_f32(0.9));
+        let grace = grace.min(lease.as_ref()?.holder().time_left().mul_f32(0.9));
         let over = async { drop(activity.subscribe().wait_for(Activity::is_over).await) };
         tokio::select! {
             _ = tokio::time::timeout(grace, over) => {}
@@ -263,14 +263,14 @@ impl Run {
 
     pub(super) async fn note_unobserved_end(&self) {
         if let Some(lease) = &self.running.lease {
-            lease.note_unobserved_end().await;
+            lease.holder().note_unobserved_end().await;
         }
     }
 
     /// `None` unless the run has reached a sleep.
     pub(super) fn describe_sleep(&self) -> Option<String> {
         let lease = self.running.lease.as_ref().filter(|_| self.running.is_asleep())?;
-        Some(lease.why_not_asleep().unwrap_or_else(|| "the run sleeps".to_owned()))
+        Some(lease.holder().why_not_asleep().unwrap_or_else(|| "the run sleeps".to_owned()))
     }
 
     pub(super) fn has_open_step(&self) -> bool {

@@ -11,8 +11,8 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use pushonce::{Lease, StepError};
-use pushonce_core::__private::{NamedError, VALUE_LIMIT};
+use pushonce::StepError;
+use pushonce_core::__private::{Holder, NamedError, VALUE_LIMIT};
 use pushonce_core::lease::PermanentFailure;
 use pushonce_core::random;
 use serde::Deserialize;
@@ -81,7 +81,7 @@ async fn begin(
         }
     };
     reject_if_waiting(&run, outer.as_deref()).inspect_err(|_| {
-        run.span.in_scope(|| run.lease.iter().for_each(|lease| lease.warn_if_beside_sleep(&name)));
+        run.span.in_scope(|| run.lease.iter().for_each(|lease| lease.holder().warn_if_beside_sleep(&name)));
     })?;
     lock(&run.reported).outer_steps.extend(outer.clone().map(|outer| (name.clone(), outer)));
     let begun_with = |id: String| {
@@ -97,7 +97,7 @@ async fn begin(
     let active = run.activate(&name).ok_or_else(|| reject_late(run.key(), Some(&name)))?;
     let step = async move {
         let step =
-            Box::pin(Lease::inside_step(outer, execute(&lease, &active.name, at_most_once, begun, ending)));
+            Box::pin(Holder::inside_step(outer, execute(&lease, &active.name, at_most_once, begun, ending)));
         active.run.ended.run_until_cancelled(step).await.unwrap_or_else(|| Err(RUN_ENDED.into()))
     };
     let task = tokio::spawn(step.instrument(run.span.clone()));
@@ -130,7 +130,7 @@ async fn complete(
     let receive = async {
         let size = request.body().size_hint().exact().and_then(|size| usize::try_from(size).ok());
         let reserved = match &run.lease {
-            Some(lease) => lease.reserve_value(size.unwrap_or(VALUE_LIMIT).min(VALUE_LIMIT)).await,
+            Some(lease) => lease.holder().reserve_value(size.unwrap_or(VALUE_LIMIT).min(VALUE_LIMIT)).await,
             None => None,
         };
         (reserved, Bytes::from_request(request, &()).await)

@@ -11,8 +11,8 @@ use http::header::ORIGIN;
 use http::{HeaderMap, StatusCode};
 use pushonce::inbox::Inbox;
 use pushonce::signal::SignalError;
-use pushonce::{IntoKey as _, Key, Lease, StepError};
-use pushonce_core::__private::event_name;
+use pushonce::{IntoKey as _, Key, StepError};
+use pushonce_core::__private::{Holder, event_name};
 use pushonce_core::key::join;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -130,7 +130,7 @@ pub(super) async fn signal_or_cancel(
                 return message.send(&inbox).await.map_err(|error| reject_unsent(&error));
             };
             let step = Box::pin(lease.run_step(name, |_| message.send(&inbox)));
-            Lease::inside_step(message.outer.clone(), step).await.map_err(|error: StepError| {
+            Holder::inside_step(message.outer.clone(), step).await.map_err(|error: StepError| {
                 let unsent = std::error::Error::source(&error).and_then(|source| source.downcast_ref());
                 unsent.map(reject_unsent).unwrap_or_else(|| reject_failed(run, name, &error.into()))
             })

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
 use http::{HeaderValue, StatusCode};
 use pushonce::{Failure, Lease, StepError};
-use pushonce_core::__private::{MAX_WAIT, WaitEnd};
+use pushonce_core::__private::{Holder, MAX_WAIT, WaitEnd};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tracing::Instrument as _;
@@ -70,8 +70,10 @@ fn too_early() -> ErrorResponse {
 /// Succeeds only if the sleep is over.
 pub(super) async fn sleep(run: Arc<Running>, name: String, body: &[u8]) -> Result<StatusCode, ErrorResponse> {
     let is_ahead = begin(&run, name, body, false, async |lease, name, end| match end {
-        End::After(duration) => lease.begin_sleep(name, lease.now() + duration, false).await,
-        End::At(time) => lease.begin_sleep(name, time, true).await,
+        End::After(duration) => {
+            lease.holder().begin_sleep(&name, lease.holder().now() + duration, false).await
+        }
+        End::At(time) => lease.holder().begin_sleep(&name, time, true).await,
     });
     if is_ahead.await? { Err(too_early()) } else { Ok(StatusCode::NO_CONTENT) }
 }
@@ -90,9 +92,9 @@ pub(super) async fn wait_for(
     let ended_by = begin(&run, name, body, true, async move |lease, name, end| {
         let timeout = match end {
             End::After(timeout) => timeout,
-            End::At(time) => time.duration_since(lease.now()).unwrap_or_default(),
+            End::At(time) => time.duration_since(lease.holder().now()).unwrap_or_default(),
         };
-        lease.begin_wait(&name, timeout, is_interim).await
+        lease.holder().begin_wait(&name, timeout, is_interim).await
     });
     Ok(match ended_by.await?.ok_or_else(too_early)? {
         WaitEnd::Signal(value) => Json(Signal { value }).into_response(),
@@ -124,13 +126,13 @@ async fn begin<T: Send + 'static, F: Future<Output = Result<T, StepError>> + Sen
         )
     })?;
     // The lease refuses a wait for a signal beside another sleep.
-    if lease.sleeper().is_none_or(|other| !other.awaits_signal && !awaits_signal) {
+    if lease.holder().steps().sleeper.is_none_or(|other| !other.awaits_signal && !awaits_signal) {
         reject_if_waiting(run, outer.as_deref())?;
     }
     let active = run.activate(&name).ok_or_else(|| reject_late(run.key(), Some(&name)))?;
     // In a task, so that a client that disconnects doesn't drop it.
     let begin =
-        async move { Box::pin(Lease::inside_step(outer, record(lease, active.name.clone(), end))).await };
+        async move { Box::pin(Holder::inside_step(outer, record(lease, active.name.clone(), end))).await };
     let begun = tokio::spawn(begin.instrument(run.span.clone())).await;
     begun.map_err(Into::into).and_then(|begun| Ok(begun?)).map_err(|error| reject_failed(run, &name, &error))
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{Newest, State};
-use crate::lease::{CommitError, Lease, MAX_ATTEMPTS};
+use crate::lease::holder::Holder;
+use crate::lease::{CommitError, MAX_ATTEMPTS};
 use crate::store::members::Member;
 use crate::store::{Record, StoreError};
 
@@ -28,38 +29,31 @@ enum Hold {
     LostToAnother,
 }
 
-impl Lease {
-    /// Under the layer's `newest`, whether another event with the same version has begun. Either may be the later
-    /// one, so fetch the current state from its source: no other event of the entity runs meanwhile.
-    pub fn is_tie(&self) -> bool {
-        self.0.begun.as_ref().is_some_and(|begun| begun.newest.is_shared)
+impl Holder {
+    pub(in crate::lease) fn is_tie(&self) -> bool {
+        self.begun.as_ref().is_some_and(|begun| begun.newest.is_shared)
     }
 
-    /// The stored request of the event that this one has replaced, if that is still open.
-    #[doc(hidden)]
+    /// The stored request of the event that this one has replaced, if that request is still open.
     pub fn replaced_request(&self) -> Option<&str> {
-        self.0.begun.as_ref()?.replaced.as_deref()
+        self.begun.as_ref()?.replaced.as_deref()
     }
 
     /// Whether another event of the entity has begun while this run was still working.
-    #[doc(hidden)]
     pub async fn is_overtaken(&self) -> Result<bool, StoreError> {
         Ok(self.left().is_zero() && matches!(self.check_entity().await?, Hold::LostToAnother))
     }
 
-    /// Under `newest`, notes with the key that the handler may continue after this run.
-    #[doc(hidden)]
+    /// Notes with the key that the handler may continue after this run.
     pub async fn note_unobserved_end(&self) {
-        if self.0.begun.is_some()
-            && let Some(claims) = self.claims().await.as_mut().and_then(|held| held.as_mut())
-        {
-            claims.key.record.set(Member::Unobserved, true);
+        if self.begun.is_some() {
+            self.with_claims(|claims| claims.key.record.set(Member::Unobserved, true)).await;
         }
     }
 
     /// For work that has panicked or was cancelled, and so can't check its entity any more.
     pub(crate) async fn note_cut_off(&self) {
-        if self.0.begun.is_some() && self.left().is_zero() {
+        if self.begun.is_some() && self.left().is_zero() {
             tracing::error!(key = %self.key(),
                 "the run was cut off after its lease had expired, and may have overwritten newer state: check that state");
             self.note_unobserved_end().await;
@@ -68,7 +62,7 @@ impl Lease {
 
     /// Fails unless the run will have its versioned entity for long enough to commit.
     pub(in crate::lease) async fn confirm_entity(&self) -> Result<(), CommitError> {
-        if self.0.begun.is_none() {
+        if self.begun.is_none() {
             return Ok(());
         }
         let error = match Box::pin(self.check_entity()).await {
@@ -83,7 +77,7 @@ impl Lease {
 
     /// Calls the store only if the heartbeat is overdue.
     async fn check_entity(&self) -> Result<Hold, StoreError> {
-        let Some(begun) = self.0.begun.as_ref().filter(|_| !self.is_entity_fresh()) else {
+        let Some(begun) = self.begun.as_ref().filter(|_| !self.is_entity_fresh()) else {
             return Ok(Hold::Kept);
         };
         let mut held = self.claims().await;

@@ -21,7 +21,6 @@ use crate::store::record::Id;
 use crate::time::duration_micros;
 
 /// The event that claims an entity.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Versioned {
     pub version: EventVersion,
@@ -38,7 +37,6 @@ pub struct Versioned {
 }
 
 /// Why an event must not run.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Stale {
     #[error("its version {own} is older than {newest}, which its entity has begun")]
@@ -184,7 +182,7 @@ impl Record {
             && self.get::<Id>(Member::Stale).is_some_and(|holder| self.holder.is_none_or(|own| own == holder))
     }
 
-    /// Whether an earlier run has called [`Lease::note_unobserved_end`](super::Lease::note_unobserved_end).
+    /// Whether an earlier run has called `Holder::note_unobserved_end`.
     #[doc(hidden)]
     pub fn has_unobserved_end(&self) -> bool {
         self.has(Member::Unobserved)

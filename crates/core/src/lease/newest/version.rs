@@ -17,7 +17,6 @@ const MIN_UNIX_SECONDS: f64 = 1e9;
 const UNITS: [f64; 4] = [1.0, 1e3, 1e6, 1e9];
 
 /// The version of an event. A time has the value of its Unix time in seconds.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct EventVersion {
     text: String,
@@ -28,7 +27,6 @@ pub struct EventVersion {
 }
 
 /// Why a text is no version. It is not quoted, because the rule may have found personal data.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidVersion {
     #[error("expected a number, or an RFC 3339 time with an offset that is after 1970")]

@@ -4,10 +4,12 @@ use serde::ser::Error as _;
 
 use super::format::{Checkpoint, NoValue};
 use super::journal::{MAX_STEPS, TOTAL_LIMIT};
-use super::result::MAX_RESULT_DEPTH;
 use crate::lease::VALUE_LIMIT;
 use crate::store::record::RESULT_LIMIT;
 use crate::store::{BoxError, StoreError};
+
+/// serde_json reads 127 levels, of which the record around the result takes some.
+pub(in crate::lease) const MAX_RESULT_DEPTH: usize = 120;
 
 /// An error with which the work of a step may fail: any `std::error::Error`, `anyhow::Error`, a string, or `Failure`.
 ///
@@ -47,13 +49,13 @@ impl<E: Into<BoxError>> WorkError for E {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StepError {
-    /// The value was kept by another version of the program, and `T` can't be read from it. Deploy a version that reads
+    /// The value was stored by another version of the program, and `T` can't be read from it. Deploy a version that reads
     /// it, or rerun the step with `pushonce reset --step`.
     #[error("the value that is kept for the step `{name}` has another type")]
     Unreadable {
         /// The step.
         name: String,
-        /// What does not fit.
+        /// Why the value could not be deserialized.
         source: serde_json::Error,
     },
     /// The step ran, and its value can't be serialized. It counts as done, so each later run gets this error, until the
@@ -62,7 +64,7 @@ pub enum StepError {
     Unwritable {
         /// The step.
         name: String,
-        /// What is no JSON.
+        /// Why the value could not be serialized.
         source: serde_json::Error,
     },
     /// The step ran, and its value is too large. It counts as done, as with [`Unwritable`](Self::Unwritable). Return
@@ -77,7 +79,7 @@ pub enum StepError {
         /// The size of the value as JSON.
         size: usize,
     },
-    /// The result of the run is too large to be kept.
+    /// The result of the run is too large to be stored.
     #[error("the result has {size} bytes, and the limit is {RESULT_LIMIT}")]
     ResultTooLarge {
         /// Its size as JSON.

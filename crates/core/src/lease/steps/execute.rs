@@ -1,18 +1,25 @@
-//! Runs each kind of step, or replays its value.
+//! `StepCall`: runs each kind of step or replays its value, and notes what the handler gets.
 
 use std::cell::RefCell;
+use std::error::Error;
 use std::pin::pin;
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::to_raw_value;
 
+use super::begin::{Doubt, IN_STEP, OUTER_STEP, Start, begin, outer_step};
+use super::error::{NamedError, PermanentFailure, StepError, WorkError};
 use super::format::{Checkpoint, NoValue};
-use super::probe::Point;
-use super::progress::{Doubt, IN_STEP, Start, outer_step};
-use super::{NamedError, PermanentFailure, StepError, WorkError, exact};
+use super::names::effect_id;
+use super::record::{flush, record};
+use super::round_trip::LossyStep;
+use super::state::REUSED_NAME;
+use super::{exact, locked_file};
 use crate::chain::chain;
-use crate::lease::{Intent, Lease};
+use crate::lease::commit::commit_step;
+use crate::lease::{Holder, Intent, Point, probe};
 use crate::store::{BoxError, Commits};
 use crate::task::run_in_task;
 use crate::time::micros;
@@ -23,199 +30,234 @@ const MAX_REASON: usize = 1000;
 /// The result of the work, or the error of the step itself.
 pub(super) type Ended<T, E> = Result<Result<T, E>, BoxError>;
 
-impl Lease {
-    pub(super) async fn execute<T, E, W>(&self, name: &str, work: impl FnOnce(String) -> W) -> Ended<T, E>
+/// One call of a step by the handler.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::lease) struct StepCall<'a> {
+    pub(super) holder: &'a Arc<Holder>,
+    pub(super) name: &'a str,
+}
+
+impl<'a> StepCall<'a> {
+    pub(in crate::lease) fn new(holder: &'a Arc<Holder>, name: &'a str) -> Self {
+        Self { holder, name }
+    }
+
+    pub(super) async fn run<T, E, W>(self, work: impl FnOnce(String) -> W) -> Ended<T, E>
     where
         T: Serialize + DeserializeOwned,
         W: Future<Output = Result<T, E>>,
     {
-        match self.begin_step(name).await? {
-            Start::Run(running) => running.pulse.watch(self.work_and_record(name, work)).await,
+        match begin(self.holder, self.name).await? {
+            Start::Run(running) => running.pulse.watch(self.work_and_record(work)).await,
             Start::Replay(step) => self.value_of(&step).map(Ok),
         }
     }
 
-    pub(super) async fn execute_fallible<T, E, W>(
-        &self,
-        name: &str,
+    pub(super) async fn run_fallible<T, E, W>(
+        self,
         work: impl FnOnce(String) -> W,
         is_permanent: impl FnOnce(&E) -> bool,
-    ) -> Ended<Result<T, PermanentFailure>, StepError>
+    ) -> Ended<Result<T, PermanentFailure>, BoxError>
     where
         T: Serialize + DeserializeOwned,
         E: WorkError,
         W: Future<Output = Result<T, E>>,
     {
-        let running = match self.begin_step(name).await? {
+        let running = match begin(self.holder, self.name).await? {
             Start::Run(running) => running,
             Start::Replay(step) => {
                 // The handler must not compensate for a failure that this run could not store.
-                self.flush_step(name.to_owned()).await?;
+                flush(self.holder, self.name.to_owned(), None).await?;
                 return step
                     .failure()
                     .map_or_else(|| self.value_of(&step).map(Ok), |failure| Ok(Err(failure)))
                     .map(Ok);
             }
         };
-        let error = match running.pulse.watch(self.work_and_record(name, work)).await? {
+        let error = match running.pulse.watch(self.work_and_record(work)).await? {
             Ok(value) => return Ok(Ok(Ok(value))),
             Err(error) if is_permanent(&error) => error.into_boxed(),
-            Err(error) => {
-                return Ok(Err(StepError::Failed { name: name.to_owned(), source: error.into_boxed() }));
-            }
+            Err(error) => return Ok(Err(error.into_boxed())),
         };
-        Ok(Ok(Err(running.pulse.watch(self.record_step_failure(name, error)).await?)))
+        Ok(Ok(Err(running.pulse.watch(self.record_failure(error)).await?)))
     }
 
-    /// Records the permanent failure of a step that is running, or that is marked as at-most-once.
-    #[doc(hidden)]
-    pub async fn record_step_failure(
-        &self,
-        name: &str,
-        error: BoxError,
-    ) -> Result<PermanentFailure, StepError> {
-        let reason = shorten(&chain(&*error));
-        let error_type =
-            error.downcast_ref().and_then(|NamedError { class, .. }| class.as_deref()).map(shorten);
-        let no_value = Some(NoValue::Failed(reason.clone()));
-        self.record_step(Checkpoint { no_value, error_type: error_type.clone(), ..self.mark(name) }).await?;
-        self.steps().unfinished.finish(name);
-        Ok(PermanentFailure { name: name.to_owned(), reason, error_type })
-    }
-
-    pub(super) async fn execute_at_most_once<T, E, W>(
-        &self,
-        name: &str,
-        work: impl FnOnce(String) -> W,
-    ) -> Ended<Option<T>, E>
+    pub(super) async fn run_at_most_once<T, E, W>(self, work: impl FnOnce(String) -> W) -> Ended<Option<T>, E>
     where
         T: Serialize + DeserializeOwned,
         W: Future<Output = Result<T, E>>,
     {
-        let mut running = match self.begin_step(name).await? {
+        let mut running = match begin(self.holder, self.name).await? {
             Start::Run(running) => running,
             Start::Replay(step) if step.value.is_none() && step.no_value.is_none() => {
-                tracing::error!(
-                    target: "pushonce_core::lease::steps",
-                    event = "lost",
-                    key = self.key().to_string(),
-                    step = name,
-                    "a step was started before and has no known end, so it never runs again"
-                );
+                tracing::error!(target: "pushonce_core::lease::steps", event = "lost", key = self.holder.key().to_string(),
+                    step = self.name, "a step was started before and has no known end, so it never runs again");
                 return Ok(Ok(None));
             }
             Start::Replay(step) => return self.value_of(&step).map(|value| Ok(Some(value))),
         };
         running.doubt = Doubt::Mark;
-        running.pulse.watch(self.record_step(self.mark(name))).await?;
+        running.pulse.watch(record(self.holder, self.mark())).await?;
         running.doubt = Doubt::None;
-        Ok(running.pulse.watch(self.work_and_record(name, work)).await?.map(Some))
+        Ok(running.pulse.watch(self.work_and_record(work)).await?.map(Some))
     }
 
-    pub(super) async fn execute_committed<B, Tx, T, E, W>(
-        &self,
-        name: &str,
-        work: impl FnOnce(String) -> W,
-    ) -> Ended<T, E>
+    pub(super) async fn run_committed<B, Tx, T, E, W>(self, work: impl FnOnce(String) -> W) -> Ended<T, E>
     where
         B: Commits<Tx>,
         Tx: Send + 'static,
         T: Serialize + DeserializeOwned,
         W: Future<Output = Result<(Tx, T), E>>,
     {
-        let running = match self.begin_step(name).await? {
+        let running = match begin(self.holder, self.name).await? {
             Start::Run(running) => running,
             Start::Replay(step) => return self.value_of(&step).map(Ok),
         };
-        self.try_pass(Point::Work(name))?;
-        let (pulse, lease) = (running.pulse.clone(), self.clone());
-        let (tx, value) = match pulse.watch(self.work_in_step(name, work(self.effect_id(name)))).await {
+        probe::pass(self.holder, Point::Work(self.name))?;
+        let (pulse, holder) = (running.pulse.clone(), self.holder.clone());
+        let (tx, value) = match pulse.watch(self.work(work(effect_id(self.holder.key(), self.name)))).await {
             Ok(done) => done,
             Err(error) => return Ok(Err(error)),
         };
-        let step = self.checked_checkpoint(name, &value);
+        let step = self.checked_checkpoint(&value);
         step.check()?;
-        pulse.watch(run_in_task(async move { lease.commit_step::<B, Tx>(running, step, tx).await })).await?;
-        self.steps().slice.has_progressed = true;
+        pulse
+            .watch(run_in_task(async move { commit_step::<B, Tx>(&holder, running, step, tx).await }))
+            .await?;
+        self.holder.steps.lock().slice.note_progress();
+        Ok(Ok(value))
+    }
+
+    async fn work_and_record<T, E, W>(self, work: impl FnOnce(String) -> W) -> Ended<T, E>
+    where
+        T: Serialize + DeserializeOwned,
+        W: Future<Output = Result<T, E>>,
+    {
+        probe::pass(self.holder, Point::Work(self.name))?;
+        let value = match self.work(work(effect_id(self.holder.key(), self.name))).await {
+            Ok(value) => value,
+            Err(error) => return Ok(Err(error)),
+        };
+        let step = self.checked_checkpoint(&value);
+        match self.holder.entry.store.single_writer() {
+            Some(_) => Box::pin(locked_file::record(self.holder, step)).await?,
+            None => record(self.holder, step).await?,
+        }
         Ok(Ok(value))
     }
 
     /// Warns if the work succeeds although an inner step has failed.
-    async fn work_in_step<T, E>(&self, name: &str, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    async fn work<T, E>(self, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        let Self { holder, name } = self;
         let scoped = async {
-            let work = pin!(Self::inside_step(Some(name.to_owned()), work));
+            let work = pin!(OUTER_STEP.scope(Some(name.to_owned()), work));
             (Intent::observe(work).await, IN_STEP.with(RefCell::take))
         };
         let ((result, intent), failed) = IN_STEP.scope(RefCell::default(), scoped).await;
-        self.pass(Point::AfterWork(name));
-        self.steps().note_intent(name, intent.filter(|_| result.is_err()).map(|intent| *intent));
+        holder.pass(Point::AfterWork(name));
+        holder
+            .steps
+            .lock()
+            .outcomes
+            .set_intent(name, intent.filter(|_| result.is_err()).map(|intent| *intent));
         if result.is_ok()
-            && let Some(inner) = failed.iter().find(|inner| self.steps().unfinished.is_open(inner))
+            && let Some(inner) = failed.iter().find(|inner| holder.steps.lock().outcomes.is_open(inner))
         {
-            tracing::warn!(event = "abandoned-step", key = %self.key(), step = inner,
+            tracing::warn!(event = "abandoned-step", key = %holder.key(), step = inner,
                 "no retry will reach this failed step, because the step `{name}` around it has succeeded: return its \
                  error, or call `accept_failure`");
         }
         result
     }
 
-    async fn work_and_record<T, E, W>(&self, name: &str, work: impl FnOnce(String) -> W) -> Ended<T, E>
-    where
-        T: Serialize + DeserializeOwned,
-        W: Future<Output = Result<T, E>>,
-    {
-        self.try_pass(Point::Work(name))?;
-        let value = match self.work_in_step(name, work(self.effect_id(name))).await {
-            Ok(value) => value,
-            Err(error) => return Ok(Err(error)),
-        };
-        let step = self.checked_checkpoint(name, &value);
-        match self.0.entry.store.single_writer() {
-            Some(_) => Box::pin(self.record_step_in_file(step)).await?,
-            None => self.record_step(step).await?,
-        }
-        Ok(Ok(value))
+    pub(in crate::lease) async fn record_failure(
+        self,
+        error: BoxError,
+    ) -> Result<PermanentFailure, StepError> {
+        let reason = shorten(&chain(&*error));
+        let error_type =
+            error.downcast_ref().and_then(|NamedError { class, .. }| class.as_deref()).map(shorten);
+        let no_value = Some(NoValue::Failed(reason.clone()));
+        record(self.holder, Checkpoint { no_value, error_type: error_type.clone(), ..self.mark() }).await?;
+        self.holder.steps.lock().outcomes.close(self.name);
+        Ok(PermanentFailure { name: self.name.to_owned(), reason, error_type })
     }
 
-    fn checked_checkpoint<T: Serialize + DeserializeOwned>(&self, name: &str, value: &T) -> Checkpoint {
-        let step = self.checkpoint(name, value);
-        step.value.iter().for_each(|json| self.check_round_trip(name, value, json));
+    /// A checkpoint without a value.
+    fn mark(self) -> Checkpoint {
+        let is_interim = self.holder.steps.lock().waits.is_interim(self.name);
+        let (name, at_us) = (self.name.to_owned(), micros(self.holder.now()));
+        Checkpoint { name, at_us, outer: outer_step(), is_interim, ..Checkpoint::default() }
+    }
+
+    pub(super) fn checkpoint(self, value: &impl Serialize) -> Checkpoint {
+        let unwritable = |error: serde_json::Error| NoValue::Unwritable(shorten(&error.to_string()));
+        match to_raw_value(value) {
+            Ok(value) => Checkpoint { value: Some(value), ..self.mark() },
+            Err(error) => Checkpoint { no_value: Some(unwritable(error)), ..self.mark() },
+        }
+    }
+
+    /// Warns if a retry would not get the same value.
+    fn checked_checkpoint<T: Serialize + DeserializeOwned>(self, value: &T) -> Checkpoint {
+        let step = self.checkpoint(value);
+        if let Some(lossy) = step.value.as_ref().and_then(|json| LossyStep::find(self.name, value, json)) {
+            tracing::warn!(event = "lossy-step", key = %self.holder.key(), step = self.name, "{}", lossy.0);
+            self.holder.steps.lock().outcomes.note_lossy(lossy);
+        }
         step
     }
 
     /// The value of a step that has ended before.
-    fn value_of<T: DeserializeOwned>(&self, step: &Checkpoint) -> Result<T, BoxError> {
+    fn value_of<T: DeserializeOwned>(self, step: &Checkpoint) -> Result<T, BoxError> {
         step.check()?;
         step.failure().map_or(Ok(()), Err)?;
-        let value = step
-            .value
-            .as_ref()
-            .ok_or_else(|| self.misused(&step.name, "it was marked by `run_step_at_most_once`"))?;
-        exact::from_json(value)
+        let marked = || self.holder.misuse(self.name, "it was marked by `run_step_at_most_once`");
+        exact::from_json(step.value.as_ref().ok_or_else(marked)?)
             .map_err(|source| StepError::Unreadable { name: step.name.clone(), source }.into())
     }
 
-    fn mark(&self, name: &str) -> Checkpoint {
-        Checkpoint {
-            name: name.to_owned(),
-            at_us: micros(self.0.entry.store.clock().wall()),
-            value: None,
-            no_value: None,
-            error_type: None,
-            outer: outer_step(),
-            is_interim: self.steps().sleeps.interim.contains(name),
-            evicted_to: None,
+    /// Notes how the step has ended, and returns that to the handler.
+    pub(super) fn finish<T, E: WorkError>(self, ended: Ended<T, E>) -> Result<T, StepError> {
+        let ended = ended.map(|ended| ended.map_err(|error| self.failed(error.into_boxed())));
+        self.finish_boxed(ended).map_err(|error| StepError::typed(self.name.to_owned(), error))
+    }
+
+    /// The same, but the error of the work is returned as it is.
+    pub(super) fn finish_boxed<T, E: WorkError>(self, ended: Ended<T, E>) -> Result<T, BoxError> {
+        let is_permanent = ended.as_ref().is_err_and(|error| error.is::<PermanentFailure>());
+        let result = ended.and_then(|ended| ended.map_err(E::into_boxed));
+        result.as_ref().map_or_else(|error| self.note_error(Some(&**error)), |_| self.note_value());
+        if is_permanent {
+            self.holder.steps.lock().outcomes.close(self.name);
+        }
+        result
+    }
+
+    pub(super) fn note_value(self) {
+        if self.holder.steps.lock().outcomes.succeed(self.name, self.holder.claims.is_some()) {
+            tracing::warn!(key = %self.holder.key(), step = self.name, "a step was skipped, because {REUSED_NAME}");
         }
     }
 
-    pub(super) fn checkpoint(&self, name: &str, value: &impl Serialize) -> Checkpoint {
-        match to_raw_value(value) {
-            Ok(value) => Checkpoint { value: Some(value), ..self.mark(name) },
-            Err(error) => Checkpoint {
-                no_value: Some(NoValue::Unwritable(shorten(&error.to_string()))),
-                ..self.mark(name)
-            },
-        }
+    /// `error` is `None` if it has the handler's own type.
+    pub(in crate::lease) fn note_error(self, error: Option<&(dyn Error + 'static)>) {
+        let _ = IN_STEP.try_with(|failed| failed.borrow_mut().push(self.name.to_owned()));
+        let text = error.map(|error| match error.downcast_ref() {
+            Some(StepError::Failed { source, .. }) => chain(&**source),
+            _ => chain(error),
+        });
+        let (intent, outcomes) = (error.map(Intent::of), &mut self.holder.steps.lock().outcomes);
+        intent.into_iter().for_each(|intent| outcomes.set_intent(self.name, intent));
+        outcomes.fail(self.name, text);
+    }
+
+    pub(super) fn failed(self, source: impl Into<BoxError>) -> StepError {
+        StepError::Failed { name: self.name.to_owned(), source: source.into() }
+    }
+
+    pub(super) fn misuse(self, why: &'static str) -> StepError {
+        self.failed(self.holder.misuse(self.name, why))
     }
 }
 

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chrono::{DateTime, Utc};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::lease::Blob;
+use crate::lease::{Blob, WaitEnd};
 use crate::store::StoreError;
+use crate::time::micros;
 
 /// A step that a record keeps.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -37,6 +39,13 @@ impl Step {
         !self.has_failed()
             && self.value.as_ref().is_some_and(|value| value.get().starts_with(r#"{"no_value":{"#))
     }
+
+    /// For a sleep or a wait, its deadline, and how the wait has ended.
+    #[doc(hidden)]
+    pub fn deadline(&self) -> Option<(DateTime<Utc>, Option<WaitEnd>)> {
+        let Deadline { sleep_until, ended_by } = serde_json::from_str(self.value.as_ref()?.get()).ok()?;
+        Some((sleep_until, ended_by))
+    }
 }
 
 /// Reads `null` as the value of a step that returned nothing.
@@ -44,8 +53,8 @@ fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<B
     Box::<RawValue>::deserialize(deserializer).map(Some)
 }
 
-/// A [`Step`], with what that public type has no field for.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// A [`Step`] with further fields, which that public and exhaustive type can't gain.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(in crate::lease) struct Checkpoint {
     pub(in crate::lease) name: String,
     pub(super) at_us: u64,
@@ -59,10 +68,10 @@ pub(in crate::lease) struct Checkpoint {
     /// The step inside of which it ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) outer: Option<String>,
-    /// Whether it is a wait whose timeout is no deadline.
+    /// Whether it is an `interim_wait`, whose timeout doesn't make a later signal late.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_interim: bool,
-    /// The segment that has its value, if this copy doesn't.
+    /// The segment to read the value from, if the value was evicted from memory.
     #[serde(skip)]
     pub(super) evicted_to: Option<Blob>,
 }
@@ -81,7 +90,29 @@ pub(super) enum NoValue {
     Withdrawn,
 }
 
+/// The value of a sleep or a wait.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Deadline {
+    pub(super) sleep_until: DateTime<Utc>,
+    /// Only for a wait for a signal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ended_by: Option<WaitEnd>,
+}
+
 impl Checkpoint {
+    /// `Some` for a sleep or a wait.
+    pub(super) fn deadline(&self) -> Option<Deadline> {
+        let json = self.value.as_ref()?.get();
+        json.starts_with(r#"{"sleep_until""#).then(|| serde_json::from_str(json).ok())?
+    }
+
+    /// A sleep is recorded when it begins, so its end is its deadline.
+    pub(super) fn ended_at_us(&self) -> u64 {
+        let sleep = self.deadline().filter(|deadline| deadline.ended_by.is_none());
+        sleep.map_or(self.at_us, |deadline| micros(deadline.sleep_until.into()).max(self.at_us))
+    }
+
     pub(super) fn value_bytes(&self) -> usize {
         self.value.as_ref().map_or(0, |value| value.get().len())
     }

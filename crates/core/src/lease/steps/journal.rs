@@ -25,7 +25,7 @@ const MAX_TAIL: usize = 100;
 /// A segment has no more bytes of values, unless it has only one, so that reading one value costs little more.
 const SEGMENT_BYTES: usize = 256 * 1024;
 /// A run keeps the values of its first segments in memory, up to so many bytes. It reads later ones when it needs them.
-const RESIDENT_BYTES: usize = 2 * 1024 * 1024;
+pub(super) const RESIDENT_BYTES: usize = 2 * 1024 * 1024;
 /// A value up to this size stays in memory anyway.
 const SMALL_VALUE_BYTES: usize = 128;
 const PARALLEL_SEGMENTS: usize = 4;
@@ -41,7 +41,7 @@ pub(in crate::lease) struct Journal {
     pub(super) retention: Duration,
     /// The chunks to write before a record may name the segments.
     pub(super) unwritten: Vec<Chunk>,
-    /// Steps that a transaction has sealed into these segments, if it was committed.
+    /// The steps of transactions whose commit had no response, each with its segment. `adopt` settles them.
     in_doubt: Vec<(Blob, Arc<Checkpoint>)>,
 }
 
@@ -60,7 +60,7 @@ impl Segment {
 
     /// A new segment, and its chunks.
     pub(super) fn seal(steps: Vec<Arc<Checkpoint>>, retention: Duration) -> (Self, Vec<Chunk>) {
-        // About its size, because growing would double the memory.
+        // Estimate the size, because a buffer that grows would need twice the memory.
         let size = steps.iter().map(|step| step.name.len() + step.value_bytes() + 128).sum();
         let mut json = Vec::with_capacity(size);
         let _ = serde_json::to_writer(&mut json, &steps);
@@ -78,16 +78,8 @@ impl Segment {
                 return step.clone();
             }
             let (name, at_us, outer) = (step.name.clone(), step.at_us, step.outer.clone());
-            Arc::new(Checkpoint {
-                name,
-                at_us,
-                value: None,
-                no_value: None,
-                error_type: None,
-                outer,
-                is_interim: step.is_interim,
-                evicted_to: Some(self.blob),
-            })
+            let (is_interim, evicted_to) = (step.is_interim, Some(self.blob));
+            Arc::new(Checkpoint { name, at_us, outer, is_interim, evicted_to, ..Checkpoint::default() })
         };
         Self { is_evicted: true, ..Self::new(self.blob, self.steps.values().map(strip).collect()) }
     }
@@ -116,16 +108,8 @@ impl Journal {
         Self::load_within(owner, head, retention, usize::MAX).await
     }
 
-    /// The same for a run, which keeps only some values in memory.
-    pub(super) async fn load_for_run(
-        owner: &Entry,
-        head: Head,
-        retention: Duration,
-    ) -> Result<Self, StoreError> {
-        Self::load_within(owner, head, retention, RESIDENT_BYTES).await
-    }
-
-    async fn load_within(
+    /// The same, but keeps only the first `resident` bytes of values in memory.
+    pub(super) async fn load_within(
         owner: &Entry,
         head: Head,
         retention: Duration,
@@ -197,7 +181,7 @@ impl Journal {
 
     /// Whether one more step can be recorded beside the running ones, at least without its value.
     pub(super) fn has_room<'a>(&self, name: &str, running: impl ExactSizeIterator<Item = &'a str>) -> bool {
-        // A running step may be counted already. That is only worth a search near the limit.
+        // The journal may already count a running step by its mark. Looking that up is only worthwhile near the limit.
         let is_few = self.count + running.len() < MAX_STEPS
             || self.count + running.filter(|name| self.get(name).is_none()).count() < MAX_STEPS;
         is_few && name.len() <= DATA_LIMIT && self.bytes() + name.len() <= TOTAL_LIMIT
@@ -238,16 +222,8 @@ impl Journal {
         self.count -= usize::from(self.get(&name).is_some());
         self.tail.retain(|step| step.name != name);
         if self.get(&name).is_some() {
-            self.tail.push(Arc::new(Checkpoint {
-                name,
-                at_us: 0,
-                value: None,
-                no_value: Some(NoValue::Withdrawn),
-                error_type: None,
-                outer: None,
-                is_interim: false,
-                evicted_to: None,
-            }));
+            let no_value = Some(NoValue::Withdrawn);
+            self.tail.push(Arc::new(Checkpoint { name, no_value, ..Checkpoint::default() }));
         }
     }
 

@@ -6,13 +6,15 @@
 //! outlasting the handler.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::StepError;
+use super::error::StepError;
 use super::format::{Checkpoint, NoValue};
-use crate::lease::Lease;
+use super::record::{self, flush};
+use crate::lease::Holder;
 use crate::store::{StoreError, WriteCounts};
 use crate::time::within;
 
@@ -33,17 +35,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the rollback of a handler that has ended may take.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The steps that are recorded as doubtful, with their values.
-#[derive(Debug)]
-pub(super) struct Suspects {
-    steps: Vec<Checkpoint>,
-    /// When the first was blocked.
-    counts: WriteCounts,
-}
-
 /// Notices a checkpoint that fails or is dropped, as by a timeout around its step.
 struct Unconfirmed<'a> {
-    lease: &'a Lease,
+    holder: &'a Holder,
     step: Option<Checkpoint>,
     since: Instant,
 }
@@ -52,67 +46,61 @@ impl Drop for Unconfirmed<'_> {
     fn drop(&mut self) {
         let Some(step) = self.step.take() else { return };
         if self.since.elapsed() >= BLOCKED_AFTER {
-            self.lease.suspect_transaction(step);
+            suspect_transaction(self.holder, step);
         } else {
-            tracing::warn!(key = %self.lease.key(), step = step.name, "{DROPPED_CHECKPOINT}");
+            tracing::warn!(key = %self.holder.key(), step = step.name, "{DROPPED_CHECKPOINT}");
         }
     }
 }
 
-impl Lease {
-    pub(super) async fn record_step_in_file(&self, step: Checkpoint) -> Result<(), StepError> {
-        let name = step.name.clone();
-        let mut unconfirmed = Unconfirmed { lease: self, step: Some(step.clone()), since: Instant::now() };
-        let mut recorded = self.record_step(step).await;
-        while matches!(&recorded, Err(StepError::Store { source, .. }) if source.is_transient())
-            && self.is_strict()
-            && unconfirmed.since.elapsed() < LOCK_TIMEOUT
-        {
-            recorded = self.flush_step(name.clone()).await;
-        }
-        match (recorded, unconfirmed.step.take()) {
-            (Err(StepError::Store { name, source }), Some(step)) if source.is_transient() => {
-                self.suspect_transaction(step);
-                let (what, source) = (LOCKED.to_owned(), Some(source.into()));
-                Err(StepError::Store {
-                    name,
-                    source: StoreError::Unavailable { what, may_have_written: true, source },
-                })
-            }
-            (recorded, _) => recorded,
-        }
+pub(super) async fn record(holder: &Arc<Holder>, step: Checkpoint) -> Result<(), StepError> {
+    let name = step.name.clone();
+    let mut unconfirmed = Unconfirmed { holder, step: Some(step.clone()), since: Instant::now() };
+    let mut recorded = record::record(holder, step).await;
+    while matches!(&recorded, Err(StepError::Store { source, .. }) if source.is_transient())
+        && holder.is_strict()
+        && unconfirmed.since.elapsed() < LOCK_TIMEOUT
+    {
+        recorded = flush(holder, name.clone(), None).await;
     }
-
-    fn suspect_transaction(&self, step: Checkpoint) {
-        tracing::warn!(key = %self.key(), step = step.name, "{LOCKED}");
-        if !self.is_strict() {
-            return;
+    match (recorded, unconfirmed.step.take()) {
+        (Err(StepError::Store { name, source }), Some(step)) if source.is_transient() => {
+            suspect_transaction(holder, step);
+            let (what, source) = (LOCKED.to_owned(), Some(source.into()));
+            Err(StepError::Store {
+                name,
+                source: StoreError::Unavailable { what, may_have_written: true, source },
+            })
         }
+        (recorded, _) => recorded,
+    }
+}
+
+fn suspect_transaction(holder: &Holder, step: Checkpoint) {
+    tracing::warn!(key = %holder.key(), step = step.name, "{LOCKED}");
+    if holder.is_strict() {
         let no_value = Some(NoValue::Unwritable(DOUBTFUL.to_owned()));
-        let (counts, mut steps) = (self.write_counts(), self.steps());
-        steps.ended.push(Checkpoint { value: None, no_value, ..step.clone() });
-        steps.suspects.get_or_insert(Suspects { steps: Vec::new(), counts }).steps.push(step);
+        let (counts, pending) = (write_counts(holder), &mut holder.steps.lock().pending);
+        pending.push(Checkpoint { value: None, no_value, ..step.clone() }, false);
+        pending.suspect(step, counts);
     }
+}
 
-    /// Whether a step is recorded as doubtful.
-    #[doc(hidden)]
-    pub fn has_suspects(&self) -> bool {
-        self.0.steps.get().is_some() && self.steps().suspects.is_some()
+/// Gives doubtful steps their values back if the file stays locked after the handler has ended.
+pub(in crate::lease) async fn clear_suspects(
+    holder: &Arc<Holder>,
+    steps: Vec<Checkpoint>,
+    counts: WriteCounts,
+) {
+    let Some(first) = steps.first() else { return };
+    let _ = within(ROLLBACK_TIMEOUT, pin!(flush(holder, first.name.clone(), None))).await;
+    // Another run's write counts too, because its handler may lock the file again before the probe.
+    if write_counts(holder).committed == counts.committed {
+        let pending = &mut holder.steps.lock().pending;
+        steps.into_iter().for_each(|step| pending.push(step, false));
     }
+}
 
-    /// Gives doubtful steps their values back if the file stays locked. Call it as soon as the handler has ended.
-    #[doc(hidden)]
-    pub async fn clear_suspects(&self) {
-        let Some(Suspects { steps, counts }) = self.steps().suspects.take() else { return };
-        let Some(first) = steps.first() else { return };
-        let _ = within(ROLLBACK_TIMEOUT, pin!(self.flush_step(first.name.clone()))).await;
-        // Another run's write counts too, because its handler may lock the file again before the probe.
-        if self.write_counts().committed == counts.committed {
-            self.steps().ended.extend(steps);
-        }
-    }
-
-    fn write_counts(&self) -> WriteCounts {
-        self.0.entry.store.single_writer().unwrap_or_default()
-    }
+fn write_counts(holder: &Holder) -> WriteCounts {
+    holder.entry.store.single_writer().unwrap_or_default()
 }

@@ -8,7 +8,6 @@ use serde_json::Error;
 use serde_json::value::RawValue;
 
 use super::exact::{self, SERDE_JSON_TYPE};
-use crate::lease::Lease;
 
 const CHANGES: &str =
     "it is read back as another value, as `Some(())`, `Some(None)` and `Some(f64::NAN)` are";
@@ -18,26 +17,17 @@ const CHANGES: &str =
 #[derive(Debug, Clone)]
 pub struct LossyStep(pub String);
 
-impl Lease {
-    pub(super) fn check_round_trip<T: Serialize + DeserializeOwned>(
-        &self,
+impl LossyStep {
+    pub(super) fn find<T: Serialize + DeserializeOwned>(
         name: &str,
         value: &T,
         json: &RawValue,
-    ) {
-        let Some(why) = find_loss(value, json) else { return };
-        let text = format!(
+    ) -> Option<Self> {
+        let why = find_loss(value, json)?;
+        Some(Self(format!(
             "the value of the step `{name}` doesn't survive JSON, so a retry would fail or take another branch: {why}. \
              Return a plainer type, or add `#[serde(default)]` to a field that is skipped"
-        );
-        tracing::warn!(event = "lossy-step", key = %self.key(), step = name, "{text}");
-        self.steps().lossy.get_or_insert(LossyStep(text));
-    }
-
-    /// The first step of this run whose value doesn't survive JSON.
-    #[doc(hidden)]
-    pub fn lossy_step(&self) -> Option<LossyStep> {
-        self.0.steps.get().and_then(|_| self.steps().lossy.clone())
+        )))
     }
 }
 

@@ -10,7 +10,7 @@ use super::journal::{Journal, Segment, retention};
 use crate::history::RETENTION;
 use crate::key::Key;
 use crate::lease::blob::{Chunk, PARALLEL_CHUNKS, erase_in_background, write_chunks, write_chunks_in};
-use crate::lease::{Claim, Entry, Lease, Retain};
+use crate::lease::{Claim, Entry, Retain};
 use crate::store::record::DATA_LIMIT;
 use crate::store::{BoxError, Completes, Record, Store, StoreError};
 
@@ -22,6 +22,22 @@ impl Record {
     /// which [`Store::steps`] reads. A record of [`Store::inspect`] has all of its steps, up to 64 KiB.
     pub fn steps(&self) -> Result<Vec<Step>, StoreError> {
         Ok(Journal::inline(&self.data, Duration::ZERO)?.to_steps())
+    }
+
+    /// Whether it has a step other than a sleep or a wait, which have no side effects.
+    #[doc(hidden)]
+    pub fn has_effects(&self) -> bool {
+        let Ok(Head { segments, tail }) = Head::decode(&self.data) else { return true };
+        !segments.is_empty() || tail.iter().any(|step| step.deadline().is_none())
+    }
+
+    /// The last step that has finished, unless that is stored in a chunk.
+    #[doc(hidden)]
+    pub fn last_finished_step(&self) -> Option<String> {
+        let tail = Head::decode(&self.data).ok()?.tail;
+        tail.iter()
+            .rfind(|step| step.value.is_some() && step.deadline().is_none())
+            .map(|step| step.name.clone())
     }
 }
 
@@ -40,7 +56,7 @@ impl Store {
 /// Puts the steps from chunks back into a copy of a record, if they fit, so that [`Record::steps`] returns them.
 pub(crate) async fn inline_steps(owner: &Entry, record: &mut Record) -> Result<(), StoreError> {
     let Ok(head) = Head::decode(&record.data) else { return Ok(()) };
-    // Segments also have marks that were replaced since.
+    // Segments can be larger than the current steps, because they still contain marks that values have replaced.
     if (1..=2 * DATA_LIMIT).contains(&head.segments.iter().map(|blob| blob.bytes).sum()) {
         match Journal::load(owner, head, Duration::ZERO).await.map(|journal| journal.flatten()) {
             Ok(Some(data)) => record.data = data,
@@ -60,59 +76,21 @@ pub(crate) async fn erase_steps(owner: &Entry, record: &Record) {
     }
 }
 
-impl Lease {
-    /// Extends the chunks of the steps, so that they outlive the dead letter that the run is about to store.
-    #[doc(hidden)]
-    pub async fn retain_steps(&self) -> Result<(), StoreError> {
-        self.upload_before_release().await;
-        let data = self.claims().await.and_then(|claims| Some(claims.as_ref()?.key.record.data.clone()));
-        let Ok(head) = Head::decode(&data.unwrap_or_default()) else { return Ok(()) };
-        for segment in head.segments {
-            segment.read(&self.0.entry, 2 * RETENTION).await?;
-        }
-        Ok(())
-    }
-
-    /// Reads and extends the chunks of earlier runs, before the work begins. The lease is renewed meanwhile.
-    pub(crate) async fn load_steps(
-        &self,
-        claimed: Box<Record>,
-        retention: Duration,
-    ) -> Result<(), StoreError> {
-        // Data that are no steps fail the first step.
-        let Ok(head) = Head::decode(&claimed.data) else { return Ok(()) };
-        let has_chunks = !head.segments.is_empty();
-        let journal = Journal::load_for_run(&self.0.entry, head, retention).await?;
-        if let Some(mut held) = self.claims().await
-            && let Some(claims) = &mut *held
-        {
-            claims.key.journal = Some(Box::new(journal));
-        }
-        if has_chunks && self.left() <= claimed.lease / 2 {
-            return Err(StoreError::unavailable(
-                "half of the lease passed while the steps of earlier runs were read",
-            ));
-        }
-        Ok(())
-    }
-}
-
 impl Claim {
-    /// How long the chunks of a run with this time limit must be kept.
-    pub(crate) fn chunk_retention(&self, time_limit: Duration) -> Duration {
-        // Its failure makes the record live as long as a dead letter.
+    /// How long the chunks of the run must be kept.
+    pub(super) fn chunk_retention(&self) -> Duration {
+        // If this run fails, its record is kept as long as a dead letter, so the chunks must be too.
         let may_be_forwarded =
             self.attempt.as_ref().is_some_and(|attempt| attempt.tracking.retain == Retain::OnFailure);
         let least =
-            if may_be_forwarded { (2 * RETENTION).saturating_add(time_limit) } else { Duration::ZERO };
-        retention(&self.record, time_limit).max(least)
+            if may_be_forwarded { (2 * RETENTION).saturating_add(self.time_limit) } else { Duration::ZERO };
+        retention(&self.record, self.time_limit).max(least)
     }
 
-    /// The journal, for a run with this time limit.
-    pub(in crate::lease) fn journal(&mut self, time_limit: Duration) -> Result<&mut Journal, StoreError> {
+    pub(in crate::lease) fn journal(&mut self) -> Result<&mut Journal, StoreError> {
         let journal = match self.journal.take() {
             Some(journal) => journal,
-            None => Box::new(Journal::inline(&self.record.data, self.chunk_retention(time_limit))?),
+            None => Box::new(Journal::inline(&self.record.data, self.chunk_retention())?),
         };
         Ok(self.journal.insert(journal))
     }
@@ -122,10 +100,9 @@ impl Claim {
         &self,
         step: Arc<Checkpoint>,
         sealed: Option<Segment>,
-        time_limit: Duration,
     ) -> Result<Self, BoxError> {
         let (mut claim, name) = (self.twin(), step.name.clone());
-        let journal = claim.journal(time_limit)?;
+        let journal = claim.journal()?;
         match sealed {
             Some(segment) => journal.push_sealed(step, segment),
             None => journal.push(step),
@@ -135,7 +112,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// Puts the journal's steps into the record, unless chunks of them are unwritten. So a renewal needs no chunks.
+    /// Puts the journal's steps into the record once their chunks are written, so that a renewal never waits for chunks.
     pub(in crate::lease) fn update_data(&mut self) {
         if let Some(journal) = &mut self.journal {
             let data = journal.encode();
@@ -151,7 +128,7 @@ impl Claim {
         if self.record.data == *stored {
             return stored.clone();
         }
-        let (Ok(head), Ok(journal)) = (Head::decode(stored), self.journal(Duration::ZERO)) else {
+        let (Ok(head), Ok(journal)) = (Head::decode(stored), self.journal()) else {
             return stored.clone();
         };
         journal.adopt(head);

@@ -13,7 +13,6 @@ use crate::lease::{is_step_or_item, signal_name};
 const FINDING: &str = "finding";
 
 /// Something that the audit has noticed.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remark {
     /// The `event` of its log line.

@@ -15,7 +15,6 @@ const MAX_BYTES: usize = 2048;
 const MAX_STEPS: usize = 64;
 
 /// How a step, a sleep or a wait has ended.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StepEnd {
@@ -42,7 +41,6 @@ impl StepEnd {
     }
 }
 
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepLine {
     pub name: String,
@@ -54,7 +52,6 @@ pub struct StepLine {
     pub is_skipped: bool,
 }
 
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Story {
     /// The time of the receipt that it belongs to. An older release copies the member into a key's later work.

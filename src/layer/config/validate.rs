@@ -1,73 +1,22 @@
-//! Validates a layer's options, and turns them into the `Config` that the layer's services share.
+//! Checks a layer's options at startup.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use http::{Extensions, Method, StatusCode};
-
-use super::options::{Options, PayloadCheck};
+use super::{Config, Mode};
 use crate::PushAuth;
 use crate::body::Limits;
-use crate::delivery::Field;
 use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::{KeyRule, KeyRuleError};
+use crate::layer::options::Options;
 use crate::publish::InvalidTopic;
-use crate::sender::Patience;
 use crate::sizing::{Finding, InvalidSizing, Sizing};
-use crate::timer::queue::Queue;
-use crate::timer::route::RouteTimers;
 use pushonce_core::__private::env::{Env, PREFIX};
-use pushonce_core::__private::event_name;
-use pushonce_core::chain::chain;
 use pushonce_core::disabled::{Misplaced, disabled};
-use pushonce_core::key::{Consumer, InvalidKey, Key};
-use pushonce_core::lease::{Entry, Lease};
-use pushonce_core::outcome::{Outcome, Verdict};
-use pushonce_core::random;
+use pushonce_core::key::{Consumer, InvalidKey};
+use pushonce_core::outcome::Outcome;
 use pushonce_core::store::record::Verb;
-use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TTL, InvalidSetting, Settings};
-
-const MAX_ERROR_CHARS: usize = 500;
-
-/// Whether a route serves events or an API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    /// The sender needs only an ack or a nack, as Pub/Sub and webhooks do. Requests can be stored and replayed.
-    Events,
-    /// API clients need the handler's response, so it is stored for duplicates. Requests aren't stored: clients retry them.
-    Api,
-}
-
-/// Validated [`Options`] and what is derived from them. Only [`Config::validate`] creates one.
-#[derive(Debug)]
-pub(super) struct Config {
-    options: Options,
-    pub(super) consumer: Consumer,
-    /// Checks the Google token of each push. `None` unless the environment asks for that check.
-    pub(super) auth: Option<PushAuth>,
-    /// True if `PUSHONCE_DISABLED` has turned deduplication off.
-    pub(super) is_disabled: bool,
-    /// The request fields (headers and path, query or form parameters) that the `key`, `serialize` and `newest` rules read.
-    pub(super) fields: Vec<Field>,
-    pub(super) field_policy: FieldPolicy,
-    /// The part of the key rule that finds a calendar period.
-    pub(super) period: Option<KeyRule>,
-    pub(super) has_fallback: bool,
-    pub(super) mode: Mode,
-    pub(super) sizing_warnings: Vec<Finding>,
-}
-
-/// Read-only on purpose: a `DerefMut` would let callers change the options after they were validated.
-impl std::ops::Deref for Config {
-    type Target = Options;
-
-    fn deref(&self) -> &Options {
-        &self.options
-    }
-}
+use pushonce_core::verbs::{InvalidSetting, Settings};
 
 impl Config {
-    pub(super) fn validate(options: Options) -> Result<Self, InvalidLayer> {
+    pub(in crate::layer) fn validate(options: Options) -> Result<Self, InvalidLayer> {
         let is_disabled = options.reads_env && disabled().map_err(InvalidLayer::Disabled)?;
         let consumer = Consumer::new(&options.consumer_name).map_err(InvalidLayer::Consumer)?;
         options.settings.checked().map_err(InvalidLayer::Setting)?;
@@ -110,148 +59,6 @@ impl Config {
         config.check_concurrency().map_err(InvalidLayer::Concurrency)?;
         config.check_dead_letters().map_err(InvalidLayer::DeadLetters)?;
         Ok(config)
-    }
-
-    pub(super) fn guards(&self, method: &Method) -> bool {
-        // Pushes are POSTs. But unguarded methods skip the token check, so if there is one, also guard PUT, DELETE, etc.
-        let is_push = || *method == Method::POST || self.auth.is_some() && !method.is_safe();
-        self.sender.as_ref().map_or_else(is_push, |sender| sender.sends(method))
-            || self.methods.contains(method)
-    }
-
-    /// Whether the layer must add `method` to the key, so that a PUT is not a duplicate of a POST with the same id.
-    pub(super) fn adds_method(&self, method: &Method) -> bool {
-        // The `IdempotencyKey` sender already puts its default methods into the key, so don't add those a second time.
-        let is_own =
-            || self.sender.as_ref().is_some_and(|sender| sender.wants_answers() && sender.sends(method));
-        self.methods.contains(method) && *method != Method::POST && !is_own()
-    }
-
-    pub(super) fn warn_once(&self, warning: &str) {
-        self.warnings.log_once(&self.consumer, warning);
-    }
-
-    /// How long the timer queue must wait for the response to a wake: the handler's time limit, plus a lease as a margin.
-    pub(super) fn wake_time_limit(&self) -> Duration {
-        self.settings.time_limit.saturating_add(self.settings.lease)
-    }
-
-    pub(super) fn compares_payloads(&self) -> bool {
-        self.check != PayloadCheck::Off || self.mode == Mode::Api
-    }
-
-    /// Whether a dead letter is saved in the store, rather than only published to a topic or not kept at all.
-    pub(super) fn stores_dead_letters(&self) -> bool {
-        (self.dead_letters.is_none() || self.allows_replay) && self.mode == Mode::Events && !self.is_disabled
-    }
-
-    /// Whether each request is stored before its run.
-    pub(super) fn stores_requests(&self) -> bool {
-        self.keeps_requests && !self.is_disabled
-    }
-
-    pub(super) fn queue(&self) -> Option<&dyn Queue> {
-        self.route_timers().map(|timers| &*timers.queue)
-    }
-
-    pub(super) fn route_timers(&self) -> Option<&RouteTimers> {
-        self.timers.as_ref()?.as_deref().ok().filter(|_| !self.is_disabled)
-    }
-
-    /// Saves how late the current wake is. A listing then knows that later wakes are only queued, and not stuck.
-    pub(super) async fn report_backlog(&self, due_us: u64) {
-        if let Some(timers) = self.route_timers() {
-            timers.backlog.report(&self.store, &self.consumer, self.settings.lease, due_us).await;
-        }
-    }
-
-    pub(super) fn is_keyed_by_id(&self, task_id: Option<&str>) -> bool {
-        task_id.is_none() && self.key.is_message_id()
-    }
-
-    /// A hash of the key rule, to detect that it has changed since a request was stored. `None` if the rule uses a closure.
-    pub(super) fn rule_tag(&self) -> Option<String> {
-        let route = if self.has_keys_per_route { "route " } else { "" };
-        self.key
-            .attributes()
-            .map(|_| event_name(&format!("{route}{:?} {}", self.key.scope_name(), self.key.shown())))
-    }
-
-    pub(super) fn error_to_store(&self, error: &(dyn std::error::Error + 'static)) -> String {
-        self.text_to_store(&chain(error))
-    }
-
-    pub(super) fn text_to_store(&self, error: &str) -> String {
-        match self.stores_errors {
-            true => error.chars().take(MAX_ERROR_CHARS).collect(),
-            false => "no error is stored: see the log".to_owned(),
-        }
-    }
-
-    /// Picks the HTTP status that the sender expects. For a request that is acked without a run, `duplicate_status` wins.
-    pub(super) fn for_sender(&self, verdict: Verdict) -> Verdict {
-        if let Some(status) = self.duplicate_status
-            && (verdict.status == StatusCode::NO_CONTENT || verdict.outcome == Outcome::Waiting)
-        {
-            return verdict.with_status(status);
-        }
-        match &self.sender {
-            Some(sender) => verdict.with_status(sender.status(verdict.outcome, verdict.status)),
-            None => verdict,
-        }
-    }
-
-    /// Adapts the settings to the sender. The wait is capped at half of the sender's timeout. The lease is capped so that it
-    /// expires while the sender still retries. The default TTL and body limit are raised to what the sender needs.
-    pub(super) fn fit_to_sender(&mut self) {
-        let Some(sender) = &self.sender else { return };
-        let (Patience { answer, retries }, window) = (sender.patience(), sender.resend_window());
-        if let Some(limit) = sender.body_limit().filter(|_| !self.explicit.body_limit) {
-            self.options.limits.body = limit.min(self.limits.budget);
-        }
-        let Settings { wait, lease, ttl, .. } = self.settings;
-        self.options.settings.wait = wait.min(answer / 2);
-        if self.settings.wait < wait && self.explicit.wait {
-            self.warn_once(&format!(
-                "`wait` is capped from {wait:?} to {:?}, because this sender disconnects after {answer:?}",
-                self.settings.wait
-            ));
-        }
-        if !retries.is_zero() {
-            self.options.settings.lease = lease.min(retries / 3 * 2);
-        } else if !self.keeps_requests {
-            self.warn_once(
-                "this sender never tries again, so an event is lost if its handler fails: use `.keep_requests()` or \
-                 `sender::enqueue`, which are `keep-requests` and `enqueue` in the proxy",
-            );
-        }
-        if self.settings.lease < lease && (self.explicit.lease || lease != DEFAULT_LEASE) {
-            self.warn_once(&format!(
-                "`lease` is capped from {lease:?} to {:?}, because this sender stops retrying after {retries:?}",
-                self.settings.lease
-            ));
-        }
-        // Raise the default TTL to cover the sender's resends. A business key keeps its TTL, because the user may want the
-        // same key to run again once it has expired.
-        if !self.explicit.ttl && ttl >= DEFAULT_TTL && self.key.always_has_message_id() {
-            self.options.settings.ttl = ttl.max(window);
-        }
-        let needed = if retries == Duration::MAX { window } else { window.max(retries) };
-        if self.settings.ttl < needed {
-            self.warn_once(&format!(
-                "`ttl` is {ttl:?}, but this sender can repeat an event for {needed:?}: raise it, or a late copy runs again"
-            ));
-        }
-    }
-
-    /// With `PUSHONCE_DISABLED` no key is claimed, but steps need a lease. So this gives the handler one on a random key.
-    pub(super) fn add_unguarded_lease(&self, extensions: &mut Extensions) {
-        if self.is_disabled
-            && let Ok(key) = Key::new(self.consumer.clone(), random::id().to_string())
-        {
-            let entry = Entry { store: self.store.clone(), key };
-            extensions.insert(Lease::unguarded(Arc::new(entry), self.settings.time_limit));
-        }
     }
 
     fn check_newest(&self) -> Result<(), &'static str> {

@@ -3,11 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::lease::Lease;
+use super::{Holder, Lease};
 use crate::store::BoxError;
 
 /// A place in a run.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Point<'a> {
     /// The handler is about to be called.
@@ -27,7 +26,6 @@ pub enum Point<'a> {
 type Callback = dyn Fn(&Lease, Point<'_>) -> Result<(), BoxError> + Send + Sync;
 
 /// A request extension, so only code in the same process can set it. It simulates a crash by unwinding.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Probe(pub Arc<Callback>);
 
@@ -37,28 +35,14 @@ impl fmt::Debug for Probe {
     }
 }
 
-impl Lease {
-    #[doc(hidden)]
-    pub fn set_probe(&self, probe: Probe) {
-        self.steps().probe = Some(probe);
-        self.pass(Point::Start);
-    }
-
-    /// Tells the probe that the run is here, if it has one.
-    #[doc(hidden)]
-    pub fn pass(&self, point: Point<'_>) {
-        drop(self.try_pass(point));
-    }
-
-    pub(super) fn try_pass(&self, point: Point<'_>) -> Result<(), BoxError> {
-        let Some(steps) = self.0.steps.get().map(|_| self.steps()) else { return Ok(()) };
-        let Some(Probe(probe)) = steps.probe.clone() else { return Ok(()) };
-        let point = match point {
-            Point::Before(name) if steps.sleeps.is_open(name) => Point::BeforeWait(name),
-            Point::Work(name) | Point::AfterWork(name) if steps.sleeps.is_open(name) => return Ok(()),
-            point => point,
-        };
-        drop(steps);
-        probe(self, point)
+/// Tells the run's probe, if it has one, that the run is at this point.
+pub(super) fn pass(holder: &Arc<Holder>, point: Point<'_>) -> Result<(), BoxError> {
+    let Some(Probe(probe)) = holder.probe.get() else { return Ok(()) };
+    let is_wait = |name| holder.steps.lock().waits.is_open(name);
+    let lease = &Lease { holder: holder.clone() };
+    match point {
+        Point::Before(name) if is_wait(name) => probe(lease, Point::BeforeWait(name)),
+        Point::Work(name) | Point::AfterWork(name) if is_wait(name) => Ok(()),
+        point => probe(lease, point),
     }
 }

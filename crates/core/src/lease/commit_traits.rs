@@ -1,38 +1,43 @@
-//! The extension traits of `Lease`, which are the same for both modes except for the type of the commit request.
+//! The traits with which a store's crate adds its transactions to `Lease`. Only their types and examples differ.
 
-/// Its doc comment says which requests the store accepts. The caller imports the names that the traits use.
+/// The caller imports the names that the traits use.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! commit_traits {
-    ($store:ty, $request:ty, $(#[$request_doc:meta])*) => {
-        /// Adds `lease.commit(request)`, which commits a handler's writes together with its key, and
-        /// `lease.run_step_in_transaction(..)`, which does the same for one step. Both send the request through the store's client.
+    ($store:ty, $tx:ty, $($db:ident: $dialect:path,)? $(#[$commit_doc:meta])* commit, $(#[$step_doc:meta])* step) => {
+        /// Adds `lease.commit(tx)`, which commits a handler's writes together with its key, and
+        /// `lease.run_step_in_transaction(..)`, which does the same for one step.
         pub trait CommitExt {
-            /// Adds the completion of the key to the request, and commits it. The side effects in it and their record are
+            /// Completes the key as the last write of `tx`, and commits it. The side effects in it and their record are
             /// committed together, or not at all.
             ///
             /// **It ends the work.** No step or sleep can follow it, and an error after it is not retried. If more follows, use
             /// [`run_step_in_transaction`](Self::run_step_in_transaction). It doesn't work under `mutex` or `at_most_once`.
             ///
-            $(#[$request_doc])*
+            $(#[$commit_doc])*
             ///
             /// # Errors
             /// [`CommitError`]: return it, or any error.
-            fn commit(&self, request: $request) -> impl Future<Output = Result<(), CommitError>> + Send;
+            fn commit$(<$db: $dialect>)?(&self, tx: $tx) -> impl Future<Output = Result<(), CommitError>> + Send;
 
-            /// Like [`Lease::run_step`], for a step that writes to the store's database. `work` returns its commit request and the
-            /// step's value. Both are committed together, so a crash never repeats the side effect in the database.
+            /// Like [`Lease::run_step`], for a step that writes to the store's database. `work` returns its uncommitted writes
+            /// and the step's value. Both are committed together, so a crash never repeats the side effect in the database.
+            ///
+            $(#[$step_doc])*
             ///
             /// # Errors
             /// As [`Lease::run_step`]. Return it, and don't repeat the work.
             #[doc(alias("commit_step", "outbox"))]
-            fn run_step_in_transaction<T, E, W>(
+            fn run_step_in_transaction<$($db,)? T, E, W>(
                 &self,
                 name: impl Into<String> + Send,
                 work: impl FnOnce(String) -> W + Send,
             ) -> impl Future<Output = Result<T, StepError>> + Send
             where
+                $($db: $dialect,)?
                 T: Serialize + DeserializeOwned + Send + Sync,
                 E: WorkError,
-                W: Future<Output = Result<($request, T), E>> + Send,
+                W: Future<Output = Result<($tx, T), E>> + Send,
             {
                 let name = name.into();
                 #[expect(deprecated, reason = "implementers have only that")]
@@ -45,31 +50,33 @@ macro_rules! commit_traits {
             #[deprecated(
                 note = "use `run_step_in_transaction`, whose error `?` also converts into `anyhow::Error` and your own type"
             )]
-            fn commit_step<T, E, W>(
+            fn commit_step<$($db,)? T, E, W>(
                 &self,
                 name: impl Into<String> + Send,
                 work: impl FnOnce(String) -> W + Send,
             ) -> impl Future<Output = Result<T, BoxError>> + Send
             where
+                $($db: $dialect,)?
                 T: Serialize + DeserializeOwned + Send + Sync,
                 E: Into<BoxError>,
-                W: Future<Output = Result<($request, T), E>> + Send;
+                W: Future<Output = Result<($tx, T), E>> + Send;
         }
 
         impl CommitExt for Lease {
-            async fn commit(&self, request: $request) -> Result<(), CommitError> {
-                self.commit_to::<$store, _>(request).await
+            async fn commit$(<$db: $dialect>)?(&self, tx: $tx) -> Result<(), CommitError> {
+                self.commit_to::<$store, _>(tx).await
             }
 
-            async fn commit_step<T, E, W>(
+            async fn commit_step<$($db,)? T, E, W>(
                 &self,
                 name: impl Into<String> + Send,
                 work: impl FnOnce(String) -> W + Send,
             ) -> Result<T, BoxError>
             where
+                $($db: $dialect,)?
                 T: Serialize + DeserializeOwned + Send + Sync,
                 E: Into<BoxError>,
-                W: Future<Output = Result<($request, T), E>> + Send,
+                W: Future<Output = Result<($tx, T), E>> + Send,
             {
                 self.commit_step_to::<$store, _, _, _, _>(name, work).await
             }
@@ -84,32 +91,32 @@ macro_rules! commit_traits {
             /// The error of `work`, unchanged, or a converted [`StepError`].
             #[doc(hidden)]
             #[deprecated(note = "use `CommitExt::run_step_in_transaction`")]
-            fn try_commit_step<T, E, W>(
+            fn try_commit_step<$($db,)? T, E, W>(
                 &self,
                 name: impl Into<String> + Send,
                 work: impl FnOnce(String) -> W + Send,
             ) -> impl Future<Output = Result<T, E>> + Send
             where
+                $($db: $dialect,)?
                 T: Serialize + DeserializeOwned + Send + Sync,
                 E: From<StepError>,
-                W: Future<Output = Result<($request, T), E>> + Send;
+                W: Future<Output = Result<($tx, T), E>> + Send;
         }
 
         impl TryCommitExt for Lease {
-            async fn try_commit_step<T, E, W>(
+            async fn try_commit_step<$($db,)? T, E, W>(
                 &self,
                 name: impl Into<String> + Send,
                 work: impl FnOnce(String) -> W + Send,
             ) -> Result<T, E>
             where
+                $($db: $dialect,)?
                 T: Serialize + DeserializeOwned + Send + Sync,
                 E: From<StepError>,
-                W: Future<Output = Result<($request, T), E>> + Send,
+                W: Future<Output = Result<($tx, T), E>> + Send,
             {
                 self.try_commit_step_to::<$store, _, _, _, _>(name, work).await
             }
         }
     };
 }
-
-pub(crate) use commit_traits;

@@ -1,4 +1,4 @@
-//! Runs a step for each item, continues after a failure, and returns each item's result.
+//! Runs a step for each item of a list or a stream.
 
 use std::collections::HashSet;
 use std::error::Error;
@@ -12,8 +12,9 @@ use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::error::{PermanentFailure, StepError, WorkError};
+use super::execute::StepCall;
 use super::journal::MAX_STEPS;
-use super::{PermanentFailure, StepError, WorkError};
 use crate::lease::{Lease, Misuse};
 
 /// The items of a [`step_batch`](Lease::step_batch): any `IntoIterator` or `Stream`. `Kind` only tells the two apart.
@@ -41,7 +42,72 @@ impl<S: Stream<Item: Send> + Send> Items<((),)> for S {
     }
 }
 
+/// Steps for the items of a list.
 impl Lease {
+    /// Runs the [step](Self::run_step) `name/ID` for each item, `concurrency` at a time, and returns their values in order.
+    /// To continue after a failure, use [`step_batch`](Self::step_batch).
+    ///
+    /// `key` returns an item's own id, never its position, so that a retry does only the rest even if the list has
+    /// changed. After a failure no further step begins, unless it is [accepted](Self::accept_failure), and the running
+    /// ones finish. A `concurrency` of 0 counts as 1.
+    ///
+    /// ```
+    /// # struct User { id: u64 }
+    /// # async fn mail(user: &User, id: String) -> std::io::Result<()> { Ok(()) }
+    /// async fn announce(lease: pushonce::Lease, users: Vec<User>) -> pushonce::Result<()> {
+    ///     lease.step_each("mail", &users, |user| user.id, 10, |user, id| mail(user, id)).await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// The first [`StepError`]. If two items have the same id, it fails before any step has run.
+    #[doc(alias("fan_out", "for_each", "map"))]
+    pub fn step_each<Item, Id, T, E, W>(
+        &self,
+        name: &str,
+        items: impl IntoIterator<Item = Item>,
+        key: impl Fn(&Item) -> Id,
+        concurrency: usize,
+        work: impl Fn(Item, String) -> W,
+    ) -> impl Future<Output = Result<Vec<T>, StepError>>
+    where
+        Id: Display,
+        T: Serialize + DeserializeOwned,
+        E: WorkError,
+        W: Future<Output = Result<T, E>>,
+    {
+        // Outside of the future, which would otherwise not be `Send` for some iterators and closures.
+        let named: Vec<_> = items.into_iter().map(|item| (format!("{name}/{}", key(&item)), item)).collect();
+        let fan_out = name.to_owned();
+        async move {
+            check_ids(self, named.iter().map(|(name, _)| name))?;
+            let (mut waiting, mut running) = (named.into_iter().enumerate(), FuturesUnordered::new());
+            let (mut values, mut first_error, work) = (Vec::new(), None, &work);
+            let mut is_stopped = false;
+            loop {
+                while !is_stopped
+                    && running.len() < concurrency.max(1)
+                    && let Some((index, (name, item))) = waiting.next()
+                {
+                    running
+                        .push(async move { (index, self.run_step(&name, |id| work(item, id)).await, name) });
+                }
+                match running.next().await {
+                    Some((index, Ok(value), _)) => values.push((index, value)),
+                    Some((_, Err(error), name)) => {
+                        is_stopped |= !self.holder.steps.lock().outcomes.is_accepted(&name);
+                        first_error = first_error.or(Some(error));
+                    }
+                    None => break,
+                }
+            }
+            self.holder.steps.lock().outcomes.end_batch(&fan_out, waiting.len() == 0);
+            values.sort_unstable_by_key(|(index, _)| *index);
+            first_error.map_or_else(|| Ok(values.into_iter().map(|(_, value)| value).collect()), Err)
+        }
+    }
+
     /// Runs the [step](Self::fallible_step) `name/ID` for each item, `concurrency` at a time, and returns each item's id and
     /// result, in order. One item's failure doesn't keep the others from running.
     ///
@@ -90,7 +156,7 @@ impl Lease {
             let (mut items, work, is_permanent) = (pin!(items), &work, &is_permanent);
             let (mut running, mut seen, mut results) = (FuturesUnordered::new(), HashSet::new(), Vec::new());
             let (mut first_error, mut is_stopped, mut has_ended) = (None, false, false);
-            self.steps().unfinished.open_batches.insert(name.to_owned());
+            self.holder.steps.lock().outcomes.begin_batch(name);
             loop {
                 // The running steps make progress while a stream waits for its next item.
                 let next = match !is_stopped && !has_ended && running.len() < concurrency.max(1) {
@@ -106,7 +172,7 @@ impl Lease {
                         let id = key(&item);
                         let step = format!("{name}/{id}");
                         if !seen.insert(step.clone()) {
-                            (first_error, is_stopped) = (Some(self.reject_repeated_id(&step)), true);
+                            (first_error, is_stopped) = (Some(reject_repeated_id(self, &step)), true);
                             continue;
                         }
                         // A source that returns the same error forever would otherwise never end.
@@ -129,11 +195,7 @@ impl Lease {
                     Either::Left(None) => break,
                 }
             }
-            self.steps().unfinished.open_batches.remove(name);
-            match has_ended {
-                true => self.steps().unfinished.stopped.remove(name),
-                false => self.steps().unfinished.stopped.insert(name.to_owned()),
-            };
+            self.holder.steps.lock().outcomes.end_batch(name, has_ended);
             results.sort_unstable_by_key(|(index, _)| *index);
             first_error.map_or_else(|| Ok(results.into_iter().map(|(_, result)| result).collect()), Err)
         }
@@ -145,4 +207,15 @@ fn is_of_work(error: &(dyn Error + 'static)) -> bool {
     successors(Some(error), |error| (*error).source()).all(|error| {
         !error.is::<Misuse>() && matches!(error.downcast_ref(), None | Some(StepError::Failed { .. }))
     })
+}
+
+fn check_ids<'a>(lease: &Lease, mut names: impl Iterator<Item = &'a String>) -> Result<(), StepError> {
+    let mut seen = HashSet::new();
+    names.find(|name| !seen.insert(*name)).map_or(Ok(()), |name| Err(reject_repeated_id(lease, name)))
+}
+
+fn reject_repeated_id(lease: &Lease, name: &str) -> StepError {
+    const WHY: &str = "two items have this id, so one would be skipped";
+    lease.holder.steps.lock().outcomes.reject(name, WHY);
+    StepCall::new(&lease.holder, name).misuse(WHY)
 }

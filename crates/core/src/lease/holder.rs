@@ -1,0 +1,378 @@
+//! `Holder`: the claims and the state of one run, which the clones of its `Lease` share with its heartbeat.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use serde_json::Value;
+use tokio::sync::{MutexGuard, Notify};
+use tokio::time::Instant;
+
+use super::newest::Begun;
+use super::steps::{Steps, UnfinishedStep};
+use super::{
+    Claim, CommitError, Diagnosis, Entry, History, HolderWrite, Lease, MAX_ATTEMPTS, Misuse, Note, Probe,
+    Stale,
+};
+use crate::chain::chain;
+use crate::key::Key;
+use crate::store::record::{Id, Verb};
+use crate::store::{StoreError, Stored, Version};
+use crate::sync::{LazyMutex, lock};
+use crate::time::{Stopwatch, micros};
+use crate::timeouts::EXPIRY_CHECK_INTERVAL;
+
+/// Other crates get it from `Lease::holder`, and find most of their methods in `control.rs`.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Holder {
+    pub(super) entry: Arc<Entry>,
+    /// The claims of the work, until it has ended. `None` if `PUSHONCE_DISABLED` is set.
+    pub(super) claims: Option<tokio::sync::Mutex<Option<Box<Claims>>>>,
+    /// Tells a renewal that another task is waiting for the claims.
+    pub(super) wanted: Notify,
+    /// Signals that the time limit of the work has passed.
+    pub(crate) timed_out: Notify,
+    /// Signals that the work has stopped between two steps.
+    pub(super) slice_ended: Notify,
+    /// Which delivery does the work, for the key's receipt.
+    pub(super) note: Note,
+    pub(super) steps: LazyMutex<Steps>,
+    pub(super) report: LazyMutex<Report>,
+    pub(super) is_strict: OnceLock<()>,
+    /// Set if dropping the work stops all that it does, so that its key may be released at once.
+    pub(crate) is_cancel_safe: OnceLock<()>,
+    /// The trace that published events continue.
+    pub(super) traceparent: OnceLock<Box<str>>,
+    pub(super) probe: OnceLock<Probe>,
+    /// Set if the entity has a version.
+    pub(super) begun: Option<Box<Begun>>,
+    pub(super) began: Instant,
+    pub(super) time_limit: Duration,
+    pub(super) fence: u64,
+    pub(super) history: History,
+    /// After this time, a new step waits for the next delivery.
+    pub(super) slice_deadline: Option<Instant>,
+    own: Span,
+    entity: Option<Span>,
+    has_receipt: AtomicBool,
+    is_lost: AtomicBool,
+    /// Signals that `is_lost` has been set.
+    gone: Notify,
+}
+
+/// What the handler and the layer have said about the end of the run, for the key's last write.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// What the run leaves for duplicates.
+    pub result: Option<Value>,
+    /// The reason given to the deprecated `Lease::dead_letter`.
+    pub rejection: Option<String>,
+    /// The step for which the run is recorded as incomplete.
+    pub incomplete: Option<UnfinishedStep>,
+    pub diagnosis: Option<Diagnosis>,
+    /// The version of the failure's marker.
+    pub marker: Option<Version>,
+    /// The record that has completed the key, if the key may have stored requests.
+    pub completed: Option<Box<Stored>>,
+}
+
+/// The claims of one run: its key and, under `serialize`, its entity.
+#[derive(Debug)]
+pub struct Claims {
+    /// The claim of the key.
+    pub key: Claim,
+    /// The claim of the entity.
+    pub entity: Option<Box<Claim>>,
+    /// The result of the work's own transaction, if one completes the key.
+    pub commit: Option<Result<(), CommitError>>,
+    /// Whether the record of the key has steps that may not be stored yet.
+    pub(crate) has_new_steps: bool,
+    /// Why the run must not call its handler. It may have no claim of its entity.
+    pub(crate) stale: Option<Box<Stale>>,
+}
+
+impl Claims {
+    /// Claims that no transaction completes yet.
+    pub fn new(key: Claim, entity: Option<Claim>) -> Self {
+        Self { key, entity: entity.map(Box::new), commit: None, has_new_steps: false, stale: None }
+    }
+
+    /// Whether a transaction of the work may complete the key, or has done so.
+    pub(super) fn is_committing(&self) -> bool {
+        !matches!(self.commit, None | Some(Err(CommitError::RolledBack { .. } | CommitError::Misuse(_))))
+    }
+
+    /// Whether enough of each lease is left to begin work.
+    pub(crate) fn are_fresh(&self) -> bool {
+        self.key.is_fresh() && self.entity.as_ref().is_none_or(|entity| entity.is_fresh())
+    }
+
+    /// The time until a third of the lease has passed, counted from when the claim was sent.
+    pub(crate) fn renew_in(&self) -> Duration {
+        let left = |claim: &Claim| (claim.record.lease / 3).saturating_sub(claim.since.steady());
+        let key = left(&self.key);
+        self.entity.as_ref().map_or(key, |entity| key.min(left(entity)))
+    }
+}
+
+/// How long a claim excludes others, and since when.
+#[derive(Debug)]
+struct Span {
+    holder: Option<Id>,
+    length: Duration,
+    since: Mutex<Stopwatch>,
+}
+
+impl Span {
+    fn of(claim: &Claim) -> Self {
+        let record = &claim.record;
+        // A mark excludes others for its whole ttl.
+        let length = if record.verb == Verb::AtMostOnce { record.ttl } else { record.lease };
+        Self { holder: Some(claim.holder), length, since: Mutex::new(claim.since.clone()) }
+    }
+
+    fn left(&self) -> Duration {
+        self.length.saturating_sub(lock(&self.since).elapsed())
+    }
+}
+
+impl Holder {
+    /// The work begins. From here on, a crash is a run with an unknown end.
+    pub(crate) fn begin(
+        mut claims: Box<Claims>,
+        note: Note,
+        slice_deadline: Option<Instant>,
+        time_limit: Duration,
+    ) -> Lease {
+        claims.key.begin();
+        claims.key.time_limit = time_limit;
+        claims.entity.iter_mut().for_each(|entity| entity.begin());
+        let Claims { key, entity, .. } = &*claims;
+        let mut holder = Self::new(key.entry.clone(), key.record.fence, Span::of(key));
+        (holder.note, holder.slice_deadline, holder.time_limit) = (note, slice_deadline, time_limit);
+        (holder.history, holder.entity) = (History::of(&key.record), entity.as_deref().map(Span::of));
+        holder.begun = entity.as_ref().and_then(|entity| Begun::of(&entity.record));
+        holder.claims = Some(tokio::sync::Mutex::new(Some(claims)));
+        Lease { holder: holder.into() }
+    }
+
+    /// The lease of work that runs without a claim, under `PUSHONCE_DISABLED`.
+    pub fn unguarded(entry: Arc<Entry>, length: Duration) -> Lease {
+        let since = Stopwatch::start(entry.store.clock());
+        let fence = micros(since.wall());
+        Lease { holder: Self::new(entry, fence, Span { holder: None, length, since: since.into() }).into() }
+    }
+
+    fn new(entry: Arc<Entry>, fence: u64, own: Span) -> Self {
+        Self {
+            entry,
+            claims: None,
+            wanted: Notify::new(),
+            timed_out: Notify::new(),
+            slice_ended: Notify::new(),
+            note: Note::default(),
+            steps: LazyMutex::default(),
+            report: LazyMutex::default(),
+            is_strict: OnceLock::new(),
+            is_cancel_safe: OnceLock::new(),
+            traceparent: OnceLock::new(),
+            probe: OnceLock::new(),
+            begun: None,
+            began: Instant::now(),
+            time_limit: Duration::MAX,
+            fence,
+            history: History::Fresh,
+            slice_deadline: None,
+            own,
+            entity: None,
+            has_receipt: false.into(),
+            is_lost: false.into(),
+            gone: Notify::new(),
+        }
+    }
+
+    pub(super) fn key(&self) -> &Key {
+        &self.entry.key
+    }
+
+    /// The time by the store's clock.
+    pub fn now(&self) -> SystemTime {
+        self.entry.store.clock().wall()
+    }
+
+    /// The time until the work is cancelled.
+    pub fn time_left(&self) -> Duration {
+        self.time_limit.saturating_sub(self.began.elapsed())
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.is_strict.get().is_some()
+    }
+
+    pub(super) fn has_id(&self, id: Id) -> bool {
+        std::iter::once(&self.own).chain(&self.entity).any(|span| span.holder == Some(id))
+    }
+
+    pub(super) fn left(&self) -> Duration {
+        if self.is_lost.load(Ordering::Acquire) {
+            return Duration::ZERO;
+        }
+        let own = self.own.left();
+        self.entity.as_ref().map_or(own, |entity| own.min(entity.left()))
+    }
+
+    /// Whether more than a third of the entity's lease is left.
+    pub(super) fn is_entity_fresh(&self) -> bool {
+        !self.is_lost.load(Ordering::Acquire)
+            && self.entity.as_ref().is_some_and(|span| span.left() > span.length / 3)
+    }
+
+    pub(super) async fn lost(&self) {
+        loop {
+            let gone = self.gone.notified();
+            let left = self.left();
+            if left.is_zero() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = gone => {}
+                () = tokio::time::sleep(left.min(EXPIRY_CHECK_INTERVAL)) => {}
+            }
+        }
+    }
+
+    /// From now on `left` is zero, and a new step first renews the key.
+    pub(super) fn mark_lost(&self) {
+        self.is_lost.store(true, Ordering::Release);
+        self.gone.notify_waiters();
+    }
+
+    /// Locks the claims, and gives a renewal in flight one more second to end. Returns `None` under `PUSHONCE_DISABLED`.
+    /// The lock is empty once the work has ended.
+    pub(super) async fn claims(&self) -> Option<MutexGuard<'_, Option<Box<Claims>>>> {
+        let claims = self.claims.as_ref()?;
+        if let Ok(free) = claims.try_lock() {
+            return Some(free);
+        }
+        self.wanted.notify_one();
+        Some(claims.lock().await)
+    }
+
+    /// Calls `access` with the claims, unless the work has ended or has none.
+    pub(super) async fn with_claims<T>(&self, access: impl FnOnce(&mut Claims) -> T) -> Option<T> {
+        self.claims().await?.as_deref_mut().map(access)
+    }
+
+    /// Takes the claims when the work has ended, so that only the caller can write with them. They include the steps that
+    /// are not stored yet. While it waits for a renewal, it holds the guard that `meanwhile` returns.
+    pub(crate) async fn end<T>(&self, meanwhile: impl FnOnce() -> T) -> Option<Box<Claims>> {
+        let free = self.claims.as_ref()?.try_lock().ok();
+        let mut claims = match free {
+            Some(mut free) => free.take(),
+            None => {
+                let _meanwhile = meanwhile();
+                self.claims().await?.take()
+            }
+        }?;
+        self.gather_steps(&mut claims);
+        Some(claims)
+    }
+
+    /// Adds the steps that have ended to the key's record, for its next write.
+    pub(super) fn gather_steps(&self, claims: &mut Claims) {
+        // Each step has opened the journal when it began.
+        if claims.key.journal.as_mut().is_some_and(|journal| self.steps.lock().pending.move_to(journal)) {
+            claims.key.update_data();
+            claims.has_new_steps = true;
+        }
+    }
+
+    pub(super) async fn prove(&self) -> Result<Duration, NotOurs> {
+        let Some(mut held) = self.claims().await else { return Ok(Duration::MAX) };
+        let Some(claims) = &mut *held else { return Err(NotOurs::Unknown("the work has ended".to_owned())) };
+        if !matches!(
+            claims.commit,
+            None | Some(Err(CommitError::RolledBack { .. } | CommitError::Unknown { .. }))
+        ) {
+            return Err(NotOurs::Committed);
+        }
+        match claims.key.renew_with(MAX_ATTEMPTS).await {
+            Ok(HolderWrite::Recorded) => {
+                claims.commit = None;
+                self.renewed(&claims.key);
+                Ok(self.own.left())
+            }
+            // The work's own transaction recorded it, but the response was lost.
+            Ok(HolderWrite::AlreadyDone) => Err(NotOurs::Unknown("its key is already recorded".to_owned())),
+            Ok(HolderWrite::FencedOut) => {
+                Err(NotOurs::Unknown("its key no longer belongs to this run".to_owned()))
+            }
+            Err(error) => Err(NotOurs::Unknown(format!("its claim could not be renewed: {}", chain(&error)))),
+        }
+    }
+
+    /// Counts the key's lease from its last renewal.
+    pub(super) fn renewed(&self, key: &Claim) {
+        *lock(&self.own.since) = key.since.clone();
+    }
+
+    /// Renews the entity. Returns false, and marks the lease as lost, if another run has taken it.
+    pub(super) async fn renew_entity(&self, entity: &mut Claim, tries: u32) -> Result<bool, StoreError> {
+        let is_held = entity.renew_with(tries).await? == HolderWrite::Recorded;
+        match &self.entity {
+            Some(span) if is_held => *lock(&span.since) = entity.since.clone(),
+            _ => self.mark_lost(),
+        }
+        Ok(is_held)
+    }
+
+    /// What the receipt says if the run succeeds. The result can't change afterwards.
+    pub(crate) fn success_note(&self) -> Note {
+        self.has_receipt.store(true, Ordering::SeqCst);
+        Note { result: self.reported(|report| report.result.clone()), ..self.note.clone() }
+    }
+
+    /// What the receipt says if the run is rejected. An incomplete run was acked with its result.
+    pub(crate) fn rejection_note(&self) -> Note {
+        let is_incomplete = self.reported(|report| report.incomplete.clone()).is_some();
+        if is_incomplete { self.success_note() } else { self.note.clone() }
+    }
+
+    /// While the handler runs, this is true only if its own transaction completes the key.
+    pub fn has_receipt(&self) -> bool {
+        self.has_receipt.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn check_result_is_open(&self) -> Result<(), Misuse> {
+        if self.has_receipt() { Err(Misuse::LateResult { key: self.key().clone() }) } else { Ok(()) }
+    }
+
+    pub(crate) fn note_completed(&self, key: &Claim) {
+        if key.record.may_have_requests() {
+            let (record, version) = ((*key.record).clone(), key.version.clone());
+            self.report().completed = Some(Box::new(Stored { record, version, age: Duration::ZERO }));
+        }
+    }
+
+    /// Adds the audit's record of this run to the key's last write.
+    pub(crate) fn note_end(&self, key: &mut Claim) {
+        if key.attempt.is_some() && (self.steps.get().is_some() || !key.record.data.is_empty()) {
+            self.steps.lock().note_end(key, micros(self.now()));
+        }
+    }
+
+    pub(super) fn misuse(&self, step: &str, why: &'static str) -> Misuse {
+        Misuse::Step { key: self.key().clone(), name: step.to_owned(), why }
+    }
+}
+
+/// Why a run could not prove that it has its key.
+#[derive(Debug)]
+pub enum NotOurs {
+    /// The work's own transaction has decided about the key.
+    Committed,
+    /// The key may belong to another run. The text says why.
+    Unknown(String),
+}

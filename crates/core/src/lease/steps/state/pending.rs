@@ -1,0 +1,70 @@
+//! `Pending`: the steps that have ended, and that the journal gets with the next write.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::lease::steps::format::Checkpoint;
+use crate::lease::steps::journal::{Journal, Segment};
+use crate::store::WriteCounts;
+use crate::timeouts::STEP_RETRY_TIMEOUT;
+
+/// Lets one transfer of chunks go at a time. It has the segment that was read last, whose other steps may follow.
+type Turn = Arc<tokio::sync::Mutex<Option<Segment>>>;
+
+#[derive(Debug, Default)]
+pub(in crate::lease) struct Pending {
+    ended: Vec<Checkpoint>,
+    /// The at-most-once steps whose marks are removed, because their work never began.
+    withdrawn: Vec<String>,
+    /// When to stop retrying the writes, unless one succeeds.
+    retry_until: Option<Instant>,
+    has_large_values: bool,
+    turn: Turn,
+    /// The steps that are recorded as doubtful, with their values, and the store's writes when the first was blocked.
+    suspects: Option<(Vec<Checkpoint>, WriteCounts)>,
+}
+
+impl Pending {
+    pub(crate) fn push(&mut self, step: Checkpoint, is_large: bool) {
+        self.ended.push(step);
+        self.has_large_values |= is_large;
+    }
+
+    pub(crate) fn withdraw(&mut self, name: String) {
+        self.withdrawn.push(name);
+    }
+
+    /// Returns whether the journal has changed.
+    pub(crate) fn move_to(&mut self, journal: &mut Journal) -> bool {
+        let is_changed = !self.ended.is_empty() || !self.withdrawn.is_empty();
+        self.ended.drain(..).for_each(|step| journal.push(Arc::new(step)));
+        self.withdrawn.drain(..).for_each(|name| journal.withdraw(name));
+        is_changed
+    }
+
+    /// Concurrent steps share this deadline, because the heartbeat can't renew the entity while any of them retries.
+    pub(crate) fn retry_deadline(&mut self) -> Instant {
+        *self.retry_until.get_or_insert_with(|| Instant::now() + STEP_RETRY_TIMEOUT)
+    }
+
+    pub(crate) fn note_stored(&mut self) {
+        self.retry_until = None;
+    }
+
+    pub(crate) fn has_large_values(&self) -> bool {
+        self.has_large_values
+    }
+
+    pub(crate) fn turn(&self) -> Turn {
+        self.turn.clone()
+    }
+
+    pub(crate) fn suspect(&mut self, step: Checkpoint, counts: WriteCounts) {
+        self.suspects.get_or_insert((Vec::new(), counts)).0.push(step);
+    }
+
+    pub(crate) fn take_suspects(&mut self) -> Option<(Vec<Checkpoint>, WriteCounts)> {
+        self.suspects.take()
+    }
+}
