@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::client::{API, Client};
 use super::connection::{Connector, Server};
-use super::names::{self, REQUEST_TIMEOUT};
+use super::names;
 use super::target::{DEFAULT_DATABASE, Target};
 use super::{Datastore, Space};
-use pushonce_core::disabled::{self, Misplaced};
+use crate::settings::{Settings, shared_settings};
 use pushonce_core::store::address::{Address, InvalidAddress};
 use pushonce_core::time::{Clock, system_clock};
 
@@ -18,33 +18,22 @@ const GOOGLE: &str = "https://datastore.googleapis.com";
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is built"]
 pub struct DatastoreBuilder {
-    project: String,
-    database: String,
+    settings: Settings,
     namespace: String,
     kind: String,
-    emulator: Option<String>,
     test_server: Option<Server>,
-    request_timeout: Duration,
     clock: Arc<dyn Clock>,
 }
 
 impl DatastoreBuilder {
     pub(super) fn new(project: String) -> Self {
         Self {
-            project,
-            database: DEFAULT_DATABASE.to_owned(),
+            settings: Settings::new(project),
             namespace: String::new(),
             kind: "pushonce".to_owned(),
-            emulator: None,
             test_server: None,
-            request_timeout: REQUEST_TIMEOUT,
             clock: system_clock(),
         }
-    }
-
-    /// The database. Default: `(default)`.
-    pub fn database(self, database: impl Into<String>) -> Self {
-        Self { database: database.into(), ..self }
     }
 
     /// The namespace. By default its name is empty.
@@ -55,17 +44,6 @@ impl DatastoreBuilder {
     /// The kind of the entities, which needs a TTL policy on `expires_at`. Default: `pushonce`.
     pub fn kind(self, kind: impl Into<String>) -> Self {
         Self { kind: kind.into(), ..self }
-    }
-
-    /// The emulator's `host:port`. It replaces `DATASTORE_EMULATOR_HOST`. An empty string means Google Cloud.
-    pub fn emulator(self, host: impl Into<String>) -> Self {
-        Self { emulator: Some(host.into()), ..self }
-    }
-
-    /// How long one call may take, including its access token and its connection: 5 s by default, at most 5 min. A
-    /// lease waits no longer than 5 s for any call.
-    pub fn request_timeout(self, limit: Duration) -> Self {
-        Self { request_timeout: limit, ..self }
     }
 
     /// The clock for the ages of records on an emulator that returns no times. Google Cloud never uses it.
@@ -93,27 +71,17 @@ impl DatastoreBuilder {
     /// # Errors
     /// [`InvalidDatastore`] names the invalid setting.
     pub fn build(self) -> Result<Datastore, InvalidDatastore> {
-        let Self { project, database, namespace, kind, request_timeout, .. } = self;
-        if !names::is_project(&project) {
-            return Err(InvalidDatastore::Project { project });
-        }
-        if !names::is_database(&database) {
-            return Err(InvalidDatastore::Database { database });
-        }
+        let Self { settings, namespace, kind, .. } = self;
+        let (server, target, request_timeout) = locate(settings, GOOGLE)?;
         if !namespace.is_empty() && !names::is_name(&namespace) {
             return Err(InvalidDatastore::Namespace { namespace });
         }
         if !names::is_name(&kind) {
             return Err(InvalidDatastore::Kind { kind });
         }
-        if !names::is_timeout(request_timeout) {
-            return Err(InvalidDatastore::RequestTimeout { limit: request_timeout });
-        }
-        let host = self.emulator.map_or_else(|| disabled::emulator(API.emulator), Ok)?;
-        let server = Server::choose(&host, GOOGLE).ok_or(InvalidDatastore::Emulator { host })?;
         let server = self.test_server.unwrap_or(server);
         let emulator_clock = matches!(server, Server::Emulator(_)).then_some(self.clock);
-        let target = Target { api: &API, project: project.clone(), database: database.clone() };
+        let (project, database) = (target.project.clone(), target.database.clone());
         // The API wants an empty name for the default database.
         let database = if database == DEFAULT_DATABASE { String::new() } else { database };
         let client = Client { connector: Connector::new(server, target, request_timeout) };
@@ -121,87 +89,29 @@ impl DatastoreBuilder {
     }
 }
 
-impl Datastore {
-    /// Returns the store for `datastore://project/database?namespace=..&kind=..`. Only the project is required.
-    ///
-    /// # Errors
-    /// [`InvalidAddress`] names the invalid part.
-    pub fn from_url(url: &str) -> Result<Self, InvalidAddress> {
-        let address = Address::parse(url)?;
-        if address.place.is_empty() {
-            return Err(InvalidAddress::new("the project is missing"));
-        }
-        let mut builder = Self::builder(address.place);
-        if !address.name.is_empty() {
-            builder = builder.database(address.name);
-        }
-        for (name, value) in &address.parameters {
-            builder = match *name {
-                "namespace" => builder.namespace(*value),
-                "kind" => builder.kind(*value),
-                _ => return Err(InvalidAddress::unknown_parameter(name)),
-            };
-        }
-        builder.build().map_err(|error| InvalidAddress::Settings(error.into()))
+shared_settings! {
+    Datastore, DatastoreBuilder, "DATASTORE_EMULATOR_HOST",
+    "datastore://project/database?namespace=..&kind=..", [namespace, kind],
+    InvalidDatastore {
+        /// The namespace is invalid.
+        #[error(
+            "invalid namespace `{namespace}`: expected at most 100 letters, digits, `.`, `_` or `-`, not between double \
+             underscores"
+        )]
+        Namespace {
+            /// The namespace as given.
+            namespace: String,
+        },
+        /// The kind is invalid.
+        #[error(
+            "invalid kind `{kind}`: expected 1 to 100 letters, digits, `.`, `_` or `-`, not between double underscores"
+        )]
+        Kind {
+            /// The kind as given.
+            kind: String,
+        },
     }
 }
-
-/// An invalid setting of a Datastore store.
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum InvalidDatastore {
-    /// The project's id is invalid. Use the id, not the display name.
-    #[error("invalid project id `{project}`: expected letters, digits, `-`, `.`, `:` or `_`")]
-    Project {
-        /// The project as given.
-        project: String,
-    },
-    /// The database's id is invalid.
-    #[error(
-        "invalid database id `{database}`: expected `(default)`, or at most 63 lower-case letters, digits \
-         and hyphens that begin with a letter"
-    )]
-    Database {
-        /// The database as given.
-        database: String,
-    },
-    /// The namespace is invalid.
-    #[error(
-        "invalid namespace `{namespace}`: expected at most 100 letters, digits, `.`, `_` or `-`, not between double \
-         underscores"
-    )]
-    Namespace {
-        /// The namespace as given.
-        namespace: String,
-    },
-    /// The kind is invalid.
-    #[error(
-        "invalid kind `{kind}`: expected 1 to 100 letters, digits, `.`, `_` or `-`, not between double underscores"
-    )]
-    Kind {
-        /// The kind as given.
-        kind: String,
-    },
-    /// The emulator's `host:port` is invalid. Unset it to use Google Cloud.
-    #[error(
-        "invalid emulator address `{host}` (DATASTORE_EMULATOR_HOST): expected `host:port` or `[::1]:port`"
-    )]
-    Emulator {
-        /// The value as given.
-        host: String,
-    },
-    /// `DATASTORE_EMULATOR_HOST` is set on Cloud Run. Unset it.
-    #[error(transparent)]
-    Misplaced(#[from] Misplaced),
-    /// The request timeout is zero or too long.
-    #[error("invalid request timeout of {limit:?}: expected more than zero and at most 5 min")]
-    RequestTimeout {
-        /// The timeout as given.
-        limit: Duration,
-    },
-}
-
-pushonce_core::debug_as_text!(InvalidDatastore);
 
 #[cfg(test)]
 mod tests {

@@ -31,6 +31,7 @@ mod fields;
 pub mod firestore;
 mod maintain;
 mod names;
+mod settings;
 mod target;
 mod transaction;
 
@@ -70,19 +71,6 @@ pub struct Datastore {
 }
 
 impl Datastore {
-    /// Returns the store in the default database and namespace of a project, with the kind `pushonce`.
-    ///
-    /// # Errors
-    /// [`InvalidDatastore`]: correct the project's id or `DATASTORE_EMULATOR_HOST`.
-    pub fn new(project: impl Into<String>) -> Result<Self, InvalidDatastore> {
-        Self::builder(project).build()
-    }
-
-    /// Configures a store of a project.
-    pub fn builder(project: impl Into<String>) -> DatastoreBuilder {
-        DatastoreBuilder::new(project.into())
-    }
-
     /// Adds the version and the age of a record's entity.
     fn stored(
         &self,

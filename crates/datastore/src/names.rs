@@ -1,4 +1,4 @@
-//! Checks the settings that both modes have.
+//! What Google accepts as a name or an address.
 
 use std::time::Duration;
 

@@ -54,19 +54,6 @@ pub struct Firestore {
 }
 
 impl Firestore {
-    /// Returns the store in the collection `pushonce` of a project's default database.
-    ///
-    /// # Errors
-    /// [`InvalidFirestore`]: correct the project's id or `FIRESTORE_EMULATOR_HOST`.
-    pub fn new(project: impl Into<String>) -> Result<Self, InvalidFirestore> {
-        Self::builder(project).build()
-    }
-
-    /// Configures a store of a project.
-    pub fn builder(project: impl Into<String>) -> FirestoreBuilder {
-        FirestoreBuilder::new(project.into())
-    }
-
     /// The full name of a document in the store's database, for a path such as `orders/1042`.
     pub fn document_name(&self, path: &str) -> String {
         format!("{}/{path}", self.collection.parent())
