@@ -25,11 +25,12 @@ impl Gate<'_> {
                 Err(error) => return error.into(),
             }
         }
-        // A late copy whose key was reused needs no operator if a newer event has replaced it.
+        // A late copy whose key was reused needs no operator if a newer event has replaced it. But the end of a stale
+        // event that has waited for a signal closes the key's mailbox, which belongs to the later work by now.
         if self.config.supersedes
             && !self.writer.is_restored()
             && matches!(why, NotRun::Rejected(Rejection::Replay(ReplayRefusal::HistoryGone)))
-            && let Some(own) = self.writer.open_record()
+            && let Some(own) = self.writer.open_record().filter(|own| own.signal.is_none())
             && let Ok(Some(stale)) = Box::pin(own.compare_version()).await
         {
             return entity::reject_stale(self.event, Box::new(stale)).into();
