@@ -23,7 +23,7 @@ pub(in crate::layer) const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Writes the marker of a failed run before its key is released, so that the key's record can store the marker's version. A
 /// successful retry can then delete the marker without reading it.
 pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &Event, lease: &Lease) {
-    if writer.record.is_some() || lease.holder().has_receipt() {
+    if writer.record.is_some() || lease.holder().is_result_final() {
         return;
     }
     writer.marker = KnownMarker::Written;

@@ -32,7 +32,7 @@ pub(super) fn check_success(
     let reported = || response.extensions().get().cloned();
     let unfinished = lease.and_then(|lease| lease.holder().unfinished_step()).or_else(reported);
     // Strict mode fails a run so that it is retried. That is pointless once the handler's transaction has completed the key.
-    let may_fail = config.is_strict && !lease.is_some_and(|lease| lease.holder().has_receipt());
+    let may_fail = config.is_strict && !lease.is_some_and(|lease| lease.holder().is_result_final());
     if let Some(step) = unfinished.as_ref().filter(|_| may_fail) {
         return Err(step.clone().into());
     }

@@ -64,7 +64,7 @@ pub(super) async fn give_up_if_due(
 /// Logs a success with an unfinished step. If a replay can finish the step, stores a dead letter and returns true.
 pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -> Result<bool, BoxError> {
     let Run { config, event, lease, .. } = *run;
-    let is_committed = lease.is_some_and(|lease| lease.holder().has_receipt());
+    let is_committed = lease.is_some_and(|lease| lease.holder().is_result_final());
     let is_replayable = config.allows_replay && config.stores_dead_letters() && !is_committed;
     let reason = config.text_to_store(&step.to_string());
     // If a step began after the handler's transaction committed, the delivery's log line reports it. Don't warn twice.

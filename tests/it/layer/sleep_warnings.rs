@@ -27,7 +27,7 @@ async fn a_sleep_warns_if_its_time_has_moved_or_a_step_races_it() {
     let ((log, _guard), world) = (Log::capture(), World::paused());
     let handler = async |lease: Lease| -> pushonce::Result {
         lease.sleep("fixed", 9 * SECOND).await?;
-        lease.sleep_until("moved", lease.now() + 9 * SECOND).await?;
+        lease.sleep_until("moved", lease.holder().now() + 9 * SECOND).await?;
         Ok(Ack)
     };
     push(&started(app(post(handler), world.layer().timers())), "m").await;

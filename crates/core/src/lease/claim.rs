@@ -74,15 +74,9 @@ impl Claim {
 
     pub(crate) fn track(&mut self, tracking: Tracking) {
         let began = micros(self.since.wall());
-        self.attempt = Some(OpenAttempt {
-            tracking,
-            began,
-            failure: None,
-            dead_letter: None,
-            parked: None,
-            steps: None,
-            forgets_failures: false,
-        });
+        let (failure, dead_letter, parked, steps, forgets_failures) = Default::default();
+        let attempt = OpenAttempt { tracking, began, failure, dead_letter, parked, steps, forgets_failures };
+        self.attempt = Some(attempt);
     }
 
     /// Gives back a claim whose work never began. If that takes long, it continues in the background.

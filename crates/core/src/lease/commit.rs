@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use super::holder::Holder;
 use super::machine::{Decision, HolderWrite, Note, Op};
-use super::steps::{Checkpoint, Doubt, Running, record, transfer};
 use super::{Claim, Claims, CommitError, Lease, MAX_ATTEMPTS, Misuse, Point};
 use crate::store::record::Verb;
-use crate::store::{Backend, BoxError, Commits, Completes, StoreError, Version};
-use crate::time::Stopwatch;
+use crate::store::{Backend, Commits, Completes, StoreError, Version};
 
 /// The error if the transaction belongs to another store than the lease.
 const WRONG_STORE: &str = "the transaction must be in the database of the layer's or the verb's store, so a test needs that \
@@ -58,8 +56,8 @@ impl Lease {
     }
 }
 
-/// Gives the claim to a transaction of the work, and ends its renewals. With `renew`, the lease is renewed a last
-/// time. `None` under `PUSHONCE_DISABLED`.
+/// Gives the claim to a transaction of the work, and ends its renewals. With `renew`, a lease that is not nearly new
+/// is renewed a last time. `None` under `PUSHONCE_DISABLED`.
 async fn hand_over<B: Backend>(
     holder: &Arc<Holder>,
     renew: bool,
@@ -100,61 +98,6 @@ async fn hand_over<B: Backend>(
     })
 }
 
-/// Writes a step in `tx`, and commits it.
-pub(super) async fn commit_step<B, Tx>(
-    holder: &Holder,
-    mut running: Running,
-    step: Checkpoint,
-    mut tx: Tx,
-) -> Result<(), BoxError>
-where
-    B: Commits<Tx>,
-    Tx: Send + 'static,
-{
-    let step = Arc::new(step);
-    let sealed = Box::pin(transfer::upload_in::<B, Tx>(holder, &step, &mut tx)).await;
-    let sealed = sealed.map_err(|error| CommitError::RolledBack { source: Some(Arc::new(error)) })?;
-    // Wait for the uploads of other steps.
-    let turn = holder.steps.lock().pending.turn();
-    drop(turn.lock().await);
-    holder.confirm_entity().await?;
-    let Some(mut held) = holder.claims().await else {
-        return Ok(commit_only::<B, Tx>(holder, tx).await.map(drop)?);
-    };
-    let fenced_out = || CommitError::FencedOut { key: holder.key().clone() };
-    let claims = held.as_mut().ok_or_else(fenced_out)?;
-    let name = step.name.clone();
-    let mut claim = claims.key.with_step(step, sealed)?;
-    claim.since = Stopwatch::start(claim.entry.store.clock());
-    claim.write_in_transaction::<B, Tx>(&Op::Renew, &mut tx).await?;
-    claims.key.journal()?.doubt(claim.journal()?);
-    running.doubt = Doubt::Commit;
-    let committed = match commit_only::<B, Tx>(holder, tx).await {
-        Ok(version) => {
-            if let Some(version) = version {
-                claim.version = version;
-            }
-            claim.journal()?.evict();
-            claims.key = claim;
-            holder.renewed(&claims.key);
-            Ok(())
-        }
-        Err(CommitError::Unknown { source }) => {
-            // The commit may have landed, or may still be in flight. A renewal settles that: it waits for the transaction's
-            // lock on the record, and changes the version, so that the transaction can't commit afterwards. If it has
-            // committed, the renewal finds the step in the record.
-            if record::store(holder, &name, claims).await.is_err() {
-                return Err(CommitError::Unknown { source }.into());
-            }
-            let is_committed = claims.key.journal()?.get(&name).is_some();
-            if is_committed { Ok(()) } else { Err(CommitError::RolledBack { source }) }
-        }
-        Err(error) => Err(error),
-    };
-    running.doubt = Doubt::None;
-    Ok(committed?)
-}
-
 async fn complete_and_commit<B, Tx>(
     holder: &Holder,
     given: Option<TransactionClaim>,
@@ -172,7 +115,7 @@ where
     commit_only::<B, Tx>(holder, tx).await.map(drop)
 }
 
-async fn commit_only<B, Tx>(holder: &Holder, tx: Tx) -> Result<Option<Version>, CommitError>
+pub(super) async fn commit_only<B, Tx>(holder: &Holder, tx: Tx) -> Result<Option<Version>, CommitError>
 where
     B: Commits<Tx>,
     Tx: Send + 'static,
@@ -241,7 +184,11 @@ struct TransactionClaim {
 impl Claim {
     /// Writes in a transaction of the work. If a renewal or another claim's undo has changed the version, it tries once
     /// more on the new one.
-    async fn write_in_transaction<B, Tx>(&mut self, op: &Op, tx: &mut Tx) -> Result<(), CommitError>
+    pub(super) async fn write_in_transaction<B, Tx>(
+        &mut self,
+        op: &Op,
+        tx: &mut Tx,
+    ) -> Result<(), CommitError>
     where
         B: Completes<Tx>,
         Tx: Send,

@@ -18,7 +18,7 @@ use crate::time::micros;
 
 #[doc(hidden)]
 impl Holder {
-    /// A strict run fails for what another only logs.
+    /// Sets the run's options before the handler is called, and tells the probe that it starts.
     pub fn prepare(self: &Arc<Self>, is_strict: bool, traceparent: Option<String>, probe: Option<Probe>) {
         let _ = is_strict.then(|| self.is_strict.set(()));
         let _ = traceparent.map(|trace| self.traceparent.set(trace.into()));
@@ -95,9 +95,11 @@ impl Holder {
 
     // What the handler has done.
 
-    /// False if there is nothing to audit, because no run has had a step or a wait and no test watches this one.
+    /// False if there is nothing to audit. A run that has left a result or has a probe is always audited.
     pub fn may_have_steps(&self) -> bool {
-        self.steps.get().is_some() || self.history != History::Fresh || self.probe.get().is_some()
+        let is_plain =
+            self.steps.get().is_none() && self.report.get().is_none() && self.probe.get().is_none();
+        !is_plain || self.history != History::Fresh
     }
 
     pub fn steps(&self) -> StepSummary {
@@ -184,6 +186,7 @@ impl Holder {
 
     /// Extends the chunks of the steps, so that they outlive the dead letter that the run is about to store.
     pub async fn retain_steps(&self) -> Result<(), StoreError> {
+        steps::record::upload_before_release(self).await;
         steps::transfer::retain(self).await
     }
 

@@ -118,7 +118,7 @@ impl Lease {
         &self.holder
     }
 
-    // Earlier releases have shown the rest in their rustdoc.
+    // The methods below were documented in earlier releases, so they stay public.
 
     /// The result that [`set_result`](Self::set_result) has left.
     #[doc(hidden)]

@@ -55,7 +55,7 @@ pub struct Holder {
     pub(super) slice_deadline: Option<Instant>,
     own: Span,
     entity: Option<Span>,
-    has_receipt: AtomicBool,
+    is_result_final: AtomicBool,
     is_lost: AtomicBool,
     /// Signals that `is_lost` has been set.
     gone: Notify,
@@ -186,7 +186,7 @@ impl Holder {
             slice_deadline: None,
             own,
             entity: None,
-            has_receipt: false.into(),
+            is_result_final: false.into(),
             is_lost: false.into(),
             gone: Notify::new(),
         }
@@ -265,28 +265,14 @@ impl Holder {
         self.claims().await?.as_deref_mut().map(access)
     }
 
-    /// Takes the claims when the work has ended, so that only the caller can write with them. They include the steps that
-    /// are not stored yet. While it waits for a renewal, it holds the guard that `meanwhile` returns.
+    /// Takes the claims when the work has ended, so that only the caller can write with them. While it waits for a renewal,
+    /// it holds the guard that `meanwhile` returns.
     pub(crate) async fn end<T>(&self, meanwhile: impl FnOnce() -> T) -> Option<Box<Claims>> {
-        let free = self.claims.as_ref()?.try_lock().ok();
-        let mut claims = match free {
-            Some(mut free) => free.take(),
-            None => {
-                let _meanwhile = meanwhile();
-                self.claims().await?.take()
-            }
-        }?;
-        self.gather_steps(&mut claims);
-        Some(claims)
-    }
-
-    /// Adds the steps that have ended to the key's record, for its next write.
-    pub(super) fn gather_steps(&self, claims: &mut Claims) {
-        // Each step has opened the journal when it began.
-        if claims.key.journal.as_mut().is_some_and(|journal| self.steps.lock().pending.move_to(journal)) {
-            claims.key.update_data();
-            claims.has_new_steps = true;
+        if let Ok(mut free) = self.claims.as_ref()?.try_lock() {
+            return free.take();
         }
+        let _meanwhile = meanwhile();
+        self.claims().await?.take()
     }
 
     pub(super) async fn prove(&self) -> Result<Duration, NotOurs> {
@@ -330,7 +316,7 @@ impl Holder {
 
     /// What the receipt says if the run succeeds. The result can't change afterwards.
     pub(crate) fn success_note(&self) -> Note {
-        self.has_receipt.store(true, Ordering::SeqCst);
+        self.is_result_final.store(true, Ordering::SeqCst);
         Note { result: self.reported(|report| report.result.clone()), ..self.note.clone() }
     }
 
@@ -340,13 +326,13 @@ impl Holder {
         if is_incomplete { self.success_note() } else { self.note.clone() }
     }
 
-    /// While the handler runs, this is true only if its own transaction completes the key.
-    pub fn has_receipt(&self) -> bool {
-        self.has_receipt.load(Ordering::SeqCst)
+    /// While the handler runs, only its `commit` or `completion` makes the result final.
+    pub fn is_result_final(&self) -> bool {
+        self.is_result_final.load(Ordering::SeqCst)
     }
 
     pub(super) fn check_result_is_open(&self) -> Result<(), Misuse> {
-        if self.has_receipt() { Err(Misuse::LateResult { key: self.key().clone() }) } else { Ok(()) }
+        if self.is_result_final() { Err(Misuse::LateResult { key: self.key().clone() }) } else { Ok(()) }
     }
 
     pub(crate) fn note_completed(&self, key: &Claim) {

@@ -58,7 +58,7 @@ pub use self::rejection::DeadLetter;
 pub use self::retry_after::RetryAfter;
 pub use self::status::{History, Status, is_started};
 pub use self::steps::{Destination, Items, PermanentFailure, Step, StepError, WorkError};
-pub(crate) use self::steps::{erase_steps, inline_steps, load_steps, repair, settle_steps};
+pub(crate) use self::steps::{erase_steps, gather_steps, inline_steps, load_steps, repair, settle_steps};
 pub(crate) use self::tracking::RunFailure;
 pub(crate) use self::undo::can_undo;
 pub use self::update::{Amend, First};

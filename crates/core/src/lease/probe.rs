@@ -25,7 +25,7 @@ pub enum Point<'a> {
 
 type Callback = dyn Fn(&Lease, Point<'_>) -> Result<(), BoxError> + Send + Sync;
 
-/// A request extension, so only code in the same process can set it. It simulates a crash by unwinding.
+/// A test's callback for each `Point`, which unwinds to simulate a crash. As a request extension, no sender can set it.
 #[derive(Clone)]
 pub struct Probe(pub Arc<Callback>);
 

@@ -8,7 +8,7 @@ use crate::background::background;
 use crate::chain::chain_about;
 use crate::lease::{
     AfterCommit, Claim, Claims, CommitError, Continued, Entry, HolderWrite, Lease, MAX_ATTEMPTS, Op,
-    Panicked, Rejected, RunError, RunFailure, TimedOut, claim_timeout,
+    Panicked, Rejected, RunError, RunFailure, TimedOut, claim_timeout, gather_steps,
 };
 use crate::meter::Run;
 use crate::store::record::{Ended, Verb};
@@ -28,6 +28,7 @@ pub(super) async fn settle<T>(
     let Some(mut claims) = lease.holder.end(|| background().pending.insert(job.entry.id())).await else {
         return (result, None);
     };
+    gather_steps(&lease.holder, &mut claims);
     lease.holder.note_end(&mut claims.key);
     if let Some(attempt) = &mut claims.key.attempt {
         attempt.failure = RunFailure::of(&lease.holder, result.as_ref().err());

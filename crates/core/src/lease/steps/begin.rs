@@ -8,8 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::error::StepError;
 use super::format::Checkpoint;
-use super::state::{AFTER_COMMIT, Origin, PROBE_INTERVAL, Pulse, REUSED_NAME};
-use super::{record, transfer};
+use super::record::{self, Doubt, gather_steps};
+use super::state::{AFTER_COMMIT, Origin, PROBE_INTERVAL, PollMonitor, REUSED_NAME};
+use super::transfer;
 use crate::lease::{Claims, Holder, Intent, MAX_ATTEMPTS, Misuse, Point};
 use crate::store::BoxError;
 use crate::store::record::Verb;
@@ -33,27 +34,17 @@ pub(super) fn outer_step() -> Option<String> {
 
 /// A step that runs now, until this is dropped.
 #[derive(Debug)]
-pub(in crate::lease) struct Running {
+pub(super) struct Running {
     holder: Arc<Holder>,
     name: String,
     began: Instant,
-    pub(super) pulse: Arc<Pulse>,
-    pub(in crate::lease) doubt: Doubt,
-}
-
-/// What is not known about a step while one of its writes is in flight.
-#[derive(Debug, PartialEq, Eq)]
-pub(in crate::lease) enum Doubt {
-    None,
-    /// Whether its mark is stored.
-    Mark,
-    /// Whether its transaction is committed.
-    Commit,
+    pub(super) monitor: Arc<PollMonitor>,
+    pub(super) doubt: Doubt,
 }
 
 impl Running {
-    fn new(holder: &Arc<Holder>, name: &str, pulse: Arc<Pulse>) -> Self {
-        Self { holder: holder.clone(), name: name.into(), began: Instant::now(), pulse, doubt: Doubt::None }
+    fn new(holder: &Arc<Holder>, name: &str, monitor: Arc<PollMonitor>) -> Self {
+        Self { holder: holder.clone(), name: name.into(), began: Instant::now(), monitor, doubt: Doubt::None }
     }
 }
 
@@ -87,7 +78,7 @@ pub(super) async fn begin(holder: &Arc<Holder>, name: &str) -> Result<Start, Box
         return Ok(Start::Run(Running::new(holder, name, Arc::default())));
     };
     if holder.steps.lock().outcomes.call(name) {
-        tracing::warn!(key = %holder.key(), step = name,
+        tracing::warn!(target: "pushonce_core::lease::steps::progress", key = %holder.key(), step = name,
             "a step begins under the name of one that has failed in this run, and its success will hide that \
              failure: unless it is a retry, name each step by its item's id");
     }
@@ -160,7 +151,7 @@ fn start(
     origin: Origin,
 ) -> Result<Option<Start>, BoxError> {
     let Some(claims) = claims else {
-        tracing::error!(event = "late-step", key = %holder.key(), step = name,
+        tracing::error!(target: "pushonce_core::lease::steps::progress", event = "late-step", key = %holder.key(), step = name,
             "a step did not run, because the work has ended: await every step before the handler returns");
         return Err(holder.misuse(name, "the work has ended").into());
     };
@@ -193,11 +184,11 @@ fn find(
     if claims.key.record.verb == Verb::Mutex {
         return misuse(IN_MUTEX);
     }
-    holder.gather_steps(claims);
+    gather_steps(holder, claims);
     let journal = claims.key.journal()?;
     let (found, mut steps) = (journal.get(name).cloned(), holder.steps.lock());
-    // Two outer steps may use one name for their inner steps. A retry skips the first outer step, so it never sees the
-    // first use, and only the checkpoint shows that the name is shared.
+    // If the checkpoint belongs to another, finished outer step, two inner steps share this name. A retry skips that outer
+    // step and never sees the first use, so count the name as used here.
     let first = found.as_ref().and_then(|step| step.outer.as_deref()).filter(|first| Some(*first) != outer);
     if first.is_some_and(|first| journal.get(first).is_some()) {
         steps.outcomes.note_returned(name);

@@ -9,16 +9,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::to_raw_value;
 
-use super::begin::{Doubt, IN_STEP, OUTER_STEP, Start, begin, outer_step};
+use super::begin::{IN_STEP, OUTER_STEP, Start, begin, outer_step};
 use super::error::{NamedError, PermanentFailure, StepError, WorkError};
 use super::format::{Checkpoint, NoValue};
 use super::names::effect_id;
-use super::record::{flush, record};
+use super::record::{Doubt, commit_step, flush, record};
 use super::round_trip::LossyStep;
 use super::state::REUSED_NAME;
 use super::{exact, locked_file};
 use crate::chain::chain;
-use crate::lease::commit::commit_step;
 use crate::lease::{Holder, Intent, Point, probe};
 use crate::store::{BoxError, Commits};
 use crate::task::run_in_task;
@@ -48,7 +47,7 @@ impl<'a> StepCall<'a> {
         W: Future<Output = Result<T, E>>,
     {
         match begin(self.holder, self.name).await? {
-            Start::Run(running) => running.pulse.watch(self.work_and_record(work)).await,
+            Start::Run(running) => running.monitor.watch(self.work_and_record(work)).await,
             Start::Replay(step) => self.value_of(&step).map(Ok),
         }
     }
@@ -74,12 +73,12 @@ impl<'a> StepCall<'a> {
                     .map(Ok);
             }
         };
-        let error = match running.pulse.watch(self.work_and_record(work)).await? {
+        let error = match running.monitor.watch(self.work_and_record(work)).await? {
             Ok(value) => return Ok(Ok(Ok(value))),
             Err(error) if is_permanent(&error) => error.into_boxed(),
             Err(error) => return Ok(Err(error.into_boxed())),
         };
-        Ok(Ok(Err(running.pulse.watch(self.record_failure(error)).await?)))
+        Ok(Ok(Err(running.monitor.watch(self.record_failure(error)).await?)))
     }
 
     pub(super) async fn run_at_most_once<T, E, W>(self, work: impl FnOnce(String) -> W) -> Ended<Option<T>, E>
@@ -97,9 +96,9 @@ impl<'a> StepCall<'a> {
             Start::Replay(step) => return self.value_of(&step).map(|value| Ok(Some(value))),
         };
         running.doubt = Doubt::Mark;
-        running.pulse.watch(record(self.holder, self.mark())).await?;
+        running.monitor.watch(record(self.holder, self.mark())).await?;
         running.doubt = Doubt::None;
-        Ok(running.pulse.watch(self.work_and_record(work)).await?.map(Some))
+        Ok(running.monitor.watch(self.work_and_record(work)).await?.map(Some))
     }
 
     pub(super) async fn run_committed<B, Tx, T, E, W>(self, work: impl FnOnce(String) -> W) -> Ended<T, E>
@@ -114,16 +113,20 @@ impl<'a> StepCall<'a> {
             Start::Replay(step) => return self.value_of(&step).map(Ok),
         };
         probe::pass(self.holder, Point::Work(self.name))?;
-        let (pulse, holder) = (running.pulse.clone(), self.holder.clone());
-        let (tx, value) = match pulse.watch(self.work(work(effect_id(self.holder.key(), self.name)))).await {
+        let (monitor, holder) = (running.monitor.clone(), self.holder.clone());
+        let (tx, value) = match monitor.watch(self.work(work(effect_id(self.holder.key(), self.name)))).await
+        {
             Ok(done) => done,
             Err(error) => return Ok(Err(error)),
         };
         let step = self.checked_checkpoint(&value);
         step.check()?;
-        pulse
-            .watch(run_in_task(async move { commit_step::<B, Tx>(&holder, running, step, tx).await }))
-            .await?;
+        // The step counts as running until its commit has ended, even if the handler drops it.
+        let commit = async move {
+            let mut running = running;
+            commit_step::<B, Tx>(&holder, &mut running.doubt, step, tx).await
+        };
+        monitor.watch(run_in_task(commit)).await?;
         self.holder.steps.lock().slice.note_progress();
         Ok(Ok(value))
     }
@@ -202,7 +205,8 @@ impl<'a> StepCall<'a> {
     fn checked_checkpoint<T: Serialize + DeserializeOwned>(self, value: &T) -> Checkpoint {
         let step = self.checkpoint(value);
         if let Some(lossy) = step.value.as_ref().and_then(|json| LossyStep::find(self.name, value, json)) {
-            tracing::warn!(event = "lossy-step", key = %self.holder.key(), step = self.name, "{}", lossy.0);
+            tracing::warn!(target: "pushonce_core::lease::steps::round_trip", event = "lossy-step", key = %self.holder.key(),
+                step = self.name, "{}", lossy.0);
             self.holder.steps.lock().outcomes.note_lossy(lossy);
         }
         step
@@ -236,7 +240,8 @@ impl<'a> StepCall<'a> {
 
     pub(super) fn note_value(self) {
         if self.holder.steps.lock().outcomes.succeed(self.name, self.holder.claims.is_some()) {
-            tracing::warn!(key = %self.holder.key(), step = self.name, "a step was skipped, because {REUSED_NAME}");
+            tracing::warn!(target: "pushonce_core::lease::steps::progress", key = %self.holder.key(), step = self.name,
+                "a step was skipped, because {REUSED_NAME}");
         }
     }
 

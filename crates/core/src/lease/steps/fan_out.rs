@@ -102,7 +102,7 @@ impl Lease {
                     None => break,
                 }
             }
-            self.holder.steps.lock().outcomes.end_batch(&fan_out, waiting.len() == 0);
+            self.holder.steps.lock().outcomes.end_fan_out(&fan_out, waiting.len() == 0);
             values.sort_unstable_by_key(|(index, _)| *index);
             first_error.map_or_else(|| Ok(values.into_iter().map(|(_, value)| value).collect()), Err)
         }
@@ -156,7 +156,7 @@ impl Lease {
             let (mut items, work, is_permanent) = (pin!(items), &work, &is_permanent);
             let (mut running, mut seen, mut results) = (FuturesUnordered::new(), HashSet::new(), Vec::new());
             let (mut first_error, mut is_stopped, mut has_ended) = (None, false, false);
-            self.holder.steps.lock().outcomes.begin_batch(name);
+            self.holder.steps.lock().outcomes.set_batch_open(name, true);
             loop {
                 // The running steps make progress while a stream waits for its next item.
                 let next = match !is_stopped && !has_ended && running.len() < concurrency.max(1) {
@@ -195,7 +195,8 @@ impl Lease {
                     Either::Left(None) => break,
                 }
             }
-            self.holder.steps.lock().outcomes.end_batch(name, has_ended);
+            self.holder.steps.lock().outcomes.set_batch_open(name, false);
+            self.holder.steps.lock().outcomes.end_fan_out(name, has_ended);
             results.sort_unstable_by_key(|(index, _)| *index);
             first_error.map_or_else(|| Ok(results.into_iter().map(|(_, result)| result).collect()), Err)
         }

@@ -103,13 +103,9 @@ impl Journal {
         Ok(Self { count: tail.len(), tail, retention, ..Self::default() })
     }
 
-    /// Reads the segments, and extends those that would expire within `retention`.
-    pub(super) async fn load(owner: &Entry, head: Head, retention: Duration) -> Result<Self, StoreError> {
-        Self::load_within(owner, head, retention, usize::MAX).await
-    }
-
-    /// The same, but keeps only the first `resident` bytes of values in memory.
-    pub(super) async fn load_within(
+    /// Reads the segments, and extends those that would expire within `retention`. Only the first `resident` bytes of values
+    /// stay in memory.
+    pub(super) async fn load(
         owner: &Entry,
         head: Head,
         retention: Duration,
@@ -250,8 +246,8 @@ impl Journal {
         Head { segments: self.blobs(), tail: Vec::new() }.encode()
     }
 
-    /// Notes that a transaction with the journal `sent` may be committed.
-    pub(in crate::lease) fn doubt(&mut self, sent: &Self) {
+    /// Remembers the new segments of `sent`, so that `adopt` can recover their steps if the commit's response is lost.
+    pub(in crate::lease) fn note_unconfirmed(&mut self, sent: &Self) {
         let known = self.blobs();
         for segment in sent.segments.iter().filter(|segment| !known.contains(&segment.blob)) {
             self.in_doubt.extend(segment.steps.values().map(|step| (segment.blob, step.clone())));

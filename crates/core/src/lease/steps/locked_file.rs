@@ -1,9 +1,9 @@
 //! Records a step on a store with a single writer, whose lock may be the handler's own open transaction.
 //!
-//! A step writes in that transaction, its checkpoint is blocked, the handler fails and rolls back, and the release
-//! records the step. The retry would then skip writes that never happened. So a strict route records such a step as
-//! doubtful, which neither skips nor repeats it. Another writer's lock shows by ending while the step waits, or by
-//! outlasting the handler.
+//! If a step writes in that transaction, the lock blocks its checkpoint. The handler then fails and rolls back, but the
+//! release stores the checkpoint, so a retry would skip lost writes. A strict route therefore stores such a suspect without
+//! its value, and retries fail until an operator decides. The value is kept if the lock is released while the step waits, or
+//! is still held after the handler has ended, because such a lock belongs to another writer.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,14 +1,8 @@
 //! Steps: parts of the work that run once for a key, because its record keeps their values.
 //!
-//! A step passes through four files, from the handler's call to its write:
-//!
-//! 1. `methods.rs` has the methods of `Lease`, and `fan_out.rs` those that run a step for each item.
-//! 2. `execute.rs` calls the work or replays its value, and notes what the handler gets.
-//! 3. Before the work, `begin.rs` decides whether the step runs, is replayed or is refused.
-//! 4. After the work, `record.rs` stores the value by renewing the lease.
-//!
-//! `sleep.rs` and `signal.rs` build on a step. These files keep no state: `state/` has what this run has done, and
-//! `journal.rs` what all runs have recorded.
+//! `methods.rs` has the handler's call. `execute.rs` asks `begin.rs` whether the step runs, and calls its work. `record.rs`
+//! then puts the value into the claim's record, and renews the lease with that record. `sleep.rs` and `signal.rs` build on
+//! a step. `state/` has what this run has done, and `journal.rs` what all runs have recorded.
 
 #[doc(hidden)]
 mod audit;
@@ -37,18 +31,17 @@ pub(super) mod transfer;
 
 pub(super) use self::audit::RunRecord;
 pub use self::audit::{Remark, StepEnd, StepLine, Story};
-pub(super) use self::begin::{Doubt, OUTER_STEP, Running};
+pub(super) use self::begin::OUTER_STEP;
 pub(super) use self::error::MAX_RESULT_DEPTH;
 pub use self::error::{NamedError, PermanentFailure, StepError, WorkError};
 pub(super) use self::execute::StepCall;
 pub use self::fan_out::Items;
-pub(super) use self::format::Checkpoint;
 pub use self::format::Step;
 pub(super) use self::journal::Journal;
 pub(super) use self::names::effect_id;
 pub use self::names::{is_step_or_item, signal_name};
 pub use self::publish::{Destination, OutgoingEvent};
-pub(crate) use self::record::settle_steps;
+pub(crate) use self::record::{gather_steps, settle_steps};
 pub use self::repair::Repair;
 pub(crate) use self::repair::repair;
 pub use self::round_trip::LossyStep;

@@ -24,8 +24,8 @@ pub enum Repair<'a> {
 
 /// The data of the record after the repair. The chunks that it names are written.
 pub(crate) async fn repair(owner: &Entry, record: &Record, repair: Repair<'_>) -> Result<Bytes, StoreError> {
-    let mut journal =
-        Journal::load(owner, Head::decode(&record.data)?, retention(record, Duration::ZERO)).await?;
+    let (head, retention) = (Head::decode(&record.data)?, retention(record, Duration::ZERO));
+    let mut journal = Journal::load(owner, head, retention, usize::MAX).await?;
     let (Repair::Rerun(name) | Repair::Skip(name)) = repair;
     let Some(step) = journal.get(name).cloned() else {
         return Err(StoreError::refused(format!(

@@ -1,4 +1,4 @@
-//! A wait is a sleep that a signal can end. Its step has the deadline at first, and then also how the wait has ended.
+//! A wait is a sleep that a signal can end. Its step first stores the deadline, and later adds the signal or the timeout.
 
 use std::time::Duration;
 

@@ -83,7 +83,7 @@ pub(super) fn open(
     let StepCall { holder, name } = call;
     let Steps { waits, outcomes, slice, .. } = &mut *holder.steps.lock();
     // With timers, the sleep's own step reports this mistake.
-    let is_late = !waits.is_allowed() && holder.has_receipt();
+    let is_late = !waits.is_allowed() && holder.is_result_final();
     if is_late {
         outcomes.reject_late(name);
     }

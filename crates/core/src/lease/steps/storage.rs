@@ -49,7 +49,7 @@ impl Store {
     /// [`StoreError`], including when a chunk is missing or the record keeps something else.
     pub async fn steps(&self, key: &Key, record: &Record) -> Result<Vec<Step>, StoreError> {
         let owner = Entry { store: self.clone(), key: key.clone() };
-        Ok(Journal::load(&owner, Head::decode(&record.data)?, Duration::ZERO).await?.to_steps())
+        Ok(Journal::load(&owner, Head::decode(&record.data)?, Duration::ZERO, usize::MAX).await?.to_steps())
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) async fn inline_steps(owner: &Entry, record: &mut Record) -> Result<(
     let Ok(head) = Head::decode(&record.data) else { return Ok(()) };
     // Segments can be larger than the current steps, because they still contain marks that values have replaced.
     if (1..=2 * DATA_LIMIT).contains(&head.segments.iter().map(|blob| blob.bytes).sum()) {
-        match Journal::load(owner, head, Duration::ZERO).await.map(|journal| journal.flatten()) {
+        match Journal::load(owner, head, Duration::ZERO, usize::MAX).await.map(|journal| journal.flatten()) {
             Ok(Some(data)) => record.data = data,
             Err(error) if error.is_transient() => return Err(error),
             _ => {}

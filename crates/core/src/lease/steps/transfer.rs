@@ -35,7 +35,7 @@ pub(super) async fn upload(holder: &Holder) -> Result<(), StoreError> {
 }
 
 /// Writes a value that is too large for the record in the transaction of its step. `None` for any other value.
-pub(in crate::lease) async fn upload_in<B: Completes<Tx>, Tx>(
+pub(super) async fn upload_in<B: Completes<Tx>, Tx>(
     holder: &Holder,
     step: &Arc<Checkpoint>,
     tx: &mut Tx,
@@ -52,15 +52,6 @@ pub(in crate::lease) async fn upload_in<B: Completes<Tx>, Tx>(
     let (segment, chunks) = Segment::seal(vec![step.clone()], retention);
     write_chunks_in(owner, chunks, backend, tx).await?;
     Ok(Some(segment))
-}
-
-/// Writes the chunks of dropped steps while the lease is still renewed. If that fails, the release tries again.
-pub(super) async fn upload_before_release(holder: &Holder) {
-    if holder.steps.get().is_none_or(|steps| !steps.pending.has_large_values()) {
-        return;
-    }
-    holder.with_claims(|claims| holder.gather_steps(claims)).await;
-    let _ = upload(holder).await;
 }
 
 /// The step with the value that only its segment has.
@@ -84,7 +75,6 @@ pub(super) async fn download(holder: &Holder, name: &str, blob: Blob) -> Result<
 
 /// Extends the chunks, so that they outlive a dead letter.
 pub(in crate::lease) async fn retain(holder: &Holder) -> Result<(), StoreError> {
-    upload_before_release(holder).await;
     let data = holder.with_claims(|claims| claims.key.record.data.clone()).await;
     let Ok(head) = Head::decode(&data.unwrap_or_default()) else { return Ok(()) };
     for segment in head.segments {
@@ -101,7 +91,7 @@ pub(crate) async fn load_steps(holder: &Holder) -> Result<(), StoreError> {
     // If the data can't be decoded, the first step reports that.
     let Ok(head) = Head::decode(&claimed.data) else { return Ok(()) };
     let has_chunks = !head.segments.is_empty();
-    let journal = Journal::load_within(&holder.entry, head, retention, RESIDENT_BYTES).await?;
+    let journal = Journal::load(&holder.entry, head, retention, RESIDENT_BYTES).await?;
     holder.with_claims(|claims| claims.key.journal = Some(Box::new(journal))).await;
     if has_chunks && holder.left() <= claimed.lease / 2 {
         return Err(StoreError::unavailable(

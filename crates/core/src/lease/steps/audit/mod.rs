@@ -2,15 +2,19 @@
 //!
 //! This file collects what the run has done. `rules.rs` judges that, and `findings.md` is its table.
 
+mod line;
 mod rules;
 mod story;
 mod trail;
 
 use std::collections::{BTreeSet, HashMap};
 
+pub(super) use self::line::Line;
+use self::line::Visit;
+pub use self::line::{StepEnd, StepLine};
 pub use self::rules::Remark;
 pub(in crate::lease) use self::story::RunRecord;
-pub use self::story::{StepEnd, StepLine, Story};
+pub use self::story::Story;
 use self::trail::Trail;
 use super::format::{Checkpoint, Deadline, NoValue};
 use super::journal::Journal;
@@ -27,29 +31,6 @@ pub(in crate::lease) struct Audit {
     may_skip: BTreeSet<String>,
     /// The steps as they were when the run ended.
     lines: Vec<Line>,
-}
-
-/// The first time that this run has reached a step.
-#[derive(Debug, Clone)]
-struct Visit {
-    /// How many steps the run had reached before.
-    place: usize,
-    at_us: u64,
-    /// False if an earlier run had recorded the step.
-    is_new: bool,
-    /// A step that had failed in this run when this one began.
-    after_failure: Option<String>,
-}
-
-/// A step, sleep or wait that the key's record has, or that this run has reached.
-#[derive(Debug, Clone)]
-pub(super) struct Line {
-    step: StepLine,
-    /// `None` if this run has not reached the step.
-    visit: Option<Visit>,
-    /// Whether the handler has called `allow_skip` for the step.
-    may_skip: bool,
-    error: Option<String>,
 }
 
 impl Audit {

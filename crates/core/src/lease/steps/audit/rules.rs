@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use super::line::{Line, StepEnd};
 use super::trail::{Trail, cut};
-use super::{Line, StepEnd};
 use crate::lease::mailbox::slot_name;
-use crate::lease::{is_step_or_item, signal_name};
+use crate::lease::steps::names::{is_step_or_item, signal_name};
 
 /// The log's `event` of a remark that is also listed for an operator.
 const FINDING: &str = "finding";

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::line::StepLine;
 use super::trail::{Trail, cut};
 use crate::lease::Op;
 use crate::store::members::Member;
@@ -13,44 +14,6 @@ use crate::store::record::{Record, State};
 const MAX_BYTES: usize = 2048;
 /// More steps than fit, even with the shortest names.
 const MAX_STEPS: usize = 64;
-
-/// How a step, a sleep or a wait has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StepEnd {
-    Finished,
-    /// It has failed permanently.
-    Failed,
-    /// It has failed or was dropped, and the handler has accepted that.
-    Accepted,
-    /// It has failed or was dropped.
-    Unfinished,
-    Slept,
-    Signalled,
-    TimedOut,
-    /// A sleep or a wait that is not over.
-    Waiting,
-    /// An at-most-once step that began, and has no known end. Also an ending of a newer release.
-    #[serde(other)]
-    Unknown,
-}
-
-impl StepEnd {
-    pub fn is_wait(self) -> bool {
-        matches!(self, Self::Slept | Self::Signalled | Self::TimedOut | Self::Waiting)
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StepLine {
-    pub name: String,
-    /// When it ended, which for a sleep is its deadline. For a step that is not recorded, when it began.
-    pub at_us: u64,
-    pub end: StepEnd,
-    /// Whether an earlier run has recorded it, and the last run has left it out.
-    #[serde(default, rename = "skipped", skip_serializing_if = "std::ops::Not::not")]
-    pub is_skipped: bool,
-}
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Story {

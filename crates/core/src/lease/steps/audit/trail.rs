@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Line, StepEnd};
+use super::line::{Line, StepEnd};
 
 /// Limits each list, and each name in bytes, so that a trail stays small.
 const MAX_NAMES: usize = 16;
@@ -57,7 +57,7 @@ impl Trail {
         at_stop.filter_map(|line| Some(line.visit.as_ref()?.place)).min()
     }
 
-    /// A step that the last run would have passed on its way to the stop, if its handler had had that step.
+    /// A new step before the point where the last run stopped. That run never began it, which suggests a rename.
     pub(super) fn new_work(&self, lines: &[Line]) -> Option<String> {
         self.new_work.clone().or_else(|| {
             let stop = self.place_of_stop(lines)?;

@@ -10,7 +10,7 @@ use self::outcomes::Outcomes;
 pub(super) use self::outcomes::{AFTER_COMMIT, REUSED_NAME};
 use self::pending::Pending;
 use self::slice::Slice;
-pub(super) use self::slice::{Origin, PROBE_INTERVAL, Pulse};
+pub(super) use self::slice::{Origin, PROBE_INTERVAL, PollMonitor};
 pub use self::summary::{FailedStep, Sleeper, StepSummary, UnfinishedStep};
 use self::waits::Waits;
 use super::audit::{Audit, Line, Remark, StepEnd};

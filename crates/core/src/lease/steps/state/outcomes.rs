@@ -109,21 +109,15 @@ impl Outcomes {
         self.lossy.get_or_insert(step);
     }
 
-    pub(crate) fn begin_batch(&mut self, name: &str) {
-        self.open_batches.insert(name.to_owned());
+    pub(crate) fn set_batch_open(&mut self, name: &str, is_open: bool) {
+        _ = if is_open { self.open_batches.insert(name.to_owned()) } else { self.open_batches.remove(name) };
     }
 
-    /// Also for `step_each`.
-    pub(crate) fn end_batch(&mut self, name: &str, has_begun_all: bool) {
-        self.open_batches.remove(name);
-        if has_begun_all {
-            self.stopped.remove(name)
-        } else {
-            self.stopped.insert(name.to_owned())
-        };
+    pub(crate) fn end_fan_out(&mut self, name: &str, has_begun_all: bool) {
+        _ = if has_begun_all { self.stopped.remove(name) } else { self.stopped.insert(name.to_owned()) };
     }
 
-    /// Counts a step as returned that the handler has skipped with its outer step.
+    /// Marks the name as used by an inner step of another outer step, which has finished.
     pub(crate) fn note_returned(&mut self, name: &str) {
         self.returned.insert(name.to_owned());
     }

@@ -9,8 +9,8 @@ use crate::lease::steps::journal::{Journal, Segment};
 use crate::store::WriteCounts;
 use crate::timeouts::STEP_RETRY_TIMEOUT;
 
-/// Lets one transfer of chunks go at a time. It has the segment that was read last, whose other steps may follow.
-type Turn = Arc<tokio::sync::Mutex<Option<Segment>>>;
+/// Allows one transfer of chunks at a time, and caches the last downloaded segment for replays of its other steps.
+type TransferLock = Arc<tokio::sync::Mutex<Option<Segment>>>;
 
 #[derive(Debug, Default)]
 pub(in crate::lease) struct Pending {
@@ -20,7 +20,7 @@ pub(in crate::lease) struct Pending {
     /// When to stop retrying the writes, unless one succeeds.
     retry_until: Option<Instant>,
     has_large_values: bool,
-    turn: Turn,
+    turn: TransferLock,
     /// The steps that are recorded as doubtful, with their values, and the store's writes when the first was blocked.
     suspects: Option<(Vec<Checkpoint>, WriteCounts)>,
 }
@@ -56,7 +56,7 @@ impl Pending {
         self.has_large_values
     }
 
-    pub(crate) fn turn(&self) -> Turn {
+    pub(crate) fn turn(&self) -> TransferLock {
         self.turn.clone()
     }
 

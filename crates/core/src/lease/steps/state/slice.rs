@@ -1,4 +1,4 @@
-//! `Slice`: which steps are running, and when the handler may be dropped between two of them.
+//! `Slice`: tracks the running steps, and stops the handler between steps when its time for this delivery (its slice) is up.
 //!
 //! Once the slice is over or the handler sleeps, a new step waits until the running steps have ended, and the handler is
 //! then dropped. But a running step may depend on the waiting step. That step then begins after all, which only makes the
@@ -19,12 +19,12 @@ use crate::sync::lock;
 
 /// How long a running step has to show that it is polled.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// The least time for which a step waits for the running steps.
+/// A running step is assumed to await a step in another task after this time, unless earlier steps took longer.
 const MIN_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Slice {
-    running: BTreeMap<String, Arc<Pulse>>,
+    running: BTreeMap<String, Arc<PollMonitor>>,
     longest_step: Duration,
     /// How many steps wait for the next delivery.
     waiting: usize,
@@ -44,10 +44,10 @@ pub(crate) struct Origin {
 }
 
 impl Slice {
-    pub(crate) fn start(&mut self, name: &str, origin: Origin) -> Arc<Pulse> {
-        let pulse = Arc::new(Pulse { task: origin.task, ..Pulse::default() });
-        self.running.insert(name.to_owned(), pulse.clone());
-        pulse
+    pub(crate) fn start(&mut self, name: &str, origin: Origin) -> Arc<PollMonitor> {
+        let monitor = Arc::new(PollMonitor { task: origin.task, ..PollMonitor::default() });
+        self.running.insert(name.to_owned(), monitor.clone());
+        monitor
     }
 
     /// Returns the name if the step was running.
@@ -81,7 +81,9 @@ impl Slice {
     /// Whether a new step belongs to the next delivery.
     pub(crate) fn must_wait(&self, deadline: Option<Instant>, Origin { task, is_needed }: Origin) -> bool {
         let is_awaited = || {
-            self.running.values().any(|pulse| pulse.task != task && pulse.is_blocked.load(Ordering::Relaxed))
+            self.running
+                .values()
+                .any(|monitor| monitor.task != task && monitor.is_blocked.load(Ordering::Relaxed))
         };
         let is_over =
             self.is_asleep || (self.has_progressed && deadline.is_some_and(|at| Instant::now() >= at));
@@ -99,22 +101,24 @@ impl Slice {
 
     /// Whether the running steps seem unable to end without a step of this task, which has `waited` so far.
     pub(crate) fn needs_waiting_step(&self, waited: Duration, limit: Duration) -> bool {
-        if self.running.values().any(|pulse| pulse.is_parked()) {
+        if self.running.values().any(|monitor| monitor.is_unpolled()) {
             return true;
         }
         // Nothing shows that a step awaits a task that it has spawned, except that it takes unusually long. A step that
         // shares its task with a running step is more likely a sibling, so it lets the steps of other tasks go first.
-        let is_sibling = self.running.values().any(|pulse| pulse.task == task::try_id());
+        let is_sibling = self.running.values().any(|monitor| monitor.task == task::try_id());
         let bound = if is_sibling { limit * 3 } else { (self.longest_step * 2).max(MIN_WAIT).min(limit) };
         let is_overdue = waited >= bound.max(self.longest_step);
-        self.running.values().for_each(|pulse| _ = pulse.is_blocked.fetch_or(is_overdue, Ordering::Relaxed));
+        self.running
+            .values()
+            .for_each(|monitor| _ = monitor.is_blocked.fetch_or(is_overdue, Ordering::Relaxed));
         is_overdue
     }
 }
 
-/// Shows whether a running step can end by itself.
+/// Detects a running step that is no longer polled, or that seems to wait for another step.
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
+pub(crate) struct PollMonitor {
     waker: AtomicWaker,
     /// When it was woken, if it has not been polled since.
     probed: Mutex<Option<Instant>>,
@@ -124,7 +128,7 @@ pub(crate) struct Pulse {
     task: Option<task::Id>,
 }
 
-impl Pulse {
+impl PollMonitor {
     pub(crate) fn watch<F: Future>(&self, step: F) -> impl Future<Output = F::Output> {
         let mut step = Box::pin(step);
         poll_fn(move |context| {
@@ -136,7 +140,7 @@ impl Pulse {
 
     /// Wakes the step. Returns whether it has ignored an earlier wake-up, as in a buffered stream whose consumer is
     /// busy.
-    fn is_parked(&self) -> bool {
+    fn is_unpolled(&self) -> bool {
         let since = *lock(&self.probed).get_or_insert_with(Instant::now);
         self.waker.wake();
         since.elapsed() >= PROBE_INTERVAL

@@ -15,7 +15,7 @@ pub struct StepSummary {
     pub rejection: Option<DeadLetter>,
     /// The longest `RetryAfter` among the failures that are not accepted.
     pub longest_delay: Option<Duration>,
-    /// The first step or sleep that came after the commit of the key. Its advice holds only if the commit has succeeded.
+    /// The first step or sleep that came after the commit of the key. Its cause assumes that the commit has succeeded.
     pub late: Option<UnfinishedStep>,
     pub lossy: Option<LossyStep>,
     /// The sleep that ends this run.

@@ -105,7 +105,7 @@ impl Waits {
     pub(crate) fn warn_of_race(&mut self, key: &Key, step: &str) {
         let first = self.unfinished().next().filter(|_| !self.has_warned);
         if let Some((sleep, _)) = first.filter(|_| self.unfinished().all(|(sleep, _)| sleep != step)) {
-            tracing::warn!(event = "step-beside-sleep", %key, step,
+            tracing::warn!(target: "pushonce_core::lease::steps::sleep", event = "step-beside-sleep", %key, step,
                 "a step runs beside the sleep `{sleep}`. A sleep is no timeout, and after its wake it can win a race \
                  against any step: await them in turn, and put a timeout inside the step");
             self.has_warned = true;

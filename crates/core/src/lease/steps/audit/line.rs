@@ -1,0 +1,64 @@
+//! What the audit knows about one step.
+
+use serde::{Deserialize, Serialize};
+
+/// How a step, a sleep or a wait has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StepEnd {
+    Finished,
+    /// It has failed permanently.
+    Failed,
+    /// It has failed or was dropped, and the handler has accepted that.
+    Accepted,
+    /// It has failed or was dropped.
+    Unfinished,
+    Slept,
+    Signalled,
+    TimedOut,
+    /// A sleep or a wait that is not over.
+    Waiting,
+    /// An at-most-once step that began, and has no known end. Also an ending of a newer release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl StepEnd {
+    pub fn is_wait(self) -> bool {
+        matches!(self, Self::Slept | Self::Signalled | Self::TimedOut | Self::Waiting)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepLine {
+    pub name: String,
+    /// When it ended, which for a sleep is its deadline. For a step that is not recorded, when it began.
+    pub at_us: u64,
+    pub end: StepEnd,
+    /// Whether an earlier run has recorded it, and the last run has left it out.
+    #[serde(default, rename = "skipped", skip_serializing_if = "std::ops::Not::not")]
+    pub is_skipped: bool,
+}
+
+/// The first time that this run has reached a step.
+#[derive(Debug, Clone)]
+pub(super) struct Visit {
+    /// How many steps the run had reached before.
+    pub(super) place: usize,
+    pub(super) at_us: u64,
+    /// False if an earlier run had recorded the step.
+    pub(super) is_new: bool,
+    /// A step that had failed in this run when this one began.
+    pub(super) after_failure: Option<String>,
+}
+
+/// A step, sleep or wait that the key's record has, or that this run has reached.
+#[derive(Debug, Clone)]
+pub(crate) struct Line {
+    pub(super) step: StepLine,
+    /// `None` if this run has not reached the step.
+    pub(super) visit: Option<Visit>,
+    /// Whether the handler has called `allow_skip` for the step.
+    pub(super) may_skip: bool,
+    pub(super) error: Option<String>,
+}
