@@ -91,7 +91,7 @@ impl DatastoreBuilder {
 
 shared_settings! {
     Datastore, DatastoreBuilder, "DATASTORE_EMULATOR_HOST",
-    "datastore://project/database?namespace=..&kind=..", [namespace, kind],
+    "datastore://project/database?namespace=..&kind=..", ["namespace" => namespace, "kind" => kind],
     InvalidDatastore {
         /// The namespace is invalid.
         #[error(

@@ -25,9 +25,9 @@ impl Settings {
 }
 
 /// Adds the shared settings to a mode's builder, URL and error type, which are public and so can't be one type. Each
-/// parameter of the URL is a method of the builder. The caller imports the names that this uses.
+/// parameter of the URL calls a method of the builder. The caller imports the names that this uses.
 macro_rules! shared_settings {
-    ($store:ident, $builder:ident, $variable:literal, $url:literal, [$($parameter:ident),+], $invalid:ident { $($variants:tt)* }) => {
+    ($store:ident, $builder:ident, $variable:literal, $url:literal, [$($parameter:literal => $setter:ident),+], $invalid:ident { $($variants:tt)* }) => {
         impl $builder {
             /// The database. Default: `(default)`.
             pub fn database(self, database: impl Into<String>) -> Self {
@@ -92,7 +92,7 @@ macro_rules! shared_settings {
                 }
                 for (name, value) in &address.parameters {
                     builder = match *name {
-                        $(stringify!($parameter) => builder.$parameter(*value),)+
+                        $($parameter => builder.$setter(*value),)+
                         _ => return Err(InvalidAddress::unknown_parameter(name)),
                     };
                 }

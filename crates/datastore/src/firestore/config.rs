@@ -52,7 +52,7 @@ impl FirestoreBuilder {
 
 shared_settings! {
     Firestore, FirestoreBuilder, "FIRESTORE_EMULATOR_HOST",
-    "firestore://project/database?collection=..", [collection],
+    "firestore://project/database?collection=..", ["collection" => collection],
     InvalidFirestore {
         /// The collection's id is invalid.
         #[error(
