@@ -174,10 +174,12 @@ async fn a_replaced_events_late_copy_is_skipped_after_its_key_was_reused() {
     // An equal version leaves the failed event stored, and then a newer one replaces both.
     assert_eq!(deliver(Handler::Works, "b", "2", "1").await.result(), RAN);
     sleep(2 * DAY).await;
-    assert_eq!(deliver(Handler::Works, "c", "1", "2").await.result(), RAN);
-    assert_eq!(sync.failures().await.len(), 1);
+    assert_eq!(deliver(Handler::FailsAfterStep, "c", "1", "2").await.status, 500);
+    let reused = sync.world.record(("orders", "1")).await.unwrap();
     assert_eq!(deliver(Handler::Works, "a", "1", "1").await.result(), STALE);
-    assert_eq!((sync.writes(), sync.failures().await.len()), ("b= c".to_owned(), 0));
+    // The copy has not claimed the later work's key.
+    assert_eq!(sync.world.record(("orders", "1")).await, Some(reused));
+    assert_eq!((sync.writes(), sync.failures().await.len()), ("b=".to_owned(), 1));
 }
 
 #[tokio::test(start_paused = true)]
