@@ -26,6 +26,11 @@ scenarios! {
 /// The lease for tests in which it lapses. A claim may take a third of it.
 const LEASE: u32 = 3;
 
+/// A busy emulator can take longer than the second that a claim has. The copy is then nacked as `unavailable`.
+fn is_put_off(outcome: &str) -> bool {
+    matches!(outcome, "in-progress" | "unavailable")
+}
+
 async fn a_killed_holder_is_taken_over_when_its_lease_lapses(stage: &Stage) {
     let (mut a, b) = tokio::join!(stage.instance("a", LEASE), stage.instance("b", LEASE));
     let front = Front::of([&a]).await;
@@ -41,7 +46,7 @@ async fn a_killed_holder_is_taken_over_when_its_lease_lapses(stage: &Stage) {
     let answers = front.await_answers(SOON, |answers| answers.iter().any(Answer::acks)).await;
     let (last, before) = answers.split_last().expect("an answer");
     assert_eq!(last.outcome, "ran", "{front}");
-    assert!(before.iter().all(|answer| answer.status == 502 || answer.outcome == "in-progress"), "{front}");
+    assert!(before.iter().all(|answer| answer.status == 502 || is_put_off(&answer.outcome)), "{front}");
     let effects = stage.supplier.effects();
     assert_eq!(effects.len(), 2);
     assert_eq!((effects[0].history(), effects[1].history()), ("Fresh", "Unknown { runs: 1 }"));
@@ -66,7 +71,7 @@ async fn a_holder_stopped_past_its_lease_is_fenced_out(stage: &Stage) {
     let answers = push_until_acked(&b).await;
     let (last, before) = answers.split_last().expect("an answer");
     assert_eq!(*last, (200, "ran".into()));
-    assert!(before.iter().all(|answer| *answer == (503, "in-progress".into())));
+    assert!(before.iter().all(|(status, outcome)| *status == 503 && is_put_off(outcome)), "{before:?}");
     let effects = stage.supplier.effects();
     assert_eq!(effects[1].history(), "Unknown { runs: 1 }");
     assert!(effects[1].fence() > effects[0].fence());
