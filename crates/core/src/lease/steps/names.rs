@@ -19,7 +19,7 @@ pub(super) fn step_name(signal: &str, round: u32) -> String {
     if round == 0 { signal.to_owned() } else { format!("{signal}#{}", round + 1) }
 }
 
-/// The reverse of [`step_name`].
+/// The reverse of `step_name`.
 pub fn signal_name(step: &str) -> &str {
     step.rsplit_once('#').filter(|(_, round)| round.parse::<u32>().is_ok()).map_or(step, |(name, _)| name)
 }
