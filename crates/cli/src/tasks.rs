@@ -50,8 +50,8 @@ enum Command {
     },
     /// Cancels a submitted task that has not started
     ///
-    /// The task's message stays in its queue, and is acked without a run. Work that has already begun continues, and
-    /// completes the task if it succeeds.
+    /// The task's message stays in its queue, and is acked without a run. A run in progress continues, and completes
+    /// the task if it succeeds. No retry follows, and a task that sleeps stops there, without its remaining steps.
     Cancel {
         /// The task's id
         id: TaskId,
@@ -98,7 +98,9 @@ impl Tasks {
                     Cancelled::Cancelled(task) => (
                         true,
                         Some(task),
-                        format!("Task {id} is cancelled. If its work has already started, it continues.\n"),
+                        format!(
+                            "Task {id} is cancelled. A run in progress continues, but not past a sleep.\n"
+                        ),
                     ),
                     Cancelled::Over(task) => {
                         let text = format!("Task {id} is over and stays as it is: {}.\n", state(&task));

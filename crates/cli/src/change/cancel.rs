@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use pushonce::inbox::{Cancelled, Depth, EventStatus, Inbox, Summary};
 use pushonce::{Key, Store};
 
+use super::task::OpenTask;
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, print_all};
 use crate::actions::{Action, Case};
 use crate::key_text::{display, first_recorded, full_readings};
@@ -133,6 +134,10 @@ pub(crate) async fn cancel(
         }
     }
     let mut case = Case::of_key(store, key, &before).await;
+    let mut tasks = Vec::new();
+    for event in before.events.iter().filter(|_| !is_dry_run) {
+        tasks.extend(OpenTask::of(store, event).await?.zip(event.id.as_ref()));
+    }
     let found = match case.found.filter(|_| is_dry_run) {
         Some(predicted) => predicted,
         None => *case.found.insert(inbox.cancel(key).await?),
@@ -143,6 +148,9 @@ pub(crate) async fn cancel(
             (Some(id), false) => inbox.close_if_cancelled(id).await?,
             _ => event.failure.as_ref().is_none_or(|failure| !failure.needs_from_start),
         };
+        if let Some(index) = tasks.iter().position(|(_, id)| is_closed && Some(*id) == event.id.as_ref()) {
+            tasks.swap_remove(index).0.end(store).await?;
+        }
         *(if is_closed { &mut deleted_requests } else { &mut left }) += 1;
     }
     let others = (left > 0)

@@ -4,10 +4,9 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
 use pushonce::dead_letter::{DiscardError, Discarded};
-use pushonce::inbox::{Depth, EventStatus, Inbox, Summary};
-use pushonce::layer::{End, Follow as _, Wanted};
-use pushonce_submit::Tasks;
+use pushonce::inbox::{Depth, Inbox, Summary};
 
+use super::task::OpenTask;
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
 use crate::actions::{Action, Case};
 use crate::lookup::Reach;
@@ -97,16 +96,15 @@ pub(crate) async fn discard(store: &Store, event: &Summary, is_dry_run: bool) ->
     }
     // A discard that a crash has interrupted is finished by the next one.
     if !is_dry_run {
-        // The discard erases the attribute that names the task.
-        let task = find_task(store, event, id).await?;
+        let task = OpenTask::of(store, event).await?;
         match inbox.discard(id).await {
             Err(busy @ DiscardError::InProgress { .. }) => {
                 return Ok(change.with(Outcome::Refused, format!("{busy}.")));
             }
             Err(error) => return Err(error.into()),
             Ok(Discarded::Discarded(_)) => {
-                if let Some((task, end)) = task {
-                    Tasks::new(store).ended(&task, end).await?;
+                if let Some(task) = task {
+                    task.end(store).await?;
                 }
             }
             Ok(Discarded::Redriven(_)) => {
@@ -123,23 +121,4 @@ pub(crate) async fn discard(store: &Store, event: &Summary, is_dry_run: bool) ->
             change.with(Outcome::Unchanged, format!("it is {} already: {}.", event.status, event.detail))
         }
     })
-}
-
-/// The open task of an event that no run will end after its discard, and how that task ends.
-async fn find_task(store: &Store, event: &Summary, id: &str) -> Result<Option<(String, End)>, BoxError> {
-    let end = match event.status {
-        // As the layer does when it skips a stale event.
-        EventStatus::Stale => End::Completed(None),
-        EventStatus::Waiting | EventStatus::Failing | EventStatus::Stuck if event.is_final => {
-            End::DeadLettered
-        }
-        _ => return Ok(None),
-    };
-    let (tasks, Some(request)) = (Tasks::new(store), Inbox::new(store).show(id).await?) else {
-        return Ok(None);
-    };
-    let Some((task, data)) = request.attributes.get(tasks.attribute()).zip(request.data.as_ref()) else {
-        return Ok(None);
-    };
-    Ok((tasks.wanted(task, data).await? == Wanted::Yes).then(|| (task.clone(), end)))
 }

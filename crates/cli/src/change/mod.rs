@@ -5,6 +5,7 @@ pub(crate) mod discard;
 pub(crate) mod dismiss;
 pub(crate) mod erase;
 pub(crate) mod reset;
+mod task;
 
 use std::io::{self, Write as _};
 

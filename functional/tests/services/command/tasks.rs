@@ -10,7 +10,7 @@ use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{ManualTimer, Push};
 use serde_json::{Value, json};
 
-use crate::command::fixture::Asked;
+use crate::command::fixture::{Asked, assert_fields};
 
 const UNKNOWN: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
@@ -63,7 +63,7 @@ async fn unknown_and_invalid_task_ids_have_their_own_codes() {
 }
 
 #[tokio::test]
-async fn a_discard_ends_the_task_of_a_stale_or_waiting_event() {
+async fn a_discard_or_a_cancel_ends_the_task_of_a_stale_or_waiting_event() {
     let (asked, topic) = (Asked::sqlite().await, FakeTopic::new());
     let submitter = Submitter::new(asked.store.clone(), topic.clone(), "projects/p/topics/t");
     let layer = IdempotentLayer::without_env("orders", asked.store.clone()).follow(Tasks::new(&asked.store));
@@ -78,7 +78,7 @@ async fn a_discard_ends_the_task_of_a_stale_or_waiting_event() {
         .with_state(());
     let _timers = ManualTimer::new(&app);
     let mut ids = Vec::new();
-    for (version, status) in [(1, 500), (2, 202)] {
+    for (version, status) in [(1, 500), (2, 202), (3, 202)] {
         let submitted = submitter.submit("charge", &json!({ "shop": "north", "v": version })).send().await;
         ids.push(submitted.unwrap().task.task_id.to_string());
         let message = topic.messages().pop().unwrap();
@@ -88,8 +88,13 @@ async fn a_discard_ends_the_task_of_a_stale_or_waiting_event() {
             .fold(Push::bytes(message.data), |push, (name, value)| push.attribute(name, value));
         assert_eq!(push.send(&app).await.status, status);
     }
-    for (id, state) in ids.iter().zip(["completed", "failed"]) {
-        asked.stdout(&["discard", &format!("orders:{id}")]).await;
-        assert_eq!(asked.json(&["tasks", "get", id]).await.1["state"], state);
+    let ends = [
+        ("discard", "completed", None),
+        ("discard", "failed", Some("cancelled")),
+        ("cancel", "failed", Some("cancelled")),
+    ];
+    for (id, (command, state, why)) in ids.iter().zip(ends) {
+        asked.stdout(&[command, &format!("orders:{id}")]).await;
+        assert_fields(&asked.json(&["tasks", "get", id]).await.1, &json!({ "state": state, "why": why }));
     }
 }

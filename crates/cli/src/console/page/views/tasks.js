@@ -53,7 +53,7 @@ export async function taskView({ params, signal }) {
   const task = await readOne(['tasks', 'get', '--', id], signal);
   const cancel = changeButton({
     verb: 'Cancel task',
-    warning: "The task won't start any more. Work that has begun continues.",
+    warning: "The task won't start any more. A run in progress continues, but not past a sleep.",
     args: () => ['tasks', 'cancel', '--', id],
   });
   const top = heading({
