@@ -4,7 +4,7 @@ SHELL := /bin/bash
 CARGO := cargo
 # Where the tests note what ran against which server. Absolute, because tests run in different folders.
 REPORT := $(CURDIR)/target/report
-DEMO_CRATES := 75
+DEMO_CRATES := 76
 TLS := rustls|ring|aws-lc-rs|aws-lc-sys|openssl|openssl-sys|native-tls
 DRIVERS := $(TLS)|tonic|prost|gcloud-sdk|google-cloud-.*|reqwest|redis|sqlx|sqlx-.*|object_store
 CARGO_MUTANTS := $(or $(shell command -v cargo-mutants),$(CURDIR)/target/tools/bin/cargo-mutants)

@@ -20,7 +20,7 @@ pub(crate) const MAX_MEMBERS: usize = 1000;
 /// Reads one level of an object. `otherwise` is the error if the text is JSON, but not such an object.
 pub(crate) fn object<'a, T: Deserialize<'a>>(json: &'a [u8], otherwise: Refused) -> Result<T, Refused> {
     // Check UTF-8 once for the whole body, instead of once for each string.
-    let json = std::str::from_utf8(json).map_err(|error| {
+    let json = simdutf8::compat::from_utf8(json).map_err(|error| {
         let valid = &json[..error.valid_up_to()];
         let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
         Refused::NotJson { line, column: valid.iter().rev().take_while(|byte| **byte != b'\n').count() }
