@@ -68,7 +68,7 @@ impl Report<'_> {
 
     pub(super) fn failed_step(&self) -> Option<String> {
         self.error?;
-        Some(self.hidden_in(&self.lease?.holder().steps().failed?.name))
+        Some(self.hidden_in(&self.lease?.holder().steps()?.failed?.name))
     }
 
     /// A message id as the log shows it. A webhook's id is its default key, so if keys are hashed, the id is hashed too.

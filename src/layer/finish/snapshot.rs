@@ -103,7 +103,9 @@ impl Snapshot {
                 KnownMarker::Written => MarkerState::Written,
             },
             has_alias: writer.has_alias(),
-            has_signals: lease.is_some_and(|lease| lease.holder().steps().has_signals)
+            has_signals: lease
+                .and_then(|lease| lease.holder().steps())
+                .is_some_and(|steps| steps.has_signals)
                 || matches!(request, Request::Open { has_awaited_signal: true, .. }),
             has_siblings: !writer.siblings().is_empty(),
             has_task: event.task_id.is_some(),

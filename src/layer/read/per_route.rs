@@ -20,6 +20,7 @@ pub(super) fn path_of(config: &Config, delivery: &Delivery, head: &Parts) -> Str
 }
 
 /// Puts the route before the parts of `text`. Without the option, returns `text`.
+#[inline]
 pub(super) fn scoped<'a>(delivery: &Delivery, text: Cow<'a, str>) -> Cow<'a, str> {
     let Some(route) = delivery.route() else { return text };
     let parts = split(&text).unwrap_or_else(|| vec![&text]);

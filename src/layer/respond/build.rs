@@ -60,7 +60,7 @@ pub(in crate::layer) fn respond(
     {
         response.extensions_mut().insert(Reason(error));
     }
-    if let Some(lossy) = lease.and_then(|lease| lease.holder().steps().lossy) {
+    if let Some(lossy) = lease.and_then(|lease| lease.holder().steps()?.lossy) {
         response.extensions_mut().insert(lossy);
     }
     if handler_status.is_none() && !verdict.status.is_success() {

@@ -126,7 +126,7 @@ impl Reply {
             // The error comes from the store, a shutdown or the handler's transaction, and not from the handler itself.
             (Err(error), _) => Self::new(outcome_of(&error), error),
         };
-        let late = lease.and_then(|lease| lease.holder().steps().late);
+        let late = lease.and_then(|lease| lease.holder().steps()?.late);
         let reply = match late.filter(|_| reply.verdict.outcome == Outcome::Ran) {
             Some(UnfinishedStep { name, cause }) => Self {
                 verdict: Verdict::new(Outcome::Incomplete, reply.verdict.status),

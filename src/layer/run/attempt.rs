@@ -20,7 +20,7 @@ const MAX_EXCERPT_BYTES: usize = 200;
 pub struct ServiceFailed;
 
 pub(super) fn diagnose(lease: Option<&Lease>, unsuccessful: &Unsuccessful) -> Diagnosis {
-    let (step, error) = (lease.and_then(|lease| lease.holder().steps().failed), unsuccessful.error());
+    let (step, error) = (lease.and_then(|lease| lease.holder().steps()?.failed), unsuccessful.error());
     if let Some(UnfinishedStep { name, .. }) = error.downcast_ref() {
         return Diagnosis { outcome: Outcome::Failed, step: Some(name.clone()), error: error.to_string() };
     }

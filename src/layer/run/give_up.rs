@@ -68,7 +68,8 @@ pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -
     let is_replayable = config.allows_replay && config.stores_dead_letters() && !is_committed;
     let reason = config.text_to_store(&step.to_string());
     // If a step began after the handler's transaction committed, the delivery's log line reports it. Don't warn twice.
-    if let Some(lease) = lease.filter(|lease| !is_replayable && lease.holder().steps().late.is_some()) {
+    let late = lease.filter(|lease| lease.holder().steps().is_some_and(|steps| steps.late.is_some()));
+    if let Some(lease) = late.filter(|_| !is_replayable) {
         lease.holder().report().incomplete = Some(step);
         return Ok(false);
     }

@@ -107,7 +107,7 @@ pub(super) async fn call<B>(
         || response.extensions().get::<Retryable>().is_some()
         || (!status.is_success() && rejection(lease.as_ref()).is_some())
         || (status.is_server_error()
-            && lease.as_ref().is_some_and(|lease| lease.holder().steps().has_failed));
+            && lease.as_ref().and_then(|lease| lease.holder().steps()).is_some_and(|steps| steps.has_failed));
     if !is_retryable && (status.is_success() || (replays_responses && status.is_redirection())) {
         match check_success(config, lease.as_ref(), &response, is_truncated) {
             Ok(None) => {}
@@ -152,7 +152,7 @@ fn find_hidden_cause(
         _ if !is_opaque => None,
         (_, Some(Intent::Reject(letter))) => Some(letter.into()),
         (_, Some(Intent::Retry(wait))) => Some(RetryAfter::new(wait).into()),
-        (_, None) => lease?.holder().steps().rejection.map(Failure::from),
+        (_, None) => lease?.holder().steps()?.rejection.map(Failure::from),
     }
 }
 
@@ -240,7 +240,7 @@ impl HandlerFailed {
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         }
         let after_step = || {
-            let FailedStep { name, error } = lease?.holder().steps().failed?;
+            let FailedStep { name, error } = lease?.holder().steps()?.failed?;
             Some(format!(", and its step `{name}` had failed: {}", error?))
         };
         let detail = cause.is_none().then(|| describe(&response).or_else(after_step)).flatten();

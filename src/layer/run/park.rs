@@ -45,7 +45,7 @@ impl Retry {
     pub(super) fn of(run: &Run<'_>, failed: &mut Unsuccessful) -> Self {
         // Several steps may have asked for a delay, but the handler returns only one error. Use the longest delay.
         let lease = run.lease.filter(|_| DeadLetter::find(failed.error()).is_none());
-        let of_steps = lease.and_then(|lease| lease.holder().steps().longest_delay);
+        let of_steps = lease.and_then(|lease| lease.holder().steps()?.longest_delay);
         let Some(delay) = RetryAfter::find(failed.error()).max(of_steps) else {
             return Self::by_default(run);
         };
@@ -88,7 +88,7 @@ pub(super) fn reached_sleep(
     lease: &Lease,
     has_failed: bool,
 ) -> Option<Result<NextWake, Unsuccessful>> {
-    let Sleeper { name, until_us, awaits_signal } = lease.holder().steps().sleeper?;
+    let Sleeper { name, until_us, awaits_signal } = lease.holder().sleeper()?;
     if let Some(why) = lease.holder().why_not_asleep() {
         return (!has_failed).then(|| Err(Unsuccessful::Error(why.into())));
     }

@@ -137,13 +137,14 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
 
 /// This comes before the key is completed or parked, so that after a crash the next run finds the same.
 async fn audit(config: &Config, event: &Event, lease: &Lease) {
-    if lease.holder().steps().reopened_signal.is_some() {
+    let steps = lease.holder().steps().unwrap_or_default();
+    if steps.reopened_signal.is_some() {
         config.warn_once(
             "the handler waits for a signal again after `wait_for` has timed out, so a signal between the two waits is \
              dropped as late: call `interim_wait` (`interimWait` in TypeScript) for every wait but the last",
         );
     }
-    if lease.holder().steps().has_signals && !event.has_derived_key {
+    if steps.has_signals && !event.has_derived_key {
         tracing::warn!(event = "signal-other-key", key = %lease.key(),
             "this event waits for signals under another key than the route's key rule now gives it, so it gets no signal that \
              was sent to the rule's key: signal this key too, until the events from before the change have ended");

@@ -285,9 +285,9 @@ impl Attempt {
 
     fn to_claim(&self, record: Box<Record>, version: Version) -> Claim {
         let since = self.since.clone().unwrap_or_else(|| Stopwatch::start(self.entry.store.clock()));
-        let mut claim = Claim::new(self.entry.clone(), self.ask.holder, record, version, since);
-        (claim.found, claim.idle) = (self.found.clone(), true);
-        claim
+        let (entry, holder, found) = (self.entry.clone(), self.ask.holder, self.found.clone());
+        let (journal, attempt, time_limit) = Default::default();
+        Claim { entry, holder, record, version, found, since, idle: true, journal, time_limit, attempt }
     }
 
     /// Returns the claim if more than half of its lease is left. Otherwise it renews the lease first.

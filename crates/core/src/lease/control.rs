@@ -9,7 +9,7 @@ use super::holder::{Holder, Report};
 use super::steps::{self, StepCall, locked_file, signal, sleep};
 use super::tracking::OpenAttempt;
 use super::{
-    AttemptLog, Blob, History, Parked, PermanentFailure, Point, Probe, Remark, StepError, StepLine,
+    AttemptLog, Blob, History, Parked, PermanentFailure, Point, Probe, Remark, Sleeper, StepError, StepLine,
     StepSummary, Swept, UnfinishedStep, WaitEnd, probe,
 };
 use crate::history::EventTag;
@@ -102,8 +102,14 @@ impl Holder {
         !is_plain || self.history != History::Fresh
     }
 
-    pub fn steps(&self) -> StepSummary {
-        self.steps.get().map(|steps| steps.waits.summarize(steps.outcomes.summary())).unwrap_or_default()
+    /// `None` if the run has had no step.
+    #[inline]
+    pub fn steps(&self) -> Option<Box<StepSummary>> {
+        self.steps.get().map(|steps| steps.waits.summarize(steps.outcomes.summary()).into())
+    }
+
+    pub fn sleeper(&self) -> Option<Sleeper> {
+        self.steps()?.sleeper
     }
 
     /// A step that has failed, was dropped or still runs.

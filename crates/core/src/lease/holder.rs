@@ -148,48 +148,51 @@ impl Holder {
         claims.key.begin();
         claims.key.time_limit = time_limit;
         claims.entity.iter_mut().for_each(|entity| entity.begin());
-        let Claims { key, entity, .. } = &*claims;
-        let mut holder = Self::new(key.entry.clone(), key.record.fence, Span::of(key));
-        (holder.note, holder.slice_deadline, holder.time_limit) = (note, slice_deadline, time_limit);
-        (holder.history, holder.entity) = (History::of(&key.record), entity.as_deref().map(Span::of));
-        holder.begun = entity.as_ref().and_then(|entity| Begun::of(&entity.record));
-        holder.claims = Some(tokio::sync::Mutex::new(Some(claims)));
-        Lease { holder: holder.into() }
+        let (entry, own) = (claims.key.entry.clone(), Span::of(&claims.key));
+        Self::share(entry, own, Some(claims), note, slice_deadline)
     }
 
     /// The lease of work that runs without a claim, under `PUSHONCE_DISABLED`.
     pub fn unguarded(entry: Arc<Entry>, length: Duration) -> Lease {
-        let since = Stopwatch::start(entry.store.clock());
-        let fence = micros(since.wall());
-        Lease { holder: Self::new(entry, fence, Span { holder: None, length, since: since.into() }).into() }
+        let own = Span { holder: None, length, since: Stopwatch::start(entry.store.clock()).into() };
+        Self::share(entry, own, None, Note::default(), None)
     }
 
-    fn new(entry: Arc<Entry>, fence: u64, own: Span) -> Self {
-        Self {
+    fn share(
+        entry: Arc<Entry>,
+        own: Span,
+        claims: Option<Box<Claims>>,
+        note: Note,
+        slice_deadline: Option<Instant>,
+    ) -> Lease {
+        let key = claims.as_ref().map(|claims| &claims.key);
+        let entity = claims.as_ref().and_then(|claims| claims.entity.as_deref());
+        let holder = Arc::new(Self {
+            fence: key.map_or_else(|| micros(lock(&own.since).wall()), |key| key.record.fence),
+            history: key.map_or(History::Fresh, |key| History::of(&key.record)),
+            time_limit: key.map_or(Duration::MAX, |key| key.time_limit),
+            begun: entity.and_then(|entity| Begun::of(&entity.record)),
+            entity: entity.map(Span::of),
+            claims: claims.map(|claims| tokio::sync::Mutex::new(Some(claims))),
             entry,
-            claims: None,
+            own,
+            note,
+            slice_deadline,
+            began: Instant::now(),
             wanted: Notify::new(),
             timed_out: Notify::new(),
             slice_ended: Notify::new(),
-            note: Note::default(),
+            gone: Notify::new(),
             steps: LazyMutex::default(),
             report: LazyMutex::default(),
             is_strict: OnceLock::new(),
             is_cancel_safe: OnceLock::new(),
             traceparent: OnceLock::new(),
             probe: OnceLock::new(),
-            begun: None,
-            began: Instant::now(),
-            time_limit: Duration::MAX,
-            fence,
-            history: History::Fresh,
-            slice_deadline: None,
-            own,
-            entity: None,
             is_result_final: false.into(),
             is_lost: false.into(),
-            gone: Notify::new(),
-        }
+        });
+        Lease { holder }
     }
 
     pub(super) fn key(&self) -> &Key {

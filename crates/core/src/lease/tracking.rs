@@ -250,7 +250,7 @@ impl Claim {
     pub(crate) async fn record_incomplete(&self, holder: &Holder) {
         let Some(mut attempt) = self.attempt.clone() else { return };
         let Some(failure) = &mut attempt.failure else { return };
-        if let Some(step) = holder.steps().late {
+        if let Some(step) = holder.steps().and_then(|steps| steps.late) {
             *failure = RunFailure::new(holder, AttemptOutcome::Incomplete, Some(step.name), step.cause);
         } else if failure.outcome != AttemptOutcome::Incomplete {
             let error = format!("the handler failed after its commit, and is not retried: {}", failure.error);
@@ -294,7 +294,7 @@ impl RunFailure {
         };
         let (step, error) = match diagnosis {
             Some(Diagnosis { step, error, .. }) => (step, error),
-            None => (holder.steps().failed.map(|step| step.name), text),
+            None => (holder.steps().and_then(|steps| steps.failed).map(|step| step.name), text),
         };
         Some(Self::new(holder, outcome, step, error))
     }

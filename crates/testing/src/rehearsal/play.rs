@@ -102,7 +102,8 @@ impl Played {
         self.optional.extend(
             self.begun.iter().map(|(name, _)| name.clone()).filter(|name| lease.holder().may_skip(name)),
         );
-        self.reopened = self.reopened.take().or(lease.holder().steps().reopened_signal);
+        self.reopened =
+            self.reopened.take().or(lease.holder().steps().and_then(|steps| steps.reopened_signal));
         (self.key, self.has_ignored_error) =
             (Some(lease.key().clone()), lease.holder().unfinished_step().is_some());
     }
@@ -134,7 +135,7 @@ pub(super) async fn play(
     while let Some(answer) = next {
         is_acked |= answer.acked();
         let lease = player.note_answer(answer);
-        match (player.played.outcome, lease.as_ref().map(|lease| lease.holder().steps().sleeper)) {
+        match (player.played.outcome, lease.as_ref().map(|lease| lease.holder().sleeper())) {
             (Some(Outcome::Waiting), Some(Some(_))) if player.played.waits().len() >= MAX_WAITS => break,
             (Some(Outcome::Waiting), Some(Some(sleeper))) => {
                 if history.has_duplicates {

@@ -140,7 +140,7 @@ impl Running {
     }
 
     fn is_asleep(&self) -> bool {
-        self.lease.as_ref().is_some_and(|lease| lease.holder().steps().sleeper.is_some())
+        self.lease.as_ref().is_some_and(|lease| lease.holder().sleeper().is_some())
     }
 
     fn key(&self) -> Option<&Key> {

@@ -126,7 +126,7 @@ async fn begin<T: Send + 'static, F: Future<Output = Result<T, StepError>> + Sen
         )
     })?;
     // The lease refuses a wait for a signal beside another sleep.
-    if lease.holder().steps().sleeper.is_none_or(|other| !other.awaits_signal && !awaits_signal) {
+    if lease.holder().sleeper().is_none_or(|other| !other.awaits_signal && !awaits_signal) {
         reject_if_waiting(run, outer.as_deref())?;
     }
     let active = run.activate(&name).ok_or_else(|| reject_late(run.key(), Some(&name)))?;
