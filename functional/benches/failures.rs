@@ -21,8 +21,8 @@ const KEYS: u32 = 1_000_000;
 const FAILURES: u32 = 1_000;
 const ROUNDS: usize = 15;
 /// How many times faster than a scan the first screen and a key must be, which holds only if they use an index.
-const MIN_SCREEN_RATIO: f64 = 50.0;
-const MIN_KEY_RATIO: f64 = 100.0;
+const MIN_SCREEN_RATIO: f64 = 110.0;
+const MIN_KEY_RATIO: f64 = 150.0;
 
 /// Real runs: one success, and the failures with their kept requests.
 async fn run_orders(store: &Store) {

@@ -1,4 +1,4 @@
-//! A handler of 1,000 sequential steps may cost at most 15 times one of 100.
+//! A handler of 1,000 sequential steps may cost at most 14 times one of 100.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use pushonce::{Lease, Store, lock};
 
 const ROUNDS: usize = 7;
-const MAX_RATIO: f64 = 15.0;
+const MAX_RATIO: f64 = 14.0;
 
 #[tokio::main]
 async fn main() {

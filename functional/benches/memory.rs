@@ -1,5 +1,5 @@
-//! `Memory` with many keys: a claim among a million may cost at most 3 times one among a thousand, and may take at most
-//! 50 ms while the store grows.
+//! `Memory` with many keys: a claim among a million may cost at most 1.5 times one among a thousand, and may take at
+//! most 50 ms while the store grows.
 
 use pushonce::Store;
 use std::time::{Duration, Instant};
@@ -14,9 +14,10 @@ fn main() {
         let (small, _) = cost_among(1_000).await;
         let (large, pause) = cost_among(1_000_000).await;
         let ratio = large.as_secs_f64() / small.as_secs_f64();
-        println!("claim and complete on Memory: {small:?} among 1,000 keys, {large:?} among 1,000,000: {ratio:.2} times (limit 3)");
-        assert!(ratio <= 3.0, "a claim among a million keys costs {ratio:.2} times one among a thousand");
+        println!("claim and complete on Memory: {small:?} among 1,000 keys, {large:?} among 1,000,000: {ratio:.2} times (limit 1.5)");
+        assert!(ratio <= 1.5, "a claim among a million keys costs {ratio:.2} times one among a thousand");
         println!("longest claim and complete while 1,000,000 keys were made: {pause:?} (limit 50 ms)");
+        assert!(pause <= Duration::from_millis(50), "the store paused for {pause:?} while it grew");
     });
 }
 

@@ -1,5 +1,5 @@
-//! The cost of the layer on `Memory`, compared with bare axum: requests per second and per CPU second (at least 0.80 at
-//! 1 KiB), and copies of a 10 MB body in memory (at most 3).
+//! The cost of the layer on `Memory`, compared with bare axum, and the copies of a 10 MB body in memory (at most 3).
+//! `make compare` has the bounds on throughput.
 //!
 //! Two server processes take turns, and this process makes the load. A busy machine can miss a target.
 //!

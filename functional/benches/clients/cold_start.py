@@ -10,7 +10,7 @@ from statistics import median
 from project import Project, list_descendants, summarize
 
 ROUNDS = 15
-MAX_MS = 100
+MAX_MS = 65
 MAX_MIB = 25
 
 

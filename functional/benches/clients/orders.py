@@ -14,7 +14,7 @@ from project import Project, list_descendants, read_output, serve, summarize
 
 ROUNDS = 7
 TURN_SECONDS = 1
-MIN_RATIOS = {"FastAPI": {1: 1.7, 16: 3.5}, "Flask": {1: 1.5, 16: 3.0}, "Express": {1: 1.5, 16: 1.8}}
+MIN_RATIOS = {"FastAPI": {1: 1.7, 16: 3.5}, "Flask": {1: 1.6, 16: 3.0}, "Express": {1: 1.7, 16: 2.6}}
 """By the number of orders in flight: the measured ratios, less a margin for noise."""
 ROUTES = '[[route]]\npath = "/orders"\nconsumer = "orders"\nkey = "/id"\nstrict = true\n'
 

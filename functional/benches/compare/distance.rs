@@ -19,10 +19,8 @@ const IN_FLIGHT: [usize; 3] = [1, 8, 40];
 const SHORT_TURN: Duration = Duration::from_millis(250);
 /// For throughput, so that the start and the end of a turn count little.
 const LONG_TURN: Duration = Duration::from_secs(1);
-/// The most that p50 may be, of the bare driver's, before a site's slack is added.
-const MAX_LATENCY: f64 = 1.1;
-/// The most that p50 may be with one step, and with `keep_requests`, of a plain route's.
-const MAX_FEATURES: [f64; 2] = [1.8, 2.4];
+/// The most that p50 may be with one step, and with `keep_requests`, of a plain route's, for each of `IN_FLIGHT`.
+const MAX_FEATURES: [[f64; 2]; 3] = [[1.8, 1.9], [1.8, 2.1], [1.8, 2.4]];
 /// The round trip in milliseconds, the messages in flight, and the least throughput, of the pipelined handler's.
 const THROUGHPUTS: [(u64, usize, f64); 8] = [
     (2, 8, 0.7),
@@ -42,21 +40,33 @@ struct Site {
     subject: (&'static str, &'static str),
     /// The variable that has the server here.
     server: &'static str,
-    /// The milliseconds that pushonce may add to each round trip. MySQL and the emulators need more CPU for a write.
-    slack: f64,
+    max_latency: MaxLatency,
 }
 
-const fn site(title: &'static str, subject: &'static str, server: &'static str, slack: f64) -> Site {
-    Site { title, subject: (subject, server), server, slack }
+/// The most that p50 may be, of the bare driver's: a row for each of `ROUND_TRIPS`, and a column for each of `IN_FLIGHT`.
+///
+/// Each is below 1.5 times what pushonce reaches. MySQL and the emulators need more CPU for a write, so they vary more.
+type MaxLatency = [[f64; 3]; 3];
+
+const MAX_POSTGRES: MaxLatency = [[1.3, 1.35, 1.0], [1.2, 1.24, 1.0], [1.13, 1.13, 1.13]];
+const MAX_MYSQL: MaxLatency = [[1.7, 2.1, 1.45], [1.4, 1.8, 1.5], [1.2, 1.35, 1.4]];
+const MAX_REDIS: MaxLatency = [[1.3, 1.3, 1.45], [1.2, 1.24, 1.24], [1.13, 1.13, 1.13]];
+const MAX_EMULATOR: MaxLatency = [[1.4, 1.45, 1.6], [1.3, 1.4, 1.5], [1.2, 1.2, 1.4]];
+
+const fn site(title: &'static str, subject: &'static str, server: &'static str, max: MaxLatency) -> Site {
+    Site { title, subject: (subject, server), server, max_latency: max }
 }
 
-const POSTGRES: Site = site("PostgreSQL", "postgres", "PUSHONCE_TEST_POSTGRES", 0.7);
+const POSTGRES: Site = site("PostgreSQL", "postgres", "PUSHONCE_TEST_POSTGRES", MAX_POSTGRES);
 const SITES: [Site; 5] = [
     POSTGRES,
-    Site { server: "PUSHONCE_TEST_MYSQL_ORACLE", ..site("MySQL", "mariadb", "PUSHONCE_TEST_MYSQL", 2.0) },
-    site("Redis", "redis", "PUSHONCE_TEST_REDIS", 0.7),
-    site("Datastore emulator", "datastore-emulator", "DATASTORE_EMULATOR_HOST", 2.0),
-    site("Firestore emulator", "firestore-native", "FIRESTORE_EMULATOR_HOST", 2.0),
+    Site {
+        server: "PUSHONCE_TEST_MYSQL_ORACLE",
+        ..site("MySQL", "mariadb", "PUSHONCE_TEST_MYSQL", MAX_MYSQL)
+    },
+    site("Redis", "redis", "PUSHONCE_TEST_REDIS", MAX_REDIS),
+    site("Datastore emulator", "datastore-emulator", "DATASTORE_EMULATOR_HOST", MAX_EMULATOR),
+    site("Firestore emulator", "firestore-native", "FIRESTORE_EMULATOR_HOST", MAX_EMULATOR),
 ];
 
 /// Contenders that reach one server through the same relay.
@@ -140,17 +150,17 @@ pub(crate) async fn run(part: &str, scale: f64) -> String {
 async fn latency(scale: f64) -> String {
     let mut table = head("store | round trip | 1 in flight | 8 | 40");
     for site in SITES {
-        for millis in ROUND_TRIPS {
+        for (millis, limits) in ROUND_TRIPS.into_iter().zip(site.max_latency) {
             let (field, mut cells) =
                 (Field::start(site, millis, ["pushonce", "bare"], scale).await, Vec::new());
-            for in_flight in IN_FLIGHT {
+            for (in_flight, limit) in IN_FLIGHT.into_iter().zip(limits) {
                 let [ours, bare] = field.measure(in_flight, 5, SHORT_TURN).await.map(|turns| p50s(&turns));
                 let (ratio, ours, bare) =
                     (Spread::of_ratios(&ours, &bare), Spread::of(&ours), Spread::of(&bare));
                 let case = format!("{}, {millis} ms, {in_flight} in flight", site.title);
                 let times = format!("{:.1} and {:.1} ms", ours.median, bare.median);
                 judge(
-                    ratio.median <= MAX_LATENCY + site.slack / millis as f64,
+                    ratio.median <= limit,
                     &format!("{case}: p50 {ratio:.2} of the bare driver's, {times}"),
                 );
                 cells.push(format!("{:.2}", ratio.median));
@@ -164,10 +174,10 @@ async fn latency(scale: f64) -> String {
 async fn features(scale: f64) -> String {
     let mut table = head("in flight | plain route | one step | `keep_requests`");
     let field = Field::start(POSTGRES, 5, ["pushonce", "step", "keep_requests"], scale).await;
-    for in_flight in IN_FLIGHT {
+    for (in_flight, [max_step, max_kept]) in IN_FLIGHT.into_iter().zip(MAX_FEATURES) {
         let [plain, others @ ..] = field.measure(in_flight, 11, SHORT_TURN).await.map(|turns| p50s(&turns));
         let [step, kept] = others.map(|other| Spread::of_ratios(&other, &plain));
-        let is_reached = step.median <= MAX_FEATURES[0] && kept.median <= MAX_FEATURES[1];
+        let is_reached = step.median <= max_step && kept.median <= max_kept;
         judge(is_reached, &format!("{in_flight} in flight: a step {step:.2}, keep_requests {kept:.2}"));
         let plain = Spread::of(&plain).median;
         writeln!(table, "| {in_flight} | {plain:.1} ms | × {:.2} | × {:.2} |", step.median, kept.median)

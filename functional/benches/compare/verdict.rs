@@ -43,10 +43,10 @@ fn targets(store: Backend, to: Contender) -> Option<[f64; 3]> {
     match (store, to) {
         (Backend::Memory, Contender::Peer) => Some([3.3, 10.0, 10.0]),
         (Backend::Redis, Contender::Peer) => Some([1.9, 3.0, 4.4]),
-        (Backend::Datastore, Contender::Peer) => Some([3.0, 3.0, 3.0]),
+        (Backend::Datastore, Contender::Peer) => Some([3.7, 4.0, 4.0]),
         (Backend::Postgres, Contender::Loop) => Some([0.55, 1.0, 1.7]),
-        (Backend::Datastore, Contender::Loop) => Some([0.6, 0.6, 0.6]),
-        (Backend::Memory, Contender::Axum) => Some([0.4, 0.3, 0.3]),
+        (Backend::Datastore, Contender::Loop) => Some([0.7, 0.6, 0.6]),
+        (Backend::Memory, Contender::Axum) => Some([0.45, 0.31, 0.33]),
         _ => None,
     }
 }

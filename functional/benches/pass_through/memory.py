@@ -11,7 +11,7 @@ from pathlib import Path
 from servers import Server, start_pushonce
 from transfer import MIB, Request, Result, send, start_service
 
-MAX_STREAMING_MIB = 64
+MAX_STREAMING_MIB = 31
 CAP_MIB = 512
 GUARDED = "/orders"
 

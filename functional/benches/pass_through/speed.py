@@ -12,7 +12,7 @@ from statistics import median
 from servers import HOST, find_tool, start_nginx, start_pushonce
 
 # Multiples of nginx's figures. Most of a request's work is in hyper and the kernel, so they vary between machines.
-MAX_ADDED_RATIO = 2.0
+MAX_ADDED_RATIO = 1.6
 MIN_RATIO = 0.5
 ROUNDS = 9
 CONNECTIONS = 64

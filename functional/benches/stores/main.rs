@@ -32,7 +32,7 @@ const IN_FLIGHT: [usize; 3] = [1, 16, 64];
 /// A first message on Redis may take at most this many no-ops.
 const NO_OPS: f64 = 4.0;
 /// How much a million keys may cost compared with a thousand.
-const GROWTH: f64 = 2.0;
+const GROWTH: f64 = 1.4;
 
 /// The smallest allowed part of the bare driver's throughput: for each of `IN_FLIGHT`, and for messages with steps.
 ///
@@ -41,12 +41,12 @@ const GROWTH: f64 = 2.0;
 /// for a locked row.
 fn floors(store: &str) -> ([f64; 3], f64) {
     match store {
-        "redis" => ([0.65, 0.55, 0.5], 0.33),
-        "postgres" => ([0.6, 0.8, 1.1], 0.55),
-        "sqlite" => ([0.55, 1.5, 1.5], 0.8),
-        "mariadb" => ([0.18, 0.3, 0.6], 0.2),
+        "redis" => ([0.65, 0.55, 0.6], 0.38),
+        "postgres" => ([0.6, 1.0, 1.35], 0.7),
+        "sqlite" => ([0.55, 1.5, 1.7], 1.05),
+        "mariadb" => ([0.18, 0.34, 0.6], 0.3),
         "s3" => ([0.8, 0.8, 0.8], 0.75),
-        _emulator => ([0.65, 0.7, 0.55], 0.55),
+        _emulator => ([0.7, 0.7, 0.68], 0.66),
     }
 }
 

@@ -6,20 +6,36 @@ use std::time::{Duration, Instant};
 
 use functional::process::plain;
 use functional::site::Site;
+use pushonce::Store;
+use pushonce::store::{Filter, Page};
 
 const ROUNDS: usize = 3;
 
-/// The arguments, the limit of the time as a multiple of the last command's, and the limit of the memory in MiB.
+/// The arguments, the limit of the time as a multiple of a [`scan`], and the limit of the memory in MiB.
 ///
-/// The last command reads every sleeper's request, and keeps a row for each in order to sort them.
+/// The last two read every sleeper's request, and the last keeps a row for each in order to sort them.
 pub(super) const COMMANDS: [(&str, f64, u64); 6] = [
-    ("show reminders:one", 0.1, 100),
-    ("replay reminders:one --now --dry-run", 0.1, 100),
-    ("cancel reminders:other --force", 0.1, 100),
-    ("list --status waiting --limit 20", 0.1, 100),
-    ("failures", 1.5, 100),
-    ("list --status waiting", 1.0, 150),
+    ("show reminders:one", 0.012, 32),
+    ("replay reminders:one --now --dry-run", 0.005, 21),
+    ("cancel reminders:other --force", 0.005, 21),
+    ("list --status waiting --limit 20", 0.014, 30),
+    ("failures", 1.1, 70),
+    ("list --status waiting", 1.4, 150),
 ];
+
+/// The median time that the store alone needs to return all its records.
+pub(super) async fn scan(store: &Store) -> Duration {
+    let mut times = Vec::new();
+    for _ in 0..ROUNDS {
+        let (began, mut page) = (Instant::now(), Page { after: None, limit: 1000 });
+        while let Some(next) = store.list(&Filter::default(), &page).await.unwrap().next {
+            page.after = Some(next);
+        }
+        times.push(began.elapsed());
+    }
+    times.sort();
+    times[ROUNDS / 2]
+}
 
 /// The median time, and the highest peak in MiB.
 pub(super) async fn measure(cli: &Path, site: &Site, arguments: &str) -> (Duration, u64) {

@@ -103,15 +103,15 @@ async fn numbers(instance: &Process, word: &str) -> Vec<u32> {
     line.split(' ').map(|number| number.parse().unwrap()).collect()
 }
 
-/// Prints a row. Returns whether it meets the targets, and the time and memory of each command.
-async fn measure(cli: &Path, site: &Site, sleepers: u32) -> (bool, Vec<(Duration, u64)>) {
+/// Prints a row. Returns whether it meets the targets, the time of a scan, and the time and memory of each command.
+async fn measure(cli: &Path, site: &Site, sleepers: u32) -> (bool, Duration, Vec<(Duration, u64)>) {
     let app = app(&site.store(), mpsc::unbounded_channel().0);
     ManualTimer::new(&app);
     park(&app, (0..sleepers).map(|index| SystemTime::now() + Duration::from_secs(86_400 + u64::from(index))))
         .await;
     let tomorrow = Push::json(&(SystemTime::now() + Duration::from_secs(86_400)));
     assert_eq!(tomorrow.id("one").send(&app).await.outcome, Some(Outcome::Waiting));
-    let mut commands = Vec::new();
+    let (scan, mut commands) = (commands::scan(&site.store()).await, Vec::new());
     for (arguments, ..) in COMMANDS {
         commands.push(commands::measure(cli, site, arguments).await);
     }
@@ -129,11 +129,10 @@ async fn measure(cli: &Path, site: &Site, sleepers: u32) -> (bool, Vec<(Duration
         "| {} | {sleepers} | {median} ms | {p99} ms | {burst} ms | {per_wake:.1} | {idle_reads} | {mebibytes} MiB |",
         site.name
     );
-    let listing = commands[COMMANDS.len() - 1].0;
     let is_quick = COMMANDS.iter().zip(&commands).all(|((_, limit, max_memory), (time, memory))| {
-        memory < max_memory && (sleepers == 0 || *time <= listing.mul_f64(*limit))
+        memory < max_memory && (sleepers == 0 || *time <= scan.mul_f64(*limit))
     });
-    (p99 < 1000 && burst < 3000 && mebibytes < 100 && is_quick, commands)
+    (p99 < 60 && burst < 3000 && mebibytes < 15 && is_quick, scan, commands)
 }
 
 #[tokio::main]
@@ -149,16 +148,18 @@ async fn main() {
     let (mut is_met, mut columns) = (true, Vec::new());
     for sleepers in [0, SLEEPERS] {
         for site in [Site::postgres().await, Site::sqlite().await, Site::redis().await] {
-            let (meets, commands) = measure(&cli, &site, sleepers).await;
+            let (meets, scan, commands) = measure(&cli, &site, sleepers).await;
             is_met &= meets;
-            columns.push(commands);
+            columns.push((scan, commands));
         }
     }
     println!("\n| command | PostgreSQL | SQLite | Redis |\n|---|---|---|---|");
     for (row, (arguments, ..)) in COMMANDS.iter().enumerate() {
         let cell = |store: usize| {
-            let ((alone, _), (time, memory)) = (columns[store][row], columns[store + 3][row]);
-            format!("{} ms ({}), {memory} MiB", time.as_millis(), alone.as_millis())
+            let ((alone, _), (scan, among)) = (columns[store].1[row], &columns[store + 3]);
+            let (time, memory) = among[row];
+            let scans = time.div_duration_f64(*scan);
+            format!("{} ms ({}), {scans:.3} scans, {memory} MiB", time.as_millis(), alone.as_millis())
         };
         println!("| `{arguments}` | {} |", [0, 1, 2].map(cell).join(" | "));
     }
