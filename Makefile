@@ -4,7 +4,7 @@ SHELL := /bin/bash
 CARGO := cargo
 # Where the tests note what ran against which server. Absolute, because tests run in different folders.
 REPORT := $(CURDIR)/target/report
-DEMO_CRATES := 76
+DEMO_CRATES := 77
 TLS := rustls|ring|aws-lc-rs|aws-lc-sys|openssl|openssl-sys|native-tls
 DRIVERS := $(TLS)|tonic|prost|gcloud-sdk|google-cloud-.*|reqwest|redis|sqlx|sqlx-.*|object_store
 CARGO_MUTANTS := $(or $(shell command -v cargo-mutants),$(CURDIR)/target/tools/bin/cargo-mutants)
@@ -111,11 +111,12 @@ crates: ## compiles each crate with the Rust version that it declares, and each 
 	.ci/check_crates.py features
 
 # `cargo deny check advisories` needs the network, so it is not part of this.
-deps: ## checks licences and bans, that the default build has no driver and SQLite no TLS, and that the demo stays small
+deps: ## checks licences and bans, that the default build has no driver, SQLite no TLS and the CLI no test feature, and that the demo stays small
 	@count() { $(CARGO) tree --package pushonce --prefix none --format '{p}' "$$@" | awk '{ print $$1 }' | sort -u; }; \
 	none() { if grep -xE "$$1"; then echo "these crates don't belong in $$2" >&2; exit 1; fi; }; \
 	count --edges normal,build | none '$(DRIVERS)' "the default build" || exit 1; \
 	count --edges normal,build --features sqlite | none '$(TLS)' "a build with SQLite" || exit 1; \
+	$(CARGO) tree --package pushonce-cli --edges normal --prefix none --format '{p} {f}' | none '(tokio .*test-util|pushonce-core .*testing).*' "the CLI" || exit 1; \
 	crates=$$(count --edges normal,build,dev | wc -l); \
 	echo "the demo has $$crates crates (at most $(DEMO_CRATES))"; ((crates <= $(DEMO_CRATES)))
 	deny=$$(functional/tool cargo-deny) && "$$deny" check --hide-inclusion-graph bans licenses sources

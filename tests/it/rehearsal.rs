@@ -222,8 +222,54 @@ async fn a_wait_after_the_deadline_of_its_signal_is_found() {
 }
 
 #[tokio::test]
+async fn a_handler_may_rightly_do_nothing() {
+    assert!(of(async |_, _| Ok(())).await.effects.is_empty());
+}
+
+#[tokio::test]
+async fn the_effects_of_a_timeout_are_returned_too() {
+    let remind = async |lease: Lease, fake: Effects| match lease.wait_for::<()>("paid", DAY).await? {
+        Some(()) => Ok(()),
+        None => Ok(step(&lease, &fake, "remind").await?),
+    };
+    let rehearsed = of(remind).signal("paid", &()).await;
+    assert_eq!((rehearsed.effects, rehearsed.effects_without_signals), (vec![], vec!["remind".to_owned()]));
+}
+
+#[tokio::test]
+async fn other_tests_can_read_the_same_fakes() {
+    let fake = Effects::default();
+    for _ in 0..2 {
+        call(&fake, "id".to_owned(), "charge").await.unwrap();
+    }
+    assert_eq!(fake.recorded(), ["charge"]);
+}
+
+#[tokio::test]
+async fn only_the_planned_fault_may_use_up_max_failures() {
+    let charge = async |lease: Lease, fake: Effects| Ok(step(&lease, &fake, "charge").await?);
+    assert_eq!(under(|layer| layer.max_failures(1), charge).await.effects, ["charge"]);
+    let broken = async |lease: Lease, fake: Effects| {
+        step(&lease, &fake, "charge").await?;
+        Err("no such table".into())
+    };
+    assert_fails(under(|layer| layer.max_failures(3), broken), &["limit of failed runs", "no such table"])
+        .await;
+}
+
+#[tokio::test]
+async fn a_step_with_the_name_of_a_sleep_is_told_so() {
+    let remind = async |lease: Lease, fake: Effects| {
+        lease.sleep("reminder", DAY).await?;
+        Ok(step(&lease, &fake, "reminder").await?)
+    };
+    assert_fails(of(remind), &["an earlier sleep or wait has this name"]).await;
+}
+
+#[tokio::test]
 async fn a_rehearsal_that_proves_nothing_fails() {
-    assert_fails(of(async |_, _| Ok(())), &["the fakes recorded no effect"]).await;
+    let rejects = async |_, _| Err(DeadLetter::new("no street").into());
+    assert_fails(of(rejects), &["the fakes recorded no effect", "dead-lettered: no street"]).await;
     assert_fails(of(async |_, _| Err("no such table".into())), &["ended as failed", "no such table"]).await;
     let time = async |_, fake: Effects| Ok(fake.record(format!("sent at 12:{}", random::number())));
     assert_fails(of(time), &["a second run differed"]).await;

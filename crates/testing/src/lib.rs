@@ -31,7 +31,6 @@
 mod clock;
 mod compat;
 mod crash;
-mod fault;
 #[cfg(feature = "oidc")]
 mod key_server;
 #[doc(alias = "conformance")]

@@ -6,11 +6,8 @@ use http_body::Body;
 use http_body_util::BodyExt as _;
 
 use pushonce::Outcome;
-use pushonce_core::__private::LossyStep;
-use pushonce_core::chain::chain;
-use pushonce_core::lease::{Cause, Reason};
-use pushonce_core::outcome::HEADER;
 use pushonce_core::store::BoxError;
+use pushonce_rehearsal::Reply;
 
 /// The response to a [`Push`](super::Push).
 #[derive(Debug, Clone)]
@@ -35,18 +32,7 @@ impl Answer {
         R: Body<Error: Into<BoxError>>,
     {
         let (parts, body) = response.into_parts();
-        if let Some(LossyStep(why)) = parts.extensions.get() {
-            crate::fail_test(why);
-        }
-        let outcome = parts.headers.get(HEADER).and_then(|name| Outcome::from_name(name.to_str().ok()?));
-        let reason = parts.extensions.get().map(|Reason(text)| text.clone());
-        let error = reason.or_else(|| parts.extensions.get().map(|Cause(error)| chain(&***error)));
-        let error = error.map(|error| match outcome {
-            Some(Outcome::Unavailable) if has_timed_out(&error) && is_clock_paused() => {
-                format!("{error} (tokio's clock is paused, so a real database gets no time to respond)")
-            }
-            _ => error,
-        });
+        let Reply { outcome, error, .. } = Reply::read(&parts).unwrap_or_else(|why| crate::fail_test(why));
         let body = body.collect().await.map_err(Into::into)?.to_bytes();
         Ok(Self { status: parts.status, outcome, headers: parts.headers, body, error })
     }
@@ -61,14 +47,4 @@ impl Answer {
     pub fn acked(&self) -> bool {
         matches!(self.status.as_u16(), 102 | 200 | 201 | 202 | 204)
     }
-}
-
-fn has_timed_out(error: &str) -> bool {
-    ["in time", "within", "timed out"].iter().any(|words| error.contains(words))
-}
-
-fn is_clock_paused() -> bool {
-    let before = tokio::time::Instant::now();
-    std::thread::sleep(std::time::Duration::from_micros(1));
-    before.elapsed().is_zero()
 }

@@ -9,9 +9,9 @@ use pushonce::Key;
 use pushonce::inbox::Inbox;
 use pushonce::signal::Signalled;
 use pushonce::store::StoreError;
+use pushonce_rehearsal::{Fault, Faults};
 use serde::Serialize;
 
-use super::fault::{Fault, Faults};
 use super::push::forward;
 use super::{Answer, fail_test};
 

@@ -14,7 +14,7 @@ use crate::pubsub::dead_letter::{
     CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
     SUBSCRIPTION_PROJECT,
 };
-use pushonce_core::__private::UnfinishedStep;
+use pushonce_core::__private::{Point, UnfinishedStep};
 use pushonce_core::chain::chain;
 use pushonce_core::key::hidden;
 use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
@@ -47,6 +47,7 @@ pub(super) async fn give_up_if_due(
         _ if config.dead_letters.is_none() && !config.stores_dead_letters() => return (None, failed),
         Some(letter) => (Source::Handler, letter.reason),
         None if max_failures.is_some_and(|max| failures >= max) => {
+            lease.inspect(|lease| lease.holder().pass(Point::GiveUp));
             (Source::Failures, format!("gave up after {failures} failed runs"))
         }
         None => return (None, failed),

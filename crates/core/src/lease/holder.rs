@@ -71,6 +71,8 @@ pub struct Report {
     /// The step for which the run is recorded as incomplete.
     pub incomplete: Option<UnfinishedStep>,
     pub diagnosis: Option<Diagnosis>,
+    /// Whether the handler's process has died or disconnected, so that its work may have happened.
+    pub has_unknown_end: bool,
     /// The version of the failure's marker.
     pub marker: Option<Version>,
     /// The record that has completed the key, if the key may have stored requests.

@@ -21,6 +21,10 @@ pub enum Point<'a> {
     AfterWork(&'a str),
     /// The handler has succeeded or is about to commit its key, and that is not recorded yet.
     End,
+    /// The proxy's service has responded, and its open steps have ended.
+    Returned,
+    /// The run has failed, and `max_failures` is reached.
+    GiveUp,
 }
 
 type Callback = dyn Fn(&Lease, Point<'_>) -> Result<(), BoxError> + Send + Sync;

@@ -57,6 +57,9 @@ fn classify_end<T>(lease: &Lease, result: &Result<T, RunError>) -> Option<Ended>
         Err(RunError::Shutdown(_)) => cancelled(),
         Err(RunError::Work(error)) if error.is::<TimedOut>() => cancelled(),
         Err(RunError::Work(error)) if error.is::<Panicked>() => Some(Ended::Unknown),
+        Err(_) if lease.holder.reported(|report| Some(report.has_unknown_end)) == Some(true) => {
+            Some(Ended::Unknown)
+        }
         Err(_) => Some(Ended::Failed),
     }
 }

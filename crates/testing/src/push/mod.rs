@@ -15,10 +15,10 @@ use tower_service::Service;
 
 use self::shape::{Form, header};
 use super::{Answer, Spelling, fail_test};
-use crate::fault::Fault;
 use pushonce::sender::{CloudScheduler, Sender};
 use pushonce_core::random;
 use pushonce_core::store::BoxError;
+use pushonce_rehearsal::Fault;
 
 /// One push. Send it to a service, or take it as a request.
 ///

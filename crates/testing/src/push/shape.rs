@@ -8,11 +8,11 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use pushonce::__private::{IsForced, Signing};
+use pushonce_rehearsal::Faults;
 use serde_json::{Map, Value, json};
 
 use super::super::fail_test;
 use super::Push;
-use crate::fault::Faults;
 
 /// Pub/Sub's user agent.
 const AGENT: HeaderValue =

@@ -5,12 +5,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use pushonce_core::store::BoxFuture;
-
-use crate::fault::lock;
+use pushonce_rehearsal::{Faults, Observed, lock};
 
 /// The side effects of one history of a [`rehearse`](crate::rehearse). Give a clone to each fake.
 ///
-/// Record what a user would notice, with its arguments, such as `charge po-1 1999`. Leave out reads and times.
+/// Record what a user would notice, with its arguments, such as `charge po-1 1999`. Leave out reads and times. Other tests can
+/// use the same fakes with `Effects::default()`, and read them with [`recorded`](Self::recorded).
 #[derive(Clone, Default)]
 pub struct Effects(Arc<Mutex<Recorded>>);
 
@@ -21,7 +21,7 @@ struct Recorded {
     queries: Vec<BoxFuture<'static, Vec<String>>>,
     /// For each call of `may_fail`, the step that had begun last.
     calls: Vec<Option<String>>,
-    step: Option<String>,
+    faults: Faults,
     failing_call: Option<usize>,
 }
 
@@ -48,7 +48,7 @@ impl Effects {
     pub fn may_fail<E>(&self, error: E) -> Result<(), E> {
         let recorded = &mut *lock(&self.0);
         let is_due = recorded.failing_call == Some(recorded.calls.len());
-        recorded.calls.push(recorded.step.clone());
+        recorded.calls.push(recorded.faults.last_step());
         if is_due { Err(error) } else { Ok(()) }
     }
 
@@ -57,21 +57,22 @@ impl Effects {
         lock(&self.0).queries.push(Box::pin(query));
     }
 
-    pub(super) fn fail_call(&self, number: usize) {
-        lock(&self.0).failing_call = Some(number);
+    /// The effects so far, in order, without those of [`record_afterwards`](Self::record_afterwards).
+    pub fn recorded(&self) -> Vec<String> {
+        lock(&self.0).effects.clone()
     }
 
-    pub(super) fn note_step(&self, step: &str) {
-        lock(&self.0).step = Some(step.to_owned());
+    pub(super) fn with_faults(faults: &Faults) -> Self {
+        let (faults, failing_call) = (faults.clone(), faults.take_failing_call());
+        Self(Arc::new(Mutex::new(Recorded { faults, failing_call, ..Recorded::default() })))
     }
 
-    /// The effects, and the calls of `may_fail`.
-    pub(super) async fn take(&self) -> (Vec<String>, Vec<Option<String>>) {
+    pub(super) async fn observe(self) -> Observed {
         let Recorded { mut effects, queries, calls, .. } = std::mem::take(&mut *lock(&self.0));
         for query in queries {
             effects.extend(query.await);
         }
-        (effects, calls)
+        Observed { effects, calls, ..Observed::default() }
     }
 }
 

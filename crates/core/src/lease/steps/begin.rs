@@ -19,6 +19,7 @@ use crate::task::run_in_task;
 use crate::time::micros;
 
 const IN_MUTEX: &str = "the next run of a `mutex` is for another message, so it keeps no steps; use `lock`";
+const NAME_OF_WAIT: &str = "an earlier sleep or wait has this name: give the step a name of its own";
 
 tokio::task_local! {
     /// Set while the work of a step runs, with the names of the inner steps that have failed. An inner step never waits
@@ -195,8 +196,9 @@ fn find(
     }
     let is_running = steps.slice.is_running(name);
     if is_running || steps.waits.has_name(name) || (holder.is_strict() && steps.outcomes.has_returned(name)) {
-        steps.outcomes.reject(name, REUSED_NAME);
-        return misuse(if is_running { "it already runs: give each step its own name" } else { REUSED_NAME });
+        let why = if steps.waits.has_name(name) { NAME_OF_WAIT } else { REUSED_NAME };
+        steps.outcomes.reject(name, why);
+        return misuse(if is_running { "it already runs: give each step its own name" } else { why });
     }
     if found.is_none() && claims.is_committing() {
         steps.outcomes.reject_late(name);

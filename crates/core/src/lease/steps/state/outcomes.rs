@@ -39,7 +39,8 @@ pub(crate) struct Outcomes {
     has_failed: bool,
     /// Whether a step came after the commit of the key.
     has_late_step: bool,
-    has_reused_name: bool,
+    /// The first name that has returned a second value.
+    reused_name: Option<String>,
     has_retried_name: bool,
 }
 
@@ -60,7 +61,11 @@ impl Outcomes {
     pub(crate) fn succeed(&mut self, name: &str, has_claim: bool) -> bool {
         self.last_failed.take_if(|failed| failed.name == name);
         self.close(name);
-        has_claim && !self.returned.insert(name.to_owned()) && !replace(&mut self.has_reused_name, true)
+        let is_first = has_claim && !self.returned.insert(name.to_owned()) && self.reused_name.is_none();
+        if is_first {
+            self.reused_name = Some(name.to_owned());
+        }
+        is_first
     }
 
     /// `error` is `None` if it has the handler's own type.
@@ -160,6 +165,7 @@ impl Outcomes {
             longest_delay: delays.max(),
             late: late.map(|step| UnfinishedStep { cause: advise(step.cause), ..step }),
             lossy: self.lossy.clone(),
+            reused_name: self.reused_name.clone(),
             ..StepSummary::default()
         }
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use pushonce::Outcome;
 
-use super::play::{History, Played, Timing};
-use super::random::REFERENCE;
 use crate::fault::Fault;
+use crate::play::{History, Played, Timing};
+use crate::random::REFERENCE;
 
 const MAX_NAMED_EFFECTS: usize = 5;
 
@@ -38,11 +38,11 @@ const NOT_DEDUPLICATED: &str =
 const SIGNAL_TIMING: &str = "The effects must not depend on when the signal arrives.";
 
 /// What went wrong in a history, and the likely remedy.
-pub(super) struct Failure {
-    pub(super) story: String,
-    pub(super) remedy: &'static str,
+pub(crate) struct Failure {
+    pub(crate) story: String,
+    pub(crate) remedy: &'static str,
     /// The effects that were extra or missing.
-    pub(super) effects: Vec<String>,
+    pub(crate) effects: Vec<String>,
 }
 
 fn count(effects: &[String]) -> BTreeMap<&str, usize> {
@@ -52,16 +52,13 @@ fn count(effects: &[String]) -> BTreeMap<&str, usize> {
 }
 
 /// The effects that `one` has more often than `other`.
-pub(super) fn surplus<'a>(one: &'a Played, other: &Played) -> Vec<&'a str> {
-    let others = count(&other.effects);
-    count(&one.effects)
-        .into_iter()
-        .filter(|(effect, own)| Some(own) > others.get(effect))
-        .map(|(effect, _)| effect)
-        .collect()
+pub(crate) fn surplus<'a>(one: &'a [String], other: &[String]) -> Vec<&'a str> {
+    let others = count(other);
+    let surplus = count(one).into_iter().filter(|(effect, own)| Some(own) > others.get(effect));
+    surplus.map(|(effect, _)| effect).collect()
 }
 
-pub(super) fn list(what: &str, effects: &[&str]) -> String {
+pub(crate) fn list(what: &str, effects: &[&str]) -> String {
     let more = effects
         .len()
         .checked_sub(MAX_NAMED_EFFECTS)
@@ -72,14 +69,16 @@ pub(super) fn list(what: &str, effects: &[&str]) -> String {
     if effects.is_empty() { lines } else { format!("\n  these effects were {what}:{lines}") }
 }
 
-pub(super) fn judge(
+pub(crate) fn judge(
     history: &History,
     clean: &Played,
     played: &Played,
     tolerated: &[String],
 ) -> Option<Failure> {
-    let (mut extra, mut missing, counts) =
-        (surplus(played, clean), surplus(clean, played), count(&played.effects));
+    let (mut extra, mut missing) =
+        (surplus(&played.effects, &clean.effects), surplus(&clean.effects, &played.effects));
+    let (counts, after_crash) = (count(&played.effects), played.list_effects_after_crashes());
+    extra.retain(|effect| !after_crash.contains(effect));
     let is_repeat = |effect: &&str| counts.get(effect) > Some(&1);
     let is_tolerated = |effect: &str| {
         let own = effect.split(REFERENCE).next().unwrap_or_default();
@@ -88,7 +87,9 @@ pub(super) fn judge(
     let has_repeated_work = played.begun.is_empty() || played.steps().len() < played.begun.len();
     extra.retain(|effect| !(has_repeated_work && is_repeat(effect) && is_tolerated(effect)));
     // A handler may take another way once it has given up on a step, so then only a repeat is a mistake.
-    let has_given_up = played.given_up != clean.given_up || played.outcome == Some(Outcome::Lost);
+    let has_given_up = played.given_up != clean.given_up
+        || played.outcome == Some(Outcome::Lost)
+        || (played.is_exhausted && played.failed_runs <= clean.failed_runs + 1);
     missing.retain(|_| !has_given_up);
     extra.retain(|effect| is_repeat(effect) || (!has_given_up && played.optional == clean.optional));
     // A handler that commits its key can have its retry skipped.
@@ -102,15 +103,13 @@ pub(super) fn judge(
     let remedy = match &history.fault {
         None if history.has_duplicates => NOT_DEDUPLICATED,
         None => SIGNAL_TIMING,
-        _ if has_failed && played.outcome == Some(Outcome::DeadLettered) && has_other_end => GIVES_UP,
+        _ if has_failed && played.is_rejected() && has_other_end => GIVES_UP,
         _ if has_failed && has_other_steps => COMPENSATES,
         _ if has_failed && played.has_ignored_error && !has_other_end => IGNORES,
-        _ if has_failed && played.error.iter().any(|error| error.contains("has failed permanently")) => {
-            SWALLOWS
-        }
+        _ if has_failed && !played.refused.is_subset(&clean.refused) => SWALLOWS,
         _ if has_other_end => FAILS,
         _ if has_other_steps => DIVERGES,
-        Some(Fault::FailCall(..)) if !played.has_failed_run && !missing.is_empty() => SWALLOWS,
+        Some(Fault::FailCall(..)) if played.failed_runs == 0 && !missing.is_empty() => SWALLOWS,
         _ if extra.is_empty() => RETURNS_EARLY,
         Some(Fault::CrashDuring(_)) => NO_KEY,
         _ if !extra.iter().all(is_repeat) => OTHER_VALUES,
@@ -122,12 +121,16 @@ pub(super) fn judge(
     Some(Failure { story, remedy, effects: extra.into_iter().chain(missing).map(str::to_owned).collect() })
 }
 
-pub(super) fn describe_end(played: &Played) -> String {
+pub(crate) fn describe_end(played: &Played) -> String {
     let outcome = played.outcome.map_or("no outcome, so no layer guards this path", Outcome::name);
-    format!("the event ended as {outcome}: {}", played.error.as_deref().unwrap_or_default())
+    let limit =
+        if played.is_exhausted { ", because it had reached the route's limit of failed runs" } else { "" };
+    let error = played.error.as_deref().unwrap_or_default();
+    let reason = error.split_once("a dead letter: ").filter(|_| played.is_rejected());
+    format!("the event ended as {outcome}{limit}: {}", reason.map_or(error, |(_, reason)| reason))
 }
 
-pub(super) fn describe(history: &History) -> String {
+pub(crate) fn describe(history: &History) -> String {
     let fault = match &history.fault {
         Some(Fault::CrashBefore(step)) => format!("after a crash before `{step}`"),
         Some(Fault::CrashDuring(step)) => format!("after a crash during `{step}`"),

@@ -8,12 +8,12 @@ use pushonce_core::__private::{Point, Probe};
 use pushonce_core::store::BoxError;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
     CrashBefore(String),
     CrashDuring(String),
     /// The step fails with a transient error, and its work is not called.
     Fail(String),
-    /// This call of `Effects::may_fail` fails, counted from 0. It has the step that had begun last.
+    /// This call of `may_fail` fails, counted from 0. It has the step that had begun last.
     FailCall(usize, Option<String>),
     CrashAtEnd,
     CrashBeforeNextStep,
@@ -34,31 +34,67 @@ impl Fault {
 
 /// Faults that strike once each.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Faults(Arc<Mutex<State>>);
+pub struct Faults(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     pending: Vec<Fault>,
     /// The key and the fencing token of the run that has crashed. Its steps in other tasks must end too.
     crashed: Option<(Key, u64)>,
+    /// The same for the run that began last.
+    latest: Option<(Key, u64)>,
+    /// The step whose work began last.
+    step: Option<String>,
 }
 
 impl Faults {
-    pub(crate) fn add(&self, fault: Fault) {
+    pub fn add(&self, fault: Fault) {
         lock(&self.0).pending.push(fault);
+    }
+
+    /// Whether the run that began last has crashed.
+    pub fn has_crashed(&self) -> bool {
+        let state = lock(&self.0);
+        state.crashed.is_some() && state.crashed == state.latest
+    }
+
+    /// The step whose work began last.
+    pub fn last_step(&self) -> Option<String> {
+        lock(&self.0).step.clone()
+    }
+
+    /// The number of the call of `may_fail` that must fail.
+    pub fn take_failing_call(&self) -> Option<usize> {
+        match lock(&self.0).pending.pop_if(|fault| matches!(fault, Fault::FailCall(..))) {
+            Some(Fault::FailCall(number, _)) => Some(number),
+            _ => None,
+        }
+    }
+
+    /// The step that must fail. A client raises that error itself, so that the step's `permanent` gets to judge it.
+    pub fn take_failing_step(&self) -> Option<String> {
+        match lock(&self.0).pending.pop_if(|fault| matches!(fault, Fault::Fail(_))) {
+            Some(Fault::Fail(step)) => Some(step),
+            _ => None,
+        }
     }
 
     pub(crate) fn are_spent(&self) -> bool {
         lock(&self.0).pending.is_empty()
     }
 
-    pub(crate) fn probe(&self) -> Probe {
+    pub fn probe(&self) -> Probe {
         let faults = self.clone();
         Probe(Arc::new(move |lease, point| faults.pass(lease, point)))
     }
 
     pub(crate) fn pass(&self, lease: &Lease, point: Point<'_>) -> Result<(), BoxError> {
         let (mut state, run) = (lock(&self.0), Some((lease.key().clone(), lease.fence())));
+        match point {
+            Point::Start => state.latest.clone_from(&run),
+            Point::Work(step) => state.step = Some(step.to_owned()),
+            _ => {}
+        }
         let due = state.pending.iter().position(|fault| fault.strikes(point));
         match due.map(|index| state.pending.remove(index)) {
             Some(Fault::Fail(_)) => return Err(std::io::Error::other("a rehearsed transient failure").into()),
@@ -72,6 +108,6 @@ impl Faults {
     }
 }
 
-pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
