@@ -108,6 +108,8 @@ enum Command {
     #[command(hide = true)]
     Function(proxy::function::Function),
     #[command(hide = true)]
+    Rehearse(proxy::rehearse::Rehearse),
+    #[command(hide = true)]
     Keys(compat::keys::Keys),
     #[command(hide = true)]
     DeadLetters(compat::dead_letters::DeadLetters),
@@ -155,6 +157,7 @@ fn main() -> ExitCode {
         Command::Keeper(keeper) => return exit_code(keeper.run()),
         #[cfg(unix)]
         Command::Function(function) => return exit_code(function.run()),
+        Command::Rehearse(rehearse) => return exit_code(rehearse.run()),
         Command::Push(push) => store::run(push.run()),
         Command::New(new) => new.run(),
         Command::Schema(schema) => store::run(async { schema.run() }),

@@ -1,6 +1,7 @@
 //! The handler behind a guard: passes a message to the service, and interprets its response.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use pushonce::__private::{ServiceDown, ServiceFailed};
 use pushonce::store::BoxFuture;
@@ -25,7 +26,7 @@ use tower_service::Service;
 use super::headers::{self, Peer};
 use super::response_body;
 use super::route::{Trigger, original_body};
-use super::steps::{Reported, Run, Runs, Topics, parse_retry_after};
+use super::steps::{RESERVED_HEADERS, Reported, Run, Runs, Topics, parse_retry_after};
 use super::upstream::{Unanswered, Upstream, bad_gateway};
 
 /// The maximum size in bytes of a response that a task shows as its result.
@@ -39,17 +40,20 @@ const DEAD_LETTER: HeaderName = HeaderName::from_static("pushonce-dead-letter");
 /// The same for a later retry, with the seconds. A plain `Retry-After` never parks.
 const RETRY_AFTER: HeaderName = HeaderName::from_static("pushonce-retry-after");
 
-/// A request extension with the function that has handed the event over. It takes the place of the service.
+/// A request extension with the parent process, which is a function or a test. It takes the place of the service.
 #[derive(Clone)]
-#[cfg_attr(not(unix), expect(dead_code, reason = "only `function` has one"))]
 pub(super) struct Caller(pub(super) mpsc::Sender<Call>);
 
-/// Asks a function to run its handler.
-#[cfg_attr(not(unix), expect(dead_code, reason = "only `function` reads it"))]
+/// Asks the parent process to run its handler.
 pub(super) struct Call {
-    pub(super) headers: HeaderMap,
-    pub(super) has_succeeded: oneshot::Sender<bool>,
+    /// Only those that describe the run.
+    pub(super) headers: BTreeMap<&'static str, String>,
+    pub(super) response: oneshot::Sender<Response<Bytes>>,
 }
+
+/// Marks the failure of a request that never reached the service.
+#[derive(Clone)]
+struct NotConnected;
 
 #[derive(Clone)]
 pub(super) struct Forward {
@@ -102,8 +106,12 @@ impl Forward {
             if is_broken { self.upstream.wait_until_down().await } else { pending().await }
         });
         let open_step = run.finish(self.step_grace, service_died).await;
+        run.note_return();
         if self.has_versions && self.may_still_run(&run, response.as_ref().ok()).await {
             run.note_unobserved_end().await;
+        }
+        if response.as_ref().is_err_and(|failure| failure.extensions().get::<NotConnected>().is_none()) {
+            run.note_lost_response();
         }
         let (asleep, mut reported) = (run.describe_sleep(), run.reported());
         reported.dead_letter = reported.dead_letter.as_deref().map(decode_reason);
@@ -143,11 +151,14 @@ impl Forward {
     /// Includes the response's body, because a service may still work while it writes.
     async fn exchange(&self, mut request: Request) -> Result<Response<Bytes>, Response> {
         if let Some(caller) = request.extensions_mut().remove() {
-            return self.call_function(caller, request.into_parts().0.headers).await;
+            return self.call_parent(caller, request.into_parts().0.headers).await;
         }
         let is_wake = request.extensions().get::<Wake>().is_some();
         let response = self.upstream.send(request).await.map_err(|Unanswered { why, has_connected }| {
             let mut response = mark(bad_gateway(), Failure::new(why));
+            if !has_connected {
+                response.extensions_mut().insert(NotConnected);
+            }
             if is_wake && !has_connected {
                 response.extensions_mut().insert(ServiceDown);
             }
@@ -167,24 +178,20 @@ impl Forward {
         Ok(Response::from_parts(head, body))
     }
 
-    async fn call_function(
+    async fn call_parent(
         &self,
         Caller(caller): Caller,
         headers: HeaderMap,
     ) -> Result<Response<Bytes>, Response> {
-        let (has_succeeded, end) = oneshot::channel();
-        let _ = caller.send(Call { headers, has_succeeded }).await;
-        let mut response = Response::default();
-        match self.upstream.exited.run_until_cancelled(end).await {
-            Some(Ok(true)) => {}
-            Some(Ok(false)) => *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR,
-            _ => {
-                return Err(
-                    Failure::new("the function has stopped before the end of its handler").into_response()
-                );
-            }
-        }
-        Ok(response)
+        let own = RESERVED_HEADERS
+            .into_iter()
+            .filter_map(|name| Some((name, headers.get(name)?.to_str().ok()?.into())));
+        let (response, end) = oneshot::channel();
+        let _ = caller.send(Call { headers: own.collect(), response }).await;
+        let response = self.upstream.exited.run_until_cancelled(end).await.and_then(Result::ok);
+        response.ok_or_else(|| {
+            Failure::new("the function has stopped before the end of its handler").into_response()
+        })
     }
 
     fn interpret(

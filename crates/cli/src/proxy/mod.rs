@@ -13,6 +13,7 @@ mod laptop;
 mod named_sender;
 mod pass_through;
 mod path;
+pub(crate) mod rehearse;
 mod request_log;
 mod response_body;
 mod route;

@@ -15,7 +15,7 @@ use crate::BoxError;
 
 /// Has the text of the file with the routes.
 const VARIABLE: &str = "PUSHONCE_ROUTES";
-const DEFAULT_FILE: &str = "routes.toml";
+pub(super) const DEFAULT_FILE: &str = "routes.toml";
 /// The paths that the proxy serves itself.
 const PROBE_PATHS: [&str; 3] = ["/healthz", "/health", "/livez"];
 
@@ -43,9 +43,7 @@ impl Settings {
                 if text.is_some() {
                     tracing::warn!("`{VARIABLE}` is ignored, because --routes names a file");
                 }
-                let name = file.display().to_string();
-                let text = std::fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
-                Self::parse(&name, &text)?
+                Self::parse_file(file)?
             }
             (None, Some(text)) => Self::parse(VARIABLE, &text)
                 .or_else(|error| Self::parse(VARIABLE, clean(&text)).map_err(|_| error))?,
@@ -75,6 +73,12 @@ impl Settings {
             }
         }
         Ok(settings)
+    }
+
+    /// Unlike `read`, it doesn't compare the routes with each other.
+    pub(super) fn parse_file(file: &Path) -> Result<Self, BoxError> {
+        let name = file.display().to_string();
+        Self::parse(&name, &std::fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?)
     }
 
     fn parse(from: &str, text: &str) -> Result<Self, BoxError> {

@@ -2,8 +2,8 @@
 
 use pushonce_testing::Push;
 
-use super::outcome;
 use super::steered::{DISCONNECT, Steered};
+use super::{call_steps, header, outcome};
 
 /// Longer than any test may take.
 const LONG_GRACE: (&str, &str) =
@@ -58,4 +58,22 @@ async fn a_step_after_the_response_is_logged_as_an_error() {
     service.pair.await_log("not in a background task").await;
     let log = service.pair.proxy.process.log();
     assert!(log.lines().any(|line| line.contains("ERROR") && line.contains("send-receipt")), "{log}");
+}
+
+#[tokio::test]
+async fn after_a_disconnect_the_retry_is_told_unknown_unless_the_handler_had_reported_its_error() {
+    let mut service = Steered::start(&[]).await;
+    for (ending, has_reported, history) in
+        [(DISCONNECT, false, "unknown"), (DISCONNECT, true, "failed"), (500, false, "failed")]
+    {
+        let push = Push::json(&(ending, has_reported));
+        let mut run = service.deliver(&push).await;
+        if has_reported {
+            let reported = call_steps(&run.request, "POST", "", r#"{"error": "no total"}"#).await;
+            assert_eq!(reported.unwrap().0, 204);
+        }
+        assert_eq!(outcome(&run.finish(ending).await).1, "failed");
+        let retry = service.deliver(&push).await;
+        assert_eq!(header(&retry.request, "pushonce-history"), history, "{ending} {has_reported}");
+    }
 }

@@ -20,7 +20,7 @@ pub(super) const NO_GRACE: (&str, &str) =
 
 /// A run that continues until the test ends it.
 pub(super) struct Run {
-    request: Request<Bytes>,
+    pub(super) request: Request<Bytes>,
     end: Option<oneshot::Sender<u16>>,
     response: Option<client::InFlight>,
 }

@@ -3,13 +3,14 @@
 //! `POST URL` with a structured CloudEvent returns 200 with an [`outcome`], or 201 with the `headers` of a run and its `id`.
 //! The function then calls its handler, and gets the outcome from `PUT URL/ID` after a success, or else `DELETE URL/ID`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{post, put};
 use axum::{Json, Router};
+use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, StatusCode, Uri};
 use pushonce::__private::{OtherPath, RemoteHandler};
@@ -22,7 +23,7 @@ use tokio::task::JoinHandle;
 use tower_service::Service as _;
 
 use crate::proxy::forward::{Call, Caller};
-use crate::proxy::steps::{RESERVED_HEADERS, lock};
+use crate::proxy::steps::lock;
 
 const SHARED_CONSUMER: &str = "another function has used this key, so this one has not run. Give each function a consumer \
     of its own. If they share their keys on purpose, or this function was renamed, set the option `shared-consumer`";
@@ -37,7 +38,7 @@ pub(super) struct Handover {
 }
 
 struct Running {
-    has_succeeded: oneshot::Sender<bool>,
+    response: oneshot::Sender<Response<Bytes>>,
     delivery: JoinHandle<Response>,
 }
 
@@ -63,22 +64,23 @@ async fn begin(State(mut handover): State<Handover>, request: Request) -> Respon
     request.extensions_mut().insert(RemoteHandler);
     let delivery = handover.route.call(request);
     let mut delivery = tokio::spawn(async { delivery.await.into_response() });
-    let Call { headers, has_succeeded } = tokio::select! {
+    let Call { headers, response } = tokio::select! {
         Some(call) = calls.recv() => call,
         response = &mut delivery => return outcome(response.ok()),
     };
     let id = random::id().to_string();
-    lock(&handover.running).insert(id.clone(), Running { has_succeeded, delivery });
-    let own = RESERVED_HEADERS.iter().filter_map(|name| Some((name, headers.get(*name)?.to_str().ok()?)));
-    let body = json!({ "id": id, "headers": own.collect::<BTreeMap<_, _>>() });
-    (StatusCode::CREATED, Json(body)).into_response()
+    lock(&handover.running).insert(id.clone(), Running { response, delivery });
+    (StatusCode::CREATED, Json(json!({ "id": id, "headers": headers }))).into_response()
 }
 
 async fn end(State(handover): State<Handover>, Path(id): Path<String>, method: Method) -> Response {
-    let Some(Running { has_succeeded, delivery }) = lock(&handover.running).remove(&id) else {
+    let Some(Running { response, delivery }) = lock(&handover.running).remove(&id) else {
         return outcome(None);
     };
-    let _ = has_succeeded.send(method == Method::PUT);
+    let mut ended = Response::default();
+    *ended.status_mut() =
+        if method == Method::PUT { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
+    let _ = response.send(ended);
     outcome(delivery.await.ok())
 }
 

@@ -15,7 +15,7 @@ use pushonce::publish::Topic;
 use pushonce::sender::Sender;
 use tower_layer::Layer as _;
 
-use super::original_body::{self, Unsplit};
+use super::original_body;
 use super::{Parts, Route, path_parameter};
 use crate::BoxError;
 use crate::proxy::forward::Forward;
@@ -72,7 +72,7 @@ impl Route {
             if sends_batches && rules.any(|rule| rule.starts_with('/')) {
                 return Err("`original-body` keeps a batch whole, so no JSON pointer can read one event: remove either".into());
             }
-            sender = sender.map(|sender| Arc::new(Unsplit(sender)) as _);
+            sender = sender.map(original_body::unsplit);
         }
         self.warn_about_unused_parameters(replays_responses);
         let mut handler = any_service(self.layer(sender, parts)?.layer(Forward {
@@ -94,10 +94,11 @@ impl Route {
         if replays_responses {
             handler = handler.layer(from_fn(response_body::complete));
         }
-        if self.at_most_once {
+        let has_service = self.message.is_none();
+        if self.at_most_once && has_service {
             handler = handler.layer(map_request_with_state(parts.upstream.clone(), note_service_down));
         }
-        if self.has_timers() {
+        if self.has_timers() && has_service {
             handler = handler.layer(map_request_with_state(parts.upstream.clone(), decline_wake_if_down));
         }
         Ok(handler)

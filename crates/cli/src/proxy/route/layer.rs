@@ -24,6 +24,8 @@ pub(crate) struct Parts {
     pub(crate) store: Store,
     /// Only a route with a topic builds it, because its credentials load every root certificate and fetch a token.
     publisher: LazyLock<Result<CloudPubSub, InvalidPublisher>>,
+    /// Replaces Pub/Sub in a rehearsal.
+    pub(crate) fake_publisher: Option<Arc<dyn Publisher>>,
     pub(crate) tasks: Option<Tasks>,
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) runs: Runs,
@@ -31,7 +33,14 @@ pub(crate) struct Parts {
 
 impl Parts {
     pub(crate) fn new(store: Store, runs: Runs, upstream: Arc<Upstream>, tasks: Option<Tasks>) -> Self {
-        Self { store, publisher: LazyLock::new(CloudPubSub::from_env), tasks, upstream, runs }
+        Self {
+            store,
+            publisher: LazyLock::new(CloudPubSub::from_env),
+            fake_publisher: None,
+            tasks,
+            upstream,
+            runs,
+        }
     }
 
     pub(super) fn publisher(&self, topic: &str) -> Result<Arc<dyn Publisher>, BoxError> {
@@ -40,9 +49,12 @@ impl Parts {
                 format!("the topic {topic:?} is invalid: expected projects/PROJECT/topics/TOPIC").into()
             );
         }
-        let publisher = self.publisher.as_ref().map_err(ToString::to_string)?;
+        let publisher = match &self.fake_publisher {
+            Some(fake) => fake.clone(),
+            None => Arc::new(self.publisher.as_ref().map_err(ToString::to_string)?.clone()),
+        };
         publisher.check(topic)?;
-        Ok(Arc::new(publisher.clone()))
+        Ok(publisher)
     }
 }
 

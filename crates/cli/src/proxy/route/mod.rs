@@ -1,12 +1,13 @@
 //! The options of one route, which are both flags and keys of `routes.toml`.
 
+mod adapted;
 mod endpoint;
-#[cfg_attr(not(unix), expect(dead_code, reason = "only `function` builds such a route"))]
 mod function;
 mod layer;
 pub(super) mod original_body;
 mod parse;
 mod queue;
+mod rehearsed;
 mod sender;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ pub(super) use self::endpoint::Endpoint;
 pub(super) use self::function::Trigger;
 pub(super) use self::layer::Parts;
 use self::parse::{deserialize_duration, one_or_more, path_parameter, paths};
+pub(super) use self::rehearsed::{ANY_TOPIC, TestMessage};
 use self::sender::{AlgorithmName, EncodingName, TimeUnit};
 use super::path;
 use crate::{BoxError, duration};
@@ -214,6 +216,10 @@ pub(super) struct Route {
     #[arg(skip)]
     #[serde(skip)]
     trigger: Option<Trigger>,
+    /// `None` unless the route is rehearsed.
+    #[arg(skip)]
+    #[serde(skip)]
+    message: Option<TestMessage>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]

@@ -1,16 +1,16 @@
 //! `original-body`: the service gets the bytes that were signed, instead of each event in them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::Request;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{Method, StatusCode};
-use pushonce::__private::{OriginalBody, Signing};
-use pushonce::sender::{self, Content, NotAccepted, Patience, Sender};
-use pushonce::{Delivery, Outcome};
+use pushonce::__private::OriginalBody;
+use pushonce::Delivery;
+use pushonce::sender::{Content, Sender};
 use pushonce_core::key::join;
 use pushonce_core::key::spaces::hash;
+
+use super::adapted::adapt;
 
 pub(super) async fn add_slot(mut request: Request) -> Request {
     request.extensions_mut().insert(OriginalBody::default());
@@ -28,61 +28,18 @@ pub(in crate::proxy) fn restore(request: &mut Request) {
 }
 
 /// A sender whose requests are never split. A single event keeps its key, and a batch is keyed by all of its ids.
-#[derive(Debug)]
-pub(super) struct Unsplit(pub(super) Arc<dyn Sender>);
-
-impl Sender for Unsplit {
-    fn read(&self, request: &sender::Request<'_>) -> Result<Content, NotAccepted> {
+pub(super) fn unsplit(sender: Arc<dyn Sender>) -> Arc<dyn Sender> {
+    adapt(sender, |request, content| {
         if let Some(OriginalBody(slot)) = request.head.extensions.get() {
             let _ = slot.set((request.body.clone(), request.head.headers.get(CONTENT_TYPE).cloned()));
         }
-        Ok(match self.0.read(request)? {
+        Ok(match content? {
             Content::Events(events) if events.len() > 1 => {
                 Delivery::new(batch_id(&events), request.body.clone()).into()
             }
             content => content,
         })
-    }
-
-    fn status(&self, outcome: Outcome, status: StatusCode) -> StatusCode {
-        self.0.status(outcome, status)
-    }
-
-    fn patience(&self) -> Patience {
-        self.0.patience()
-    }
-
-    fn resend_window(&self) -> Duration {
-        self.0.resend_window()
-    }
-
-    fn check(&self) -> Result<(), &'static str> {
-        self.0.check()
-    }
-
-    fn sends(&self, method: &Method) -> bool {
-        self.0.sends(method)
-    }
-
-    fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
-        self.0.sign(request)
-    }
-
-    fn has_google_token(&self) -> bool {
-        self.0.has_google_token()
-    }
-
-    fn retries_differ(&self) -> bool {
-        self.0.retries_differ()
-    }
-
-    fn defers_commands(&self) -> bool {
-        self.0.defers_commands()
-    }
-
-    fn wants_answers(&self) -> bool {
-        self.0.wants_answers()
-    }
+    })
 }
 
 fn batch_id(events: &[Delivery]) -> Option<String> {

@@ -74,7 +74,7 @@ impl Route {
         if !self.secret_from.is_empty() && !SIGNING.contains(&name) {
             return Err(format!("{name} has no secret, so --secret-from would protect nothing").into());
         }
-        Ok(sender)
+        Ok(sender.map(|sender| self.accept_test_message(sender)))
     }
 
     pub(in crate::proxy) fn sender_name(&self) -> &str {
@@ -181,14 +181,18 @@ impl Route {
         if self.secret_from.is_empty() {
             return Err("this sender needs --secret-from: the variable that has its secret".into());
         }
-        self.secret_from.iter().map(|name| read_secret(name)).collect()
+        self.secret_from.iter().map(|name| self.read_secret(name)).collect()
     }
 
     fn secret(&self) -> Result<String, BoxError> {
         match &self.secret_from[..] {
-            [name] => read_secret(name),
+            [name] => self.read_secret(name),
             _ => Err("this sender needs --secret-from once: the variable that has its secret".into()),
         }
+    }
+
+    fn read_secret(&self, name: &str) -> Result<String, BoxError> {
+        self.test_secret().map_or_else(|| read_secret(name), Ok)
     }
 }
 

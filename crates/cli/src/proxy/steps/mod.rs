@@ -22,7 +22,7 @@ use pushonce::inbox::Inbox;
 use pushonce::pubsub::Trace;
 use pushonce::store::BoxError;
 use pushonce::{Delivery, History, Key, Lease};
-use pushonce_core::__private::{UnfinishedStep, is_step_or_item};
+use pushonce_core::__private::{Point, UnfinishedStep, is_step_or_item};
 use pushonce_core::random;
 use tokio::sync::{OnceCell, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -259,6 +259,19 @@ impl Run {
             );
         }
         Some(open)
+    }
+
+    /// A rehearsed crash ends the run here.
+    pub(super) fn note_return(&self) {
+        self.running.lease.iter().for_each(|lease| lease.holder().pass(Point::Returned));
+    }
+
+    /// The service has died or disconnected. Unless it had reported how its handler ended, the retry is told `unknown`.
+    pub(super) fn note_lost_response(&self) {
+        let Reported { error, retry_after, .. } = &*lock(&self.running.reported);
+        if let Some(lease) = &self.running.lease {
+            lease.holder().report().has_unknown_end = error.is_none() && retry_after.is_none();
+        }
     }
 
     pub(super) async fn note_unobserved_end(&self) {

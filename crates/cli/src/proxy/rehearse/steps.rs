@@ -1,0 +1,147 @@
+//! `Steps`: passes the handler's requests to the proxy's step protocol, and records what it sends to others.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use http::{Request, StatusCode, Uri};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pushonce::Store;
+use pushonce_core::__private::startup::watch_layer;
+use pushonce_core::key::Consumer;
+use pushonce_rehearsal::Faults;
+use serde::Deserialize;
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Value, json};
+use tower_service::Service as _;
+
+use super::parent;
+use crate::BoxError;
+use crate::proxy::route::{ANY_TOPIC, Parts};
+use crate::proxy::steps::lock;
+
+#[derive(Deserialize)]
+pub(super) struct StepRequest {
+    /// That of the run, or `/signals`.
+    url: String,
+    method: String,
+    name: String,
+    query: String,
+    body: String,
+}
+
+#[derive(Clone)]
+pub(super) struct Steps {
+    router: Router,
+    store: Store,
+    faults: Faults,
+    consumers: Arc<[String]>,
+    attributes: Arc<BTreeMap<String, String>>,
+    /// The kind of each event, signal and cancel, its request, and what makes another request a repeat of it.
+    sent: Arc<Mutex<Vec<(String, Value, Value)>>>,
+}
+
+impl Steps {
+    pub(super) fn new(
+        parts: &Parts,
+        faults: &Faults,
+        consumers: &[String],
+        attributes: &BTreeMap<String, String>,
+    ) -> Self {
+        let steps = Self {
+            router: parts.runs.router().merge(parts.runs.signals_router()),
+            store: parts.store.clone(),
+            faults: faults.clone(),
+            consumers: consumers.into(),
+            attributes: Arc::new(attributes.clone()),
+            sent: Arc::default(),
+        };
+        consumers.iter().for_each(|name| steps.add_consumer(name));
+        steps
+    }
+
+    /// Without repeats, which the receiver would drop.
+    pub(super) fn sent(&self) -> Vec<(String, Value)> {
+        lock(&self.sent).iter().map(|(kind, request, _)| (kind.clone(), request.clone())).collect()
+    }
+
+    pub(super) async fn respond(self, id: u64, request: StepRequest) {
+        let is_in_run = request.url != "/signals";
+        let (status, body) =
+            self.send(request).await.unwrap_or_else(|error| (StatusCode::BAD_REQUEST, error.to_string()));
+        let has_crashed = is_in_run && self.faults.has_crashed();
+        parent::write(
+            &json!({ "id": id, "status": status.as_u16(), "body": body, "has_crashed": has_crashed }),
+        );
+    }
+
+    async fn send(&self, request: StepRequest) -> Result<(StatusCode, String), BoxError> {
+        let StepRequest { url, method, name, query, mut body } = request;
+        let is_sending = name.is_empty() && matches!(&*query, "publish" | "signal" | "cancel");
+        let sent = is_sending.then(|| self.redirect(&mut body)).transpose()?;
+        let step =
+            if name.is_empty() { name } else { format!("/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC)) };
+        let target = format!("{}{step}?{query}", url.parse::<Uri>()?.path());
+        let request = Request::builder().method(&*method).uri(target).body(Body::from(body))?;
+        let Ok(response) = self.router.clone().call(request).await;
+        let status = response.status();
+        let mut body = String::from_utf8(to_bytes(response.into_body(), usize::MAX).await?.into())?;
+        match sent {
+            _ if !status.is_success() => {}
+            Some(sent) => self.record(query, sent),
+            None if method == "GET" => body = self.add_attributes(&body)?,
+            None => {}
+        }
+        Ok((status, body))
+    }
+
+    /// Stands in for the receivers that the rehearsal lacks. Returns the request as the handler meant it.
+    fn redirect(&self, body: &mut String) -> Result<Value, BoxError> {
+        let mut members: BTreeMap<String, Box<RawValue>> = serde_json::from_str(body)?;
+        if let Some(key) = members.remove("existing_key") {
+            members.insert("key".to_owned(), key);
+        }
+        let mut sent: Value = serde_json::from_str(&serde_json::to_string(&members)?)?;
+        sent.as_object_mut().map(|sent| sent.remove("outer"));
+        if let Some(name) =
+            sent["consumer"].as_str().filter(|name| !self.consumers.iter().any(|own| is_typo(name, own)))
+        {
+            self.add_consumer(name);
+        }
+        if let Some(topic) = members.get_mut("topic").filter(|_| self.consumers.is_empty()) {
+            *topic = to_raw_value(ANY_TOPIC)?;
+        }
+        *body = serde_json::to_string(&members)?;
+        Ok(sent)
+    }
+
+    fn add_consumer(&self, name: &str) {
+        Consumer::new(name).iter().for_each(|consumer| watch_layer(&self.store, consumer));
+    }
+
+    fn record(&self, kind: String, mut request: Value) {
+        let id = request.as_object_mut().and_then(|request| request.remove("id"));
+        let identity = json!([kind, id, request["consumer"], request["key"], request["name"]]);
+        let mut sent = lock(&self.sent);
+        if sent.iter().all(|(.., earlier)| *earlier != identity) {
+            sent.push((kind, request, identity));
+        }
+    }
+
+    /// A CloudEvent without an envelope has no place for them.
+    fn add_attributes(&self, data: &str) -> Result<String, BoxError> {
+        let mut data: Value = serde_json::from_str(data)?;
+        for (name, value) in self.attributes.iter() {
+            data["message"]["attributes"][name] = value.as_str().into();
+        }
+        Ok(data.to_string())
+    }
+}
+
+/// Names that differ only in their digits, such as versions, are different on purpose.
+fn is_typo(name: &str, known: &str) -> bool {
+    let letters = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
+    let edits = strsim::damerau_levenshtein(&name.to_lowercase(), &known.to_lowercase());
+    letters(name) != letters(known) && edits <= (known.len() / 4).min(2)
+}
