@@ -1,4 +1,4 @@
-"""Plays duplicates, crashes and failures against the handler, without a proxy or a database."""
+"""Plays duplicates, crashes and failures against the handler, without a server or a database."""
 
 import app
 from pushonce.testing import may_fail, rehearse

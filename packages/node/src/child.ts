@@ -78,7 +78,7 @@ function readFirstLine(stream: Readable): Promise<string> {
   });
 }
 
-function findBinary(): string {
+export function findBinary(): string {
   // A bundler moves this file, and may leave `__dirname` undefined.
   const packages = [...(typeof __dirname === "string" ? [join(__dirname, "..")] : []), join(process.cwd(), "node_modules/pushonce")];
   const binary = packages.map((folder) => join(folder, `bin/pushonce-${type()}-${machine()}`)).find(existsSync);

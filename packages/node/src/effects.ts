@@ -1,23 +1,22 @@
 /** Reads the effects of a rehearsal's history, in forms that can be compared and kept. */
 
 import { inspect } from "node:util";
-import type { FakeProxy } from "./fake.js";
 
 const WHOLE = { sorted: true, compact: true, depth: null, breakLength: Infinity, maxArrayLength: null, maxStringLength: null };
 
-/** What the handler has sent through the proxy. The next handler drops an event whose id it has seen. */
-export function listSent({ published, signalled, cancelled }: FakeProxy): object[] {
-  const events = published.filter(({ id }, index) => published.findIndex((other) => other.id === id) === index);
-  return [
-    ...events.map(({ topic, data, orderingKey }) => ({ published: { topic, data, orderingKey } })),
-    ...signalled.map((signal) => ({ signalled: signal })),
-    ...cancelled.map((target) => ({ cancelled: target })),
-  ];
+/** The kind and the request of an event, a signal or a cancel that the handler has sent through the proxy. */
+export type Sent = ["publish" | "signal" | "cancel", Record<string, unknown>];
+
+export function toTexts(recorded: unknown[], sent: Sent[]): string[] {
+  const describe = ([kind, { ordering_key: orderingKey, ...request }]: Sent) =>
+    kind === "publish" ? { published: { ...request, orderingKey } } : { [kind === "signal" ? "signalled" : "cancelled"]: request };
+  return [...recorded, ...sent.map(describe)].map(toText);
 }
 
 /** A text in which the order of keys doesn't matter. */
 export function toText(effect: unknown): string {
-  if (typeof effect === "string") return effect;
+  // The proxy's JSON has no lone surrogates.
+  if (typeof effect === "string") return Buffer.from(effect).toString();
   // A call of a mock of `node:test` also has its result and a stack trace, which differ between runs.
   const isCall = "arguments" in Object(effect) && "stack" in Object(effect);
   return inspect(isCall ? Object(effect).arguments : effect, WHOLE);

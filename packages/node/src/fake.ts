@@ -1,6 +1,12 @@
-/** A fake of the proxy for unit tests. Handlers keep their real `steps`. */
+/**
+ * A fake of the proxy for unit tests. Handlers keep their real `steps`.
+ *
+ * It is frozen: it gets no further rules of the proxy, because `rehearse` runs the real one.
+ */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { createHash, randomUUID } from "node:crypto";
+import { subscribe } from "node:diagnostics_channel";
 import { types } from "node:util";
 import type { SentMessage } from "./message.js";
 import { readRoute, type Route } from "./route.js";
@@ -12,7 +18,16 @@ const NO_CONTENT = { status: 204, body: "" };
 const ASLEEP = { status: 425, body: "the run waits" };
 export const RUN_ENDED = { status: 410, body: "this run has ended, so it has no more steps" };
 
-export interface Report {
+/** The fake that the current test has created or called, or "any" in a request to one of this process's servers. */
+const usedFake = new AsyncLocalStorage<FakeProxy | "any">();
+subscribe("http.server.request.start", () => usedFake.enterWith("any"));
+
+/** Under Jest and Vitest, whose tests can share an async context. */
+function findTestName(): unknown {
+  return Object(Reflect.get(globalThis, Symbol.for("$$jest-matchers-object"))).state?.currentTestName;
+}
+
+interface Report {
   step?: string;
   accepted?: boolean;
   may_skip?: boolean;
@@ -37,20 +52,18 @@ export interface FakeProxyOptions {
   route?: string;
   /** The proxy's file. The default is `routes.toml`. */
   routes?: string;
-  /** @internal What the fakes of one rehearsal have in common. */
-  shared?: { id: string; time: Date; route: Route | undefined };
 }
 
 /**
  * Keeps the steps of one message in memory: `request(app).post("/orders").set(fake.deliver())`. It deduplicates
- * steps, but not deliveries.
+ * steps, but not deliveries, and checks no keys and no limits. `rehearse` does.
  */
 export class FakeProxy {
   /** The steps whose work has begun, in order, over all deliveries. */
   readonly ran: string[] = [];
   /** Each event of `step.publish`, with repeats. */
   readonly published: { id: string; topic: string; data: Json; orderingKey: string | null }[] = [];
-  /** Each `step.signal`, and each top-level `signal` while this is the newest fake. A key is a list of its parts as strings. */
+  /** Each `step.signal`, and each top-level `signal` of the test whose newest fake this is. A key is a list of its parts as strings. */
   readonly signalled: { consumer: string; key: string[]; name: string; value: Json }[] = [];
   /** Each `step.cancel`. */
   readonly cancelled: { consumer: string; key: string[] }[] = [];
@@ -60,8 +73,6 @@ export class FakeProxy {
   sleepingFor: number | undefined;
   /** The seconds after which the last run has asked for a retry. */
   retryAfter: number | undefined;
-  /** @internal A signal that the handler has awaited again after its deadline. */
-  reopened: string | undefined;
   /** Each `waitFor`, as the number of earlier waits for its signal, a space and its name. */
   readonly #deadlines = new Set<string>();
   readonly #slept = new Set<string>();
@@ -71,7 +82,7 @@ export class FakeProxy {
   readonly #sent = new Set<string>();
   readonly #asking = new Set<string>();
   readonly #outer = new Map<string, string | undefined>();
-  readonly #id: string;
+  readonly #id = randomUUID();
   readonly #crashes = new Set<string>();
   readonly #open = new Set<string>();
   readonly #replays = new Map<string, Reply>();
@@ -85,18 +96,21 @@ export class FakeProxy {
   readonly #acceptedSteps = new Set<string>();
   #reports: Report = {};
   #attempt = 0;
+  #runsBeforeWait = 0;
+  #test = findTestName();
   #hasCrashed = false;
 
   constructor(options: FakeProxyOptions = {}) {
-    const { data, attributes, period, strict = false, route, routes = "routes.toml", shared } = options;
-    this.#id = shared?.id ?? randomUUID();
-    this.#route = route === undefined ? shared?.route : readRoute(routes, route);
+    const { data, attributes, period, strict = false, route, routes = "routes.toml" } = options;
+    this.#route = route === undefined ? undefined : readRoute(routes, route);
     this.#data = Buffer.from(toBytes(data)).toString("base64");
-    const [id, time] = [String(parseInt(this.effectId("").slice(0, 13), 16)), shared?.time ?? new Date()];
+    const [id, time] = [String(parseInt(this.effectId("").slice(0, 13), 16)), new Date()];
     this.#message = { id, publish_time: time.toISOString(), attributes: { ...attributes } };
     this.#period = period ?? this.#route?.period;
     this.#isStrict = strict || (this.#route?.isStrict ?? false);
-    fakeRuns.set(NEWEST_FAKE, async (_method, _name, _query, body) => ({ status: 200, body: JSON.stringify({ result: this.#receive(body) }) }));
+    const receive: Transport = async (_method, _name, _query, body) => ({ status: 200, body: JSON.stringify({ result: this.#receive(body) }) });
+    fakeRuns.set(NEWEST_FAKE, Object.assign(receive, { isInUse: () => this.#isInUse() }));
+    usedFake.enterWith(this);
   }
 
   /** How the last run of a handler with `once` has ended. Undefined if no handler has ended since `deliver`. */
@@ -118,8 +132,12 @@ export class FakeProxy {
 
   /** Ends the previous run, and returns the request headers of the next. The options set `Run.isReplay` and `isTie`. */
   deliver({ replay = false, tie = false }: { replay?: boolean; tie?: boolean } = {}): Record<string, string> {
-    const history = this.#hasCrashed ? "unknown" : this.#attempt ? "failed" : "fresh";
+    this.#test = findTestName();
+    usedFake.enterWith(this);
+    // As in the proxy, a sleep or a wait starts the count again.
+    if (this.sleeping) this.#runsBeforeWait = this.#attempt;
     const attempt = ++this.#attempt;
+    const history = attempt === this.#runsBeforeWait + 1 ? "fresh" : this.#hasCrashed ? "unknown" : "failed";
     if (this.sleeping) this.#slept.add(this.sleeping);
     if (this.sleeping && !this.#signals.has(this.sleeping)) increment(this.#timeouts, this.sleeping);
     this.#replayedTimeouts.clear();
@@ -137,7 +155,7 @@ export class FakeProxy {
     return {
       "pushonce-steps": url,
       "pushonce-effect-id": this.effectId("effect"),
-      "pushonce-attempt": String(attempt),
+      "pushonce-attempt": String(attempt - this.#runsBeforeWait),
       "pushonce-history": history,
       "pushonce-fence": String(attempt),
       ...(replay && { "pushonce-replay": "true" }),
@@ -166,6 +184,11 @@ export class FakeProxy {
   /** Ends the next run that does this step, between its work and its checkpoint. */
   crashDuring(step: string): void {
     this.#crashes.add(`PUT ${step}`);
+  }
+
+  /** A fake that has had no delivery may come from a hook, whose async context doesn't reach its test. */
+  #isInUse(): boolean {
+    return this.#test === undefined ? !this.#attempt || usedFake.getStore() !== undefined : this.#test === findTestName();
   }
 
   #respond(method: string, name: string, query: string, body: string): Reply {
@@ -257,7 +280,6 @@ export class FakeProxy {
 
   #wait(name: string, left: number, isInterim = false): Reply {
     const round = this.#replayedTimeouts.get(name) ?? 0;
-    if (this.#deadlines.has(`${round - 1} ${name}`)) this.reopened = name;
     if (!isInterim) this.#deadlines.add(`${round} ${name}`);
     if (this.#replayedTimeouts.get(name) === this.#timeouts.get(name)) {
       const signal = this.#signals.get(name);
@@ -295,7 +317,7 @@ export function toBytes(data: unknown): Uint8Array {
 }
 
 /** Whether one of the names is this step, or its fan-out. */
-export function covers(names: Iterable<string>, step: string): boolean {
+function covers(names: Iterable<string>, step: string): boolean {
   return [...names].some((name) => step === name || step.startsWith(`${name}/`));
 }
 

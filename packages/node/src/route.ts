@@ -5,7 +5,6 @@ import { readFileSync } from "node:fs";
 export interface Route {
   consumer: string | undefined;
   isStrict: boolean;
-  isAtMostOnce: boolean;
   hasTimers: boolean;
   topics: string[];
   /** An example of the calendar period in its key. */
@@ -17,31 +16,18 @@ const STRING = /"([^"\n]*)"|'([^'\n]*)'/g;
 const STRING_OR_COMMENT = /("[^"\n]*"|'[^'\n]*')|#.*/g;
 
 export function readRoute(file: string, path: string): Route {
-  const route = findRoute(file, path);
-  if (!route) throw new Error(`${file} has no route for ${path}`);
-  return route;
-}
-
-export function findRoute(file: string, path: string): Route | undefined {
   const tables = readFileSync(file, "utf8").replace(STRING_OR_COMMENT, "$1").split(/^\s*\[\[\s*route\s*\]\]/m).slice(1);
   const patterns = tables.flatMap((table) => readStrings(readValue(table, "path") || '"/"').map((pattern) => ({ pattern, table })));
   // As in the proxy, a literal path comes before a pattern.
   patterns.sort((one, other) => one.pattern.split("{").length - other.pattern.split("{").length);
   const table = patterns.find(({ pattern }) => matches(pattern, path))?.table;
-  if (table === undefined) return undefined;
+  if (table === undefined) throw new Error(`${file} has no route for ${path}`);
   const isSet = (name: string) => readValue(table, name) === "true";
   const topics = readStrings(readValue(table, "publish")).map((topic) => topic.replace(/\s*=.*/, ""));
   const [consumer] = readStrings(readValue(table, "consumer"));
   const parts = ["key", "key-fallback"].flatMap((name) => readStrings(readValue(table, name)));
   const period = findPeriod(parts);
-  return { consumer, isStrict: isSet("strict"), isAtMostOnce: isSet("at-most-once"), hasTimers: isSet("timers") || isSet("deferred"), topics, period };
-}
-
-/** For the options that a function has passed to `once`. */
-export function describeFunction(options: Record<string, unknown>): Route {
-  const list = (name: string) => [options[name] ?? []].flat().map(String);
-  const [topics, period] = [list("publish").map((topic) => topic.split("=")[0]?.trim() ?? ""), findPeriod([...list("key"), ...list("key-fallback")])];
-  return { consumer: list("consumer")[0], isStrict: true, isAtMostOnce: false, hasTimers: false, topics, period };
+  return { consumer, isStrict: isSet("strict"), hasTimers: isSet("timers") || isSet("deferred"), topics, period };
 }
 
 function findPeriod(keyParts: string[]): string | undefined {

@@ -15,7 +15,7 @@ export type Cancelled = "unfinished" | "running" | "not-begun" | "already-done";
  * As `step.signal`, for code outside a handler, such as a page.
  *
  * `pushonce run` tells the service where its proxy is. With `pushonce proxy`, set PUSHONCE_LOCAL for both. In a
- * test without that variable, the newest `FakeProxy` gets the signal.
+ * test without that variable, that test's newest `FakeProxy` gets the signal.
  */
 export async function signal(consumer: string, key: Key, name: string, value?: unknown): Promise<Signalled> {
   return sendToKey<Signalled>(findLocalTransport(), "signal", describeSignal(consumer, key, name, value));

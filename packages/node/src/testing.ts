@@ -1,5 +1,5 @@
 /** The kit for unit tests of handlers. */
 
+export { mayFail } from "./engine.js";
 export { FakeProxy, type FakeProxyOptions } from "./fake.js";
-export { mayFail } from "./play.js";
 export { rehearse, type RehearseOptions, type Rehearsed } from "./rehearsal.js";

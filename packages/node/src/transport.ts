@@ -13,12 +13,16 @@ export interface Transport {
   beforeWork?: (step: string) => void;
   /** Only a rehearsal has it. Returns whether this call of `mayFail` fails. */
   countCall?: () => boolean;
+  /** Only the entry `NEWEST_FAKE` has it. */
+  isInUse?: () => boolean;
 }
 
 const shared: Record<symbol, Map<string, Transport> | undefined> = globalThis as never;
 /** By steps URL. Only `pushonce/testing` adds any. It is global, because a test runner may load this module again. */
 export const fakeRuns = (shared[Symbol.for("pushonce.fakeRuns")] ??= new Map<string, Transport>());
-/** The entry of `fakeRuns` that gets the signals from outside a run. */
+/** The entry of `fakeRuns` that gets the signals from outside a run, during a rehearsal. */
+export const REHEARSED_SIGNALS = "fake:rehearsal";
+/** The same for the newest `FakeProxy`. */
 export const NEWEST_FAKE = "fake:newest";
 
 const STEPS_URL = /^http:\/\/([\d.]+|\[[\da-f:.]+\]):(\d{1,5})(\/runs\/[\w-]+)$/;
@@ -46,15 +50,16 @@ export function findTransport(url: string | undefined): Transport {
   return connect(host, port, run);
 }
 
-/** Under `FakeProxy`, a mistake that production only logs is an error. */
+/** In a test, a mistake that production only logs is an error. */
 export function isFake(transport: Transport): boolean {
   return "isFake" in transport;
 }
 
 /** For signals outside a run. */
 export function findLocalTransport(): Transport {
-  const [local = "", fake] = [process.env.PUSHONCE_LOCAL?.trim(), fakeRuns.get(NEWEST_FAKE)];
-  if (!local && fake) return fake;
+  const [local = "", fake, rehearsal] = [process.env.PUSHONCE_LOCAL?.trim(), fakeRuns.get(NEWEST_FAKE), fakeRuns.get(REHEARSED_SIGNALS)];
+  if (rehearsal) return rehearsal;
+  if (!local && fake?.isInUse?.()) return fake;
   const [, authority = "", port] = /^(.+):([1-9]\d{0,4})$/.exec(local) ?? [];
   const host = authority.replace(/[[\]]/g, "");
   if (!isIP(host)) {

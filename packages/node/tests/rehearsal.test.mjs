@@ -43,7 +43,7 @@ const failsWith = (rehearsal, message) => assert.rejects(rehearsal, { name: "Ass
 const BUGS = {
   "an unused idempotency id": [
     (step) => step("charge", () => call("charge")),
-    /^the rehearsal failed in 1 of 5 histories:\n\nafter a crash during `charge`,\n {2}these effects were extra:\n {4}charge\n {2}Work that is interrupted/,
+    /^the rehearsal failed in 1 of 6 histories:\n\nafter a crash during `charge`,\n {2}these effects were extra:\n {4}charge\n {2}Work that is interrupted/,
   ],
   "a random key": [(step) => step("charge", () => call("charge", randomUUID())), /during `charge`.*not a random one/s],
   "a row with a random id": [(step) => step("save", () => call(`save ${randomUUID()}`)), /during `save`.*extra:\s+save <random>.*a unique row/s],
@@ -103,7 +103,7 @@ const BUGS = {
   ],
   "an effect in a catch block": [
     (step) => keyed(step, "ship").catch((error) => Promise.reject((call("refund"), error))),
-    /failed in 1 of 5 histories:\s+after a transient failure of `ship`.*extra:\s+refund/s,
+    /failed in 1 of 6 histories:\s+after a transient failure of `ship`.*extra:\s+refund/s,
   ],
   "an effect in a finally block": [(step) => keyed(step, "ship").finally(() => call("mail")), /the handler's end.*extra:\s+mail\s+Code outside/s],
   "a name that is used twice": [async (step) => [await keyed(step, "mail"), await keyed(step, "mail")], /used the name `mail` twice/],
@@ -113,7 +113,8 @@ const BUGS = {
     /without a fault, the event ended as failed: PermanentFailure: no. Every retry gets/,
   ],
   "an endless retry": [(step) => step.retryAfter(DAY), /ended as failed: .*asks for a retry/],
-  "a handler without effects": [() => {}, /nothing to compare/],
+  "a list of effects that stays empty": [(step) => step("load", String), /nothing to compare.*pass a function/],
+  "a rejected message without effects": [() => deadLetter("no street"), /nothing to compare.*dead-lettered: no street/],
 };
 
 for (const [bug, [handler, message]] of Object.entries(BUGS)) test(`${bug} is found`, () => failsWith(play(handler), message));
@@ -124,12 +125,18 @@ test("the result has the steps, the effects and the number of histories", async 
     await step.sleep("trial", DAY);
     await Promise.all(["mail", "ship"].map((name) => step(name, (id) => setImmediate().then(() => call(name, id)))));
   });
-  assert.deepEqual(result, { steps: ["charge", "trial", "mail", "ship"], effects: ["charge", "mail", "ship"], histories: 12, isSampled: false });
+  const all = ["charge", "mail", "ship"];
+  assert.deepEqual(result, { steps: ["charge", "trial", "mail", "ship"], effects: all, effectsWithoutSignals: all, histories: 13, isSampled: false });
+});
+
+test("a handler may rightly do nothing", async () => {
+  assert.deepEqual((await play(() => {})).effects, []);
+  assert.deepEqual((await play((step) => step("load", String), { effects: () => effects })).steps, ["load"]);
 });
 
 test("a handler without steps passes with the run's effect id, which all histories share", async () => {
   const result = await play(({ run }) => call(run.effectId, run.effectId));
-  assert.deepEqual([result.steps, result.histories], [[], 2]);
+  assert.deepEqual([result.steps, result.histories], [[], 3]);
 });
 
 test("compensation for a permanent failure passes", async () => {
@@ -149,7 +156,7 @@ test("a provider's transient error must not be permanent", async () => {
   const handler = (Final) => (step) =>
     step("ship", callCarrier, { permanent: (error) => error instanceof Final }).catch((error) => (error.type ? keyed(step, "refund") : Promise.reject(error)));
   await failsWith(play(handler(Busy)), /extra:\s+refund.*only final errors/s);
-  assert.equal((await play(handler(Refused))).histories, 6);
+  assert.equal((await play(handler(Refused))).histories, 7);
 });
 
 test("each call of mayFail throws once in one history", async () => {
@@ -158,13 +165,13 @@ test("each call of mayFail throws once in one history", async () => {
   const ship = async (id) => (await request("label"), await request("pickup"), call("ship", id));
   const result = await play((step) => step("ship", ship), { reset: () => request("reset").then(reset) });
   await request("afterwards");
-  assert.deepEqual([result.histories, thrown], [7, ["label", "pickup"]]);
+  assert.deepEqual([result.histories, thrown], [8, ["label", "pickup"]]);
 });
 
 test("the calls of mayFail are sampled", async () => {
   const parcels = [...Array(20).keys()];
-  assert.equal((await play((step) => step.each("ship", parcels, (_, id) => callCarrier(id), { key: String }))).histories, 14);
-  assert.equal((await play((step) => step("ship", (id) => Promise.all(parcels.map(() => callCarrier(id)))))).histories, 10);
+  assert.equal((await play((step) => step.each("ship", parcels, (_, id) => callCarrier(id), { key: String }))).histories, 15);
+  assert.equal((await play((step) => step("ship", (id) => Promise.all(parcels.map(() => callCarrier(id)))))).histories, 11);
 });
 
 test("an effect gets only one story", async () => {
@@ -284,7 +291,7 @@ test("an endless retry of an inner step or under new names is abandoned after a 
     if (running) call("overlap");
     return Promise.all([slow(step), step("outer", () => insist(() => keyed(step, "inner")))]);
   });
-  assert.deepEqual(result.effects, ["inner", "slow"]);
+  assert.deepEqual(result.effects.sort(), ["inner", "slow"]);
   await play((step) => insist((turn) => step(`ship-${turn}`, () => call("ship", step.run.effectId))));
 });
 
@@ -295,11 +302,11 @@ test("an alert passes with allowSkip", () =>
   }));
 
 test("a large fan-out is sampled", async () => {
-  const users = [...Array(300).keys()];
+  const users = [...Array(30).keys()];
   const bill = (work) => play((step) => step.each("bill", users, work, { key: String }));
   const result = await bill((user, id) => call(user, id));
-  assert.deepEqual([result.effects, result.steps.length, result.histories, result.isSampled], [users, 300, 11, true]);
-  await failsWith(bill((user) => call(user)), /failed in 3 of 11 histories.*during `bill\/0`/s);
+  assert.deepEqual([result.effects, result.steps.length, result.histories, result.isSampled], [users, 30, 12, true]);
+  await failsWith(bill((user) => call(user)), /failed in 3 of 12 histories.*during `bill\/0`/s);
 });
 
 test("an endless polling loop is stopped", async () => {
@@ -320,6 +327,7 @@ test("each value of a signal and its timeout are rehearsed", async () => {
   const correct = approve((step) => keyed(step, "expire"));
   const result = await play(correct, { signals: [["approved", true], ["approved", false]] });
   assert.deepEqual([result.steps, result.effects], [["approved", "ship", "decline", "expire"], ["ship"]]);
+  assert.deepEqual(result.effectsWithoutSignals, ["expire"]);
   await failsWith(play(approve((step) => step("expire", () => call("expire"))), { signals: { approved: true } }), /during `expire`,\n/);
   await failsWith(play(correct, { signals: { aproved: true } }), /never waits for the signal `aproved`/);
 });
@@ -339,7 +347,7 @@ test("a signal may come during a second wait, or between two if the first is int
 
 test("effects that depend on a signal's timing are found", () =>
   failsWith(
-    play((step) => step.waitFor("paid", DAY).then(() => step("ship", (id) => call(step.run.attempt > 1, id))), { signals: { paid: 1 } }),
+    play((step) => step.waitFor("paid", DAY).catch((error) => Promise.reject((call("remind", "once"), error))), { signals: { paid: 1 } }),
     /without a fault, with the signal `paid` before the event,.*must not depend on when/s,
   ));
 
@@ -388,12 +396,12 @@ test("effects may be the calls of a mock", async () => {
 
 test("the route's settings apply", async (context) => {
   const ignores = (step) => keyed(step, "ship").catch(() => {});
-  const routes = writeRoutes('path = "/orders"\nstrict = true');
+  const routes = writeRoutes('path = "/orders"\nconsumer = "orders"\nstrict = true');
   await play(ignores, { routes });
   await failsWith(play(ignores, { routes, strict: false }), /ignored the step's error/);
-  await failsWith(play((step) => step.sleep("trial", DAY), { routes }), /set `timers`/);
+  await failsWith(play((step) => step.sleep("trial", DAY), { routes }), /`timers` in the proxy/);
   await failsWith(play((step) => step.publish("announce", "sales", 1), { routes }), /no such topic/);
-  assert.equal((await play(() => call("mail"), { routes: writeRoutes('path = "/orders"\nat-most-once = true') })).histories, 1);
+  assert.equal((await play(() => call("mail"), { routes: writeRoutes('path = "/orders"\nconsumer = "orders"\nat-most-once = true') })).histories, 3);
 
   const [folder, other] = [process.cwd(), writeRoutes('path = "/other"\nstrict = true')];
   context.after(() => process.chdir(folder));
@@ -481,4 +489,40 @@ test("a response before a step's end fails without once", () => {
 test("a wrong argument is named", async () => {
   await assert.rejects(rehearseApp({}), /takes an app of Hono/);
   await assert.rejects(rehearse(once(String), "/", {}), /`effects` and `reset`/);
+});
+
+const ROUTE = 'path = "/orders"\nconsumer = "orders"\n';
+const poll = (step) => step.run.attempt <= 5 && step.retryAfter(DAY);
+const REFUSED = {
+  "a key that the message lacks": ['key = "/order_id"', String, /unkeyed.*\/order_id/],
+  "an unguarded duplicate": ['key = "/order_id"\nallow-unguarded = true', String, /after a duplicate,.*extra:\s+charge/s],
+  "an entity that the message lacks": ['serialize = "/customer"', String, /\/customer/],
+  "a version that the message lacks": ['serialize = "/id"\nnewest = "/version"', String, /\/version/],
+  "a mistyped option": ['kye = "/id"', String, /would not start: .*unknown field `kye`/],
+  "a sleep over the limit": ["timers = true", (step) => step.sleep("renewal", { days: 367 }), /limited to 366 days/],
+  "a step with a sleep's name": ["timers = true", (step) => step.sleep("trial", DAY).then(() => step("trial", String)), /an earlier sleep or wait has/],
+  "a large signal": ["", (step) => step.signal("trials", 1, "paid", "x".repeat(33_000)), /32768 bytes/],
+  "a signal to a blank key": ["", (step) => step.signal("trials", " ", "paid"), /signal: .*key/],
+  "a signal to a mistyped consumer": ["", (step) => step.signal("order", 1, "paid"), /no route has the consumer name `order`/],
+  "18 MB of values": ["max-failures = 1", (step) => step.each("page", [...Array(18).keys()], () => "x".repeat(1e6), { key: String }), /page\/16/],
+  "more later retries than max-failures": ["timers = true\nmax-failures = 3", poll, /limit of failed runs/],
+};
+
+for (const [name, [route, then, message]] of Object.entries(REFUSED)) {
+  const handler = async (step) => void (await keyed(step, "charge"), await then(step));
+  test(`${name} fails as in production`, () => failsWith(play(handler, { routes: writeRoutes(ROUTE + route) }), message));
+}
+
+test("a function is rehearsed with its own options, and its event needs no id", async () => {
+  const event = { specversion: "1.0", type: "test", data: { id: "po-1" } };
+  const playFunction = (key) => rehearse(once({ consumer: "orders", key }, ({ step }) => keyed(step, "charge")), event, { effects, reset });
+  assert.deepEqual((await playFunction("/id")).effects, ["charge"]);
+  await failsWith(playFunction("day:Europe/Berln"), /would not start: .*zone/);
+  await failsWith(playFunction("month:UTC"), /would not start: .*ttl/);
+});
+
+test("a signed route needs no secret, and fake timers stop nothing", async (context) => {
+  context.mock.timers.enable();
+  const routes = writeRoutes(`${ROUTE}sender = "stripe"\nsecret-from = "MISSING"\ntimers = true`);
+  assert.deepEqual((await play((step) => step.sleep("rest", DAY).then(() => keyed(step, "charge")), { routes })).effects, ["charge"]);
 });

@@ -7,7 +7,6 @@ import { NotGuarded, once, signal, signalExisting, steps, Waiting } from "pushon
 import { FakeProxy } from "pushonce/testing";
 import { freePort, listen, writeRoutes } from "./fixture.mjs";
 
-// This comes before the first fake exists.
 test("a signal needs a proxy", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));
 
 test("the newest fake gets a signal from outside a run", async () => {
@@ -17,6 +16,18 @@ test("the newest fake gets a signal from outside a run", async () => {
   assert.deepEqual(results, ["sent", "already-sent", "sent"]);
   assert.deepEqual(fake.signalled, [{ consumer: "c", key: ["1"], name: "paid", value: 7 }, { consumer: "c", key: ["2"], name: "paid", value: 9 }]);
   assert.deepEqual([await steps(fake.deliver()).waitFor("paid", { days: 3 }), older.signalled], [7, []]);
+});
+
+test("a fake gets no signal of a later test", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));
+
+test("the fake counts attempts from the last sleep", async () => {
+  const [fake, runs] = [new FakeProxy(), []];
+  for (const hasError of [true, false, true, false]) {
+    const step = steps(fake.deliver());
+    runs.push(`${step.run.attempt} ${step.run.history}`);
+    if (!hasError) await step.sleep("rest", { days: 1 }).catch(() => {});
+  }
+  assert.deepEqual(runs, ["1 fresh", "2 failed", "1 fresh", "2 failed"]);
 });
 
 test("only the last wait makes a signal late", async () => {

@@ -40,7 +40,7 @@ def _start(line: str) -> tuple["subprocess.Popen[bytes]", Listener]:
     # Firebase's emulator sets the variable by which the proxy recognizes Google Cloud.
     hidden = "K_SERVICE" if os.environ.get("FUNCTIONS_EMULATOR") == "true" else None
     variables = {name: value for name, value in os.environ.items() if name != hidden}
-    command, pipe = [_find_binary(), "function"], subprocess.PIPE
+    command, pipe = [find_binary(), "function"], subprocess.PIPE
     try:
         # In a session of its own, so that it outlasts a Ctrl-C for as long as the handlers do.
         child = subprocess.Popen(command, bufsize=0, stdin=pipe, stdout=pipe, env=variables, start_new_session=True)
@@ -60,7 +60,7 @@ def _start(line: str) -> tuple["subprocess.Popen[bytes]", Listener]:
     raise StepFailed(f"the proxy has exited with {child.returncode}, and its log says why. Was it built for this platform?")
 
 
-def _find_binary() -> str:
+def find_binary() -> str:
     """The folder of a wheel's scripts is beside the package after `pip install --target`, and otherwise above `lib`."""
     above = (folder / "bin/pushonce" for folder in Path(__file__).resolve().parents[1:5])
     binary = next((str(file) for file in above if file.is_file()), None) or shutil.which("pushonce")

@@ -1,6 +1,11 @@
-"""A fake of the proxy for unit tests. Handlers keep their real `Steps` and `AsyncSteps`."""
+"""A fake of the proxy for unit tests. Handlers keep their real `Steps` and `AsyncSteps`.
+
+It is frozen: it gets no further rules of the proxy, because `rehearse` runs the real one.
+"""
 
 import json
+import os
+import sys
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Mapping
@@ -8,9 +13,11 @@ from datetime import datetime, timezone
 from functools import partial
 from hashlib import sha256
 from os import PathLike
-from threading import RLock
+from threading import RLock, main_thread
 from time import time
+from traceback import walk_stack
 from typing import Any, Literal
+from unittest import TestCase
 from uuid import uuid4
 
 from ._each import covers
@@ -26,8 +33,10 @@ _RUN_ENDED = 410, b"this run has ended, so it has no more steps"
 class FakeProxy:
     """Keeps the steps of one message in memory: `client.post("/orders", headers=fake.deliver())`.
 
-    It deduplicates steps, but not deliveries. Unless PUSHONCE_LOCAL is set, the newest fake gets each `pushonce.signal`.
-    Its own waits receive that signal whatever its key is, unless `route` has another consumer.
+    It deduplicates steps, but not deliveries, and checks no keys and no limits. `rehearse` does.
+
+    Unless PUSHONCE_LOCAL is set, the newest fake gets each `pushonce.signal` of the test that has created it or last called
+    `deliver`. Its own waits receive that signal whatever its key is, unless `route` has another consumer.
 
     Args:
         data: What a handler with `@once` gets as the message's data: bytes, or a value that is encoded as JSON.
@@ -69,8 +78,6 @@ class FakeProxy:
         self._replayed_timeouts: Counter[str] = Counter()
         self._deadlines: set[tuple[str, int]] = set()
         """Each `wait_for`, with the number of earlier waits for its signal."""
-        self._reopened: str | None = None
-        """A signal that the handler has awaited again after its deadline."""
         self._asking: set[str] = set()
         self._outer: dict[str, str | None] = {}
         self._data = data if isinstance(data, bytes | None) else encode(data)
@@ -78,17 +85,21 @@ class FakeProxy:
         self._reports: dict[str, Any] = {}
         self._failed_steps: set[str] = set()
         self._accepted_steps: set[str] = set()
-        self._optional_steps: set[str] = set()
         self._returned: set[str] = set()
         self._id = uuid4()
-        self._message, self._period = build_message(attributes or {}), period
+        now = datetime.now(timezone.utc).isoformat()
+        self._message = {"id": str(uuid4().int)[:16], "publish_time": now, "attributes": dict(attributes or {})}
+        self._period = period
         self._lock = RLock()
         self._attempt = 0
+        self._runs_before_wait = 0
         self._has_crashed = False
         self._crashes: set[tuple[str, str]] = set()
         self._open: set[str] = set()
         self._replays: dict[str, tuple[int, bytes]] = {}
-        FAKE_RUNS[FAKE_SIGNALS] = self._signal_without_run
+        self._test = _find_test()
+        FAKE_RUNS[FAKE_SIGNALS] = partial(self._signal_without_run)
+        vars(FAKE_RUNS[FAKE_SIGNALS])["is_in_use"] = lambda: self._test in (None, _find_test())
 
     @property
     def values(self) -> dict[str, Any]:
@@ -121,8 +132,12 @@ class FakeProxy:
         """Ends the previous run, and returns the next one's headers. The options set `Run.is_replay` and `is_tie`."""
         note_test_delivery()
         with self._lock:
-            history = "unknown" if self._has_crashed else "failed" if self._attempt else "fresh"
+            self._test = _find_test()
+            # As in the proxy, a sleep or a wait starts the count again.
+            self._runs_before_wait = self._attempt if self.sleeping else self._runs_before_wait
             self._attempt += 1
+            attempt = self._attempt - self._runs_before_wait
+            history = "fresh" if attempt == 1 else "unknown" if self._has_crashed else "failed"
             self._slept.update([self.sleeping] if self.sleeping else [])
             self._timeouts.update([self.sleeping] if self.sleeping and self.sleeping not in self._signals else [])
             self._replayed_timeouts.clear()
@@ -130,7 +145,6 @@ class FakeProxy:
             self._reports.clear()
             self._failed_steps.clear()
             self._accepted_steps.clear()
-            self._optional_steps.clear()
             self._asking.clear()
             self._has_crashed = False
             self._open.clear()
@@ -142,7 +156,7 @@ class FakeProxy:
             return {
                 "pushonce-steps": url,
                 "pushonce-effect-id": self.effect_id("effect"),
-                "pushonce-attempt": str(self._attempt),
+                "pushonce-attempt": str(attempt),
                 "pushonce-history": history,
                 "pushonce-fence": str(self._attempt),
                 **({"pushonce-replay": "true"} if replay else {}),
@@ -171,7 +185,7 @@ class FakeProxy:
             name, is_own = request["name"], not self._route or self._route.consumer in (None, request["consumer"])
             is_from_test = is_own and name in self._signals and all(sent["name"] != name for sent in self.signalled)
             result = "sent" if _add_once(self.signalled, request) and not is_from_test else "already-sent"
-            if is_own and (self._has_timed_out(name) or self.outcome == "ran"):
+            if is_own and name not in self._signals and (self._has_timed_out(name) or self.outcome == "ran"):
                 result = "late"
             elif is_own:
                 self._signals.setdefault(name, encode(request["value"]))
@@ -231,9 +245,7 @@ class FakeProxy:
     def _note_report(self, report: dict[str, Any]) -> None:
         if report.get("step") is None:
             self._reports.update(report)
-        elif report.get("may_skip"):
-            self._optional_steps.add(report["step"])
-        else:
+        elif not report.get("may_skip"):
             (self._accepted_steps if report.get("accepted") else self._failed_steps).add(report["step"])
         if "retry_after" in report:
             self.retry_after = max(report["retry_after"], self.retry_after or 0)
@@ -270,8 +282,6 @@ class FakeProxy:
         return 425, b"the run waits"
 
     def _wait(self, name: str, seconds: float, is_interim: bool) -> tuple[int, bytes]:
-        if (name, self._replayed_timeouts[name] - 1) in self._deadlines:
-            self._reopened = name
         if not is_interim:
             self._deadlines.add((name, self._replayed_timeouts[name]))
         if self._replayed_timeouts[name] == self._timeouts[name]:
@@ -302,9 +312,11 @@ class FakeProxy:
         return 201, json.dumps({"id": self.effect_id(name), "strict": self._is_strict}).encode()
 
 
-def build_message(attributes: Mapping[str, str]) -> dict[str, Any]:
-    now = datetime.now(timezone.utc).isoformat()
-    return {"id": str(uuid4().int)[:16], "publish_time": now, "attributes": dict(attributes)}
+def _find_test() -> object:
+    """Identifies the running test of pytest or unittest."""
+    frames = walk_stack(sys._current_frames()[main_thread().ident or 0])
+    cases = (frame.f_locals["self"] for frame, _ in frames if frame.f_code is TestCase.run.__code__)
+    return os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0] or next(cases, None)
 
 
 def _add_once(sent: list[dict[str, Any]], request: dict[str, Any]) -> bool:

@@ -1,37 +1,32 @@
 """`rehearse`: plays what production will do to a handler, and compares the effects.
 
-The Rust kit has the same histories and rules, in `crates/testing/src/rehearsal`.
+The packaged proxy chooses, plays and judges the histories. This module calls the handler and the fakes when it asks.
 """
 
 import asyncio
 import json
-import re
-from base64 import b64decode
-from collections import Counter
+import os
+from base64 import b64encode
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from contextvars import copy_context
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from os import PathLike
-from pathlib import Path
 from typing import Any
-from uuid import uuid4
 
 from ._app import App
 from ._effects import copy_effect, write_effect
 from ._encode import encode
-from ._fake import build_message
-from ._judge import describe_history, find_mistake, judge, tell_stories
-from ._play import Begun, History, Played, Player, Script, Signal
-from ._random import find_words, mask
-from ._route import build_route, find_route, read_route
+from ._engine import Engine
+from ._errors import summarize
+from ._sqlalchemy import note_test_delivery
 
-_MAX_ALIKE = 5
-"""Of more steps whose names differ only in an item's id or a number, the first, the middle and the last get faults."""
-_ROUTES = Path("routes.toml")
-
-Play = Callable[[History], Played]
+_STALE_LIST = (
+    "the rehearsal has nothing to compare: steps ran, but the list `effects` stayed empty. If `reset` replaces the list, "
+    "as `reset_mock` does, or if the handler rightly has no effect, pass a function as `effects`."
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,6 +38,8 @@ class Rehearsed:
     fails your test."""
     effects: list[Any]
     """What the fakes recorded in the run that had no faults and got every signal."""
+    effects_without_signals: list[Any] = field(default_factory=list)
+    """The same for the run that got no signal, so that each wait timed out."""
     histories: int
     """How many histories were played."""
     is_sampled: bool
@@ -64,13 +61,14 @@ def rehearse(
     routes: str | PathLike[str] | None = None,
     strict: bool | None = None,
 ) -> Rehearsed:
-    """Plays crashes, transient failures and signals against a handler. Each history must end with the same effects, in
-    any order, as a run without faults: `rehearse(app, "/orders", {"id": "po-1"}, effects=fakes.calls, reset=fakes.reset)`.
+    """Plays duplicates, crashes, transient failures and signals against a handler, behind the real proxy:
+    `rehearse(app, "/orders", {"id": "po-1"}, effects=fakes.calls, reset=fakes.reset)`. Each history must end with the same
+    effects, in any order, as a run without faults.
 
-    The histories are a crash before and during each step, a crash at the handler's end, and one transient failure of each
-    step and of each call of `may_fail`. Sleeps take no time. If a step's failure is accepted, or an at-most-once step is
-    lost, only a repeated effect fails the rehearsal. It is a test, not a proof: each history has one fault, and follows the
-    branches that this message and these fakes lead to.
+    The histories are a duplicate, a crash before and during each step, a crash at the handler's end, and one transient
+    failure of each step and of each call of `may_fail`. Sleeps take no time. If a step's failure is accepted, or an
+    at-most-once step is lost, only a repeated effect fails the rehearsal. It is a test, not a proof: each history has one
+    fault, and follows the branches that this message and these fakes lead to.
 
     In an async test it blocks the loop and works in another thread, so the handler can't use that loop's objects.
 
@@ -98,151 +96,87 @@ def rehearse(
         AssertionError: With the story of each kind of history that differs, and the likely remedy.
     """
     __tracebackhide__ = True
-    route = None
-    if isinstance(path, str):
-        own_path = path.partition("?")[0]
-        route = read_route(routes, own_path) if routes else find_route(_ROUTES, own_path) if _ROUTES.is_file() else None
-    script = Script(
-        id=uuid4(),
-        body=data if isinstance(data, bytes) else b"" if data is None else encode(data),
-        headers={name.lower(): value for name, value in (headers or {}).items()},
-        message=build_message(attributes or {}),
-        period=period,
-        route=route,
-        is_strict=bool(route and route.is_strict) if strict is None else strict,
-    )
+    body = data if isinstance(data, bytes) else b"" if data is None else encode(data)
+    own_headers = {"content-type": "application/json"} | {name.lower(): value for name, value in (headers or {}).items()}
     pairs = signals.items() if isinstance(signals, Mapping) else signals
-    given = tuple(Signal(name, encode(value)) for name, value in pairs)
-    tolerated = [tolerate] if isinstance(tolerate, str) else list(tolerate)
+    start = {
+        "language": "python",
+        "now": datetime.now(timezone.utc).isoformat(),
+        "path": path if isinstance(path, str) else "/",
+        "headers": {name: str(value) for name, value in own_headers.items()},
+        "attributes": {name: str(value) for name, value in (attributes or {}).items()},
+        "period": period,
+        "routes": routes and os.fspath(routes),
+        "strict": strict if isinstance(path, str) else None,
+        "signals": [(name, json.loads(encode(value))) for name, value in pairs],
+        "tolerate": [tolerate] if isinstance(tolerate, str) else list(tolerate),
+    }
 
-    def run() -> Rehearsed:
+    def run() -> Rehearsed | Exception:
         with App.start(app, path) as started:
-            own_script = script if isinstance(path, str) else _describe_function(started, script)
+            sent, function = (body, None) if isinstance(path, str) else _describe_function(started)
+            with closing(Engine(start | {"data": b64encode(sent).decode(), "function": function})) as engine:
+                return _serve(engine, started, body, own_headers, effects, reset)
 
-            def play(history: History) -> Played:
-                started.resolve(reset())
-                with closing(Player(own_script, history)) as player:
-                    played = player.play(started)
-                recorded = list(started.resolve(effects()) if callable(effects) else effects)
-                played.effects = [*map(write_effect, recorded), *player.list_sent()]
-                played.recorded = [] if history.fault else list(map(copy_effect, recorded))
-                return played
-
-            return _rehearse(play, given, tolerated, may_rerun=not script.is_at_most_once)
-
-    try:
-        return _call_outside_loop(run)
-    except _Failed as failed:
-        raise AssertionError(f"the rehearsal {failed}") from failed.__cause__
+    result = _call_outside_loop(run)
+    if isinstance(result, Exception):
+        raise result
+    return result
 
 
-def _describe_function(function: App, script: Script) -> Script:
-    """A first call, which skips the handler, shows what the proxy would get."""
+def _serve(
+    engine: Engine,
+    app: App,
+    body: bytes,
+    headers: dict[str, str],
+    effects: Sequence[object] | Callable[[], object],
+    reset: Callable[[], object],
+) -> Rehearsed | Exception:
+    """Does what the proxy asks for, until it has judged. A failure is returned, so that it has none of these frames."""
+    # What the fakes have recorded, by the strings that the proxy has got for it.
+    recorded: dict[tuple[str, ...], list[object]] = {}
+    exception = None
+    while (ask := engine.next_ask())["ask"] != "end":
+        if ask["ask"] == "reset":
+            app.resolve(reset())
+            engine.begin_history(ask["failing_step"], ask["failing_call"])
+            engine.reply(ask)
+        elif ask["ask"] == "call":
+            note_test_delivery()
+            response = app.post(body, headers | engine.begin_run(ask["headers"]))
+            exception, text = response.exception, response.body.decode(errors="replace")
+            error = summarize(exception) if isinstance(exception, Exception) else None
+            engine.reply(ask, status=response.status, headers=response.headers, body=text, error=error)
+        else:
+            calls, own = engine.end_history(), list(app.resolve(effects()) if callable(effects) else effects)
+            sent = [(kind, {name: it for name, it in request.items() if it is not None}) for kind, request in ask["sent"]]
+            texts = [*map(write_effect, own), *(f"{kind} {write_effect(request)}" for kind, request in sent)]
+            texts = [text.encode(errors="backslashreplace").decode() for text in texts]
+            if tuple(texts) not in recorded:
+                recorded[tuple(texts)] = list(map(copy_effect, own))
+            engine.reply(ask, effects=texts, calls=calls)
+    if "passed" not in ask:
+        failure = AssertionError(ask["failed"]) if "failed" in ask else ValueError(ask["invalid"])
+        failure.__cause__ = exception if str(failure).startswith("the rehearsal failed: without") else None
+        return failure
+    passed = ask["passed"]
+    if passed["steps"] and not callable(effects) and not any(recorded):
+        return AssertionError(_STALE_LIST)
+    return Rehearsed(**passed | {name: recorded[tuple(passed[name])] for name in ("effects", "effects_without_signals")})
+
+
+def _describe_function(function: App) -> tuple[bytes, dict[str, Any]]:
+    """A first call, which skips the handler, shows the event and the route that the proxy would get."""
     calls: list[tuple[bytes, dict[str, Any]]] = []
     function.call_function(lambda *call: calls.append(call))
     if not calls:
         raise TypeError("`rehearse` with an event needs a function whose `once` has a route")
-    event, route = json.loads(calls[0][0]), build_route({**calls[0][1], "strict": True})
-    data, raw = event.pop("data", None), event.pop("data_base64", None)
-    own = data["message"].get("attributes") or {} if event["type"].endswith(".messagePublished") else {}
-    attributes = {f"ce-{name}": str(value) for name, value in event.items()} | own | script.message["attributes"]
-    body = encode(data) if raw is None else b64decode(raw)
-    return replace(script, body=body, route=route, is_strict=True, message=build_message(attributes))
+    return calls[0]
 
 
-class _Failed(Exception):
-    """Becomes an `AssertionError` without this module's frames."""
-
-
-def _call_outside_loop(run: Callable[[], Rehearsed]) -> Rehearsed:
+def _call_outside_loop(run: Callable[[], Rehearsed | Exception]) -> Rehearsed | Exception:
     """Flask's async views and Django's ORM refuse a thread with a running loop."""
     if asyncio._get_running_loop() is None:
         return run()
     with ThreadPoolExecutor(1, thread_name_prefix="pushonce") as pool:
         return pool.submit(copy_context().run, run).result()
-
-
-def _rehearse(play: Play, signals: tuple[Signal, ...], tolerated: list[str], *, may_rerun: bool) -> Rehearsed:
-    branches = _play_branches(play, signals)
-    failures, count, is_sampled = [], 0, False
-    for branch, clean in branches:
-        steps = _sample(clean.begun)
-        faults = _list_faults(branch, steps, clean.calls) if may_rerun else []
-        histories = faults + _list_timings(branch, clean, may_rerun)
-        is_sampled |= (may_rerun and len(steps) < len(clean.steps)) or clean.outcome == "waiting"
-        count += len(histories) + 1
-        for history in histories:
-            played = play(history)
-            played.effects = mask(played.effects, clean.fixed_words)
-            if failure := judge(history, clean, played, tolerated):
-                failures.append(failure)
-    if failures:
-        raise _Failed(f"failed in {len(failures)} of {count} histories:{tell_stories(failures)}")
-    names = dict.fromkeys(step.wait or step.name for _, clean in branches for step in clean.begun)
-    return Rehearsed(steps=list(names), effects=branches[0][1].recorded, histories=count, is_sampled=is_sampled)
-
-
-def _play_branches(play: Play, signals: tuple[Signal, ...]) -> list[tuple[History, Played]]:
-    """The runs without faults: with every signal, without each of them, and with each during its second wait."""
-    branches = [_play_clean(play, signals)]
-    for index, signal in enumerate(signals):
-        others = signals[:index] + signals[index + 1 :]
-        branches.append(_play_clean(play, others))
-        if branches[-1][1].count_waits_for(signal.name) > 1:
-            branches.append(_play_clean(play, (*others, replace(signal, timing="during its second wait"))))
-    if len(signals) > 1:
-        branches.append(_play_clean(play, ()))
-    for signal in signals:
-        if all(signal.name not in clean.sent for _, clean in branches):
-            raise _Failed(f"failed: the handler never waits for the signal `{signal.name}`")
-    if not any(clean.effects for _, clean in branches):
-        raise _Failed(
-            f"has nothing to compare: the fakes recorded no effect, and {branches[0][1].describe_end()}\n"
-            "  If `reset` replaces the list, as `reset_mock` does, pass a function as `effects`."
-        )
-    return branches
-
-
-def _play_clean(play: Play, signals: tuple[Signal, ...]) -> tuple[History, Played]:
-    """Plays a run without faults twice, because a difference between those two would be blamed on a fault."""
-    history = History(signals)
-    clean, again = play(history), play(history)
-    if Counter(again.effects) - Counter(clean.effects):
-        clean.fixed_words = fixed = find_words(*clean.effects) & find_words(*again.effects)
-        clean.effects, again.effects = mask(clean.effects, fixed), mask(again.effects, fixed)
-    if mistake := find_mistake(clean, again):
-        raise _Failed(f"failed: {describe_history(history)} {mistake}") from clean.exception
-    return history, clean
-
-
-def _sample(begun: list[Begun]) -> list[Begun]:
-    alike: dict[str, list[Begun]] = {}
-    for step in dict.fromkeys(begun):
-        alike.setdefault(re.sub(r"[0-9]|(?<=/).*", "", step.name, flags=re.DOTALL), []).append(step)
-    samples = (it if len(it) <= _MAX_ALIKE else [it[0], it[len(it) // 2], it[-1]] for it in alike.values())
-    return sorted((step for sample in samples for step in sample), key=begun.index)
-
-
-def _list_faults(branch: History, steps: list[Begun], calls: list[str]) -> list[History]:
-    """Those whose failure has the fewest causes come first."""
-    work = [step.name for step in steps if not step.wait]
-    numbers = [it for it, name in enumerate(calls) if name in ("", *work) and calls[:it].count(name) < _MAX_ALIKE]
-    return [
-        *(replace(branch, fault="crash before", step=step.name) for step in steps),
-        replace(branch, fault="crash at the handler's end"),
-        *(replace(branch, fault="crash during", step=name) for name in work),
-        *(replace(branch, fault="transient failure of", step=name) for name in work),
-        *(replace(branch, fault="call", step=calls[number], call=number) for number in numbers),
-    ]
-
-
-def _list_timings(branch: History, clean: Played, may_rerun: bool) -> list[History]:
-    """Each signal that has counted, at an earlier time."""
-    histories, names = [], [signal.name for signal in branch.signals]
-    for index, signal in enumerate(branch.signals):
-        is_first_wait = signal.timing == "during its wait"
-        # Of two values for one name, only the first is sent.
-        if signal.name in clean.sent and signal.name not in names[:index] and (is_first_wait or may_rerun):
-            earlier = replace(signal, timing="before the event" if is_first_wait else "between two waits")
-            histories.append(History((*branch.signals[:index], earlier, *branch.signals[index + 1 :])))
-    return histories

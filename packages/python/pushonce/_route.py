@@ -1,4 +1,4 @@
-"""Reads what `FakeProxy` and `rehearse` need of a route in `routes.toml`."""
+"""Reads what `FakeProxy` needs of a route in `routes.toml`."""
 
 import re
 import sys
@@ -17,18 +17,11 @@ class Route:
     has_timers: bool
     topics: list[str]
     consumer: str | None
-    is_at_most_once: bool
     period: str | None
     """An example of the calendar period in its key."""
 
 
 def read_route(file: str | PathLike[str], path: str) -> Route:
-    if route := find_route(file, path):
-        return route
-    raise ValueError(f"{file} has no route for {path}")
-
-
-def find_route(file: str | PathLike[str], path: str) -> Route | None:
     # pytest installs tomli on Python 3.10.
     toml = import_module("tomllib" if sys.version_info >= (3, 11) else "tomli")
     routes = toml.loads(Path(file).read_text(encoding="utf-8-sig")).get("route", [])
@@ -36,11 +29,11 @@ def find_route(file: str | PathLike[str], path: str) -> Route | None:
     # As in the proxy, a literal path comes before a pattern.
     for pattern, route in sorted(patterns, key=lambda pair: pair[0].count("{")):
         if _matches(pattern, path):
-            return build_route(route)
-    return None
+            return _build_route(route)
+    raise ValueError(f"{file} has no route for {path}")
 
 
-def build_route(route: dict[str, Any]) -> Route:
+def _build_route(route: dict[str, Any]) -> Route:
     parts = _as_list(route.get("key", [])) + _as_list(route.get("key-fallback", []))
     units = [part.partition(":")[0].strip() for part in parts]
     return Route(
@@ -48,7 +41,6 @@ def build_route(route: dict[str, Any]) -> Route:
         has_timers=bool(route.get("timers") or route.get("deferred")),
         topics=[topic.partition("=")[0].strip() for topic in _as_list(route.get("publish", []))],
         consumer=route.get("consumer"),
-        is_at_most_once=bool(route.get("at-most-once")),
         period=next((_EXAMPLE_PERIODS[unit] for unit in units if unit in _EXAMPLE_PERIODS), None),
     )
 

@@ -20,7 +20,7 @@ def signal(consumer: str, key: Key, name: str, value: object = None) -> Signalle
     """As `Steps.signal`, for code outside a handler, such as a page. It blocks until the proxy has responded.
 
     `pushonce run` tells the service where its proxy is. With `pushonce proxy`, set PUSHONCE_LOCAL for both.
-    In a test without that variable, the newest `FakeProxy` gets the signal.
+    In a test without that variable, that test's newest `FakeProxy` gets the signal.
     """
     transport, body = find_local_transport(), _describe_signal(consumer, key, name, value)
     return cast(Signalled, run_blocking(transport, _send("signal", body)))

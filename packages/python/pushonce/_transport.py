@@ -21,8 +21,10 @@ Exchange = Generator[Request, Reply, T]
 
 FAKE_RUNS: dict[str, Transport] = {}
 """By steps URL. Only `pushonce.testing` adds any."""
+REHEARSED_SIGNALS = "fake:rehearsal"
+"""The entry for signals outside a run, during a rehearsal."""
 FAKE_SIGNALS = "fake:signals"
-"""The entry of the newest fake, for signals outside a run."""
+"""The same for the newest `FakeProxy`. It has a function `is_in_use`."""
 
 _STEPS_URL = re.compile(r"http://([\d.]+|\[[\da-f:.]+\]):(\d{1,5})(/runs/[\w-]+)", re.ASCII)
 
@@ -45,7 +47,7 @@ def find_transport(url: str | None) -> Transport:
 
 
 def is_fake(transport: Transport) -> bool:
-    """Under `FakeProxy`, a mistake that production only logs is an error."""
+    """In a test, a mistake that production only logs is an error."""
     return getattr(transport, "is_fake", False)
 
 
@@ -58,8 +60,10 @@ def raise_planned_error(transport: Transport, step: str) -> None:
 def find_local_transport() -> Transport:
     """For signals outside a run."""
     local = os.environ.get("PUSHONCE_LOCAL", "").strip()
-    if not local and FAKE_SIGNALS in FAKE_RUNS:
-        return FAKE_RUNS[FAKE_SIGNALS]
+    if REHEARSED_SIGNALS in FAKE_RUNS:
+        return FAKE_RUNS[REHEARSED_SIGNALS]
+    if not local and (fake := FAKE_RUNS.get(FAKE_SIGNALS)) and vars(fake)["is_in_use"]():
+        return fake
     host, _, port = local.rpartition(":")
     if not port.isdecimal() or not _can_be_proxy(host, int(port)):
         raise NotGuarded(

@@ -1,7 +1,7 @@
 """For unit tests: a fake of the proxy, and a rehearsal of what production will do to a handler."""
 
+from ._engine import may_fail
 from ._fake import FakeProxy
-from ._play import may_fail
 from ._rehearsal import Rehearsed, rehearse
 
 __all__ = ["FakeProxy", "Rehearsed", "may_fail", "rehearse"]

@@ -199,7 +199,8 @@ def original_class_caught(step):
         (reused_name, "without a fault, one run used the name `mail` twice", "use `step.batch`"),
         (original_class_caught, "ended as failed: PermanentFailure: no such street", "catch `PermanentFailure`"),
         (lambda: shop.call("mail"), "a crash at the handler's end", "`step.run.effect_id`"),
-        (lambda: None, "nothing to compare", "pass a function as `effects`"),
+        (lambda step: step.do("load", str) and None, "nothing to compare", "pass a function as `effects`"),
+        (lambda: dead_letter("no street"), "nothing to compare", "dead-lettered: no street"),
     ],
 )
 def test_the_first_story_has_the_mistake_and_its_remedy(handler, history, remedy):
@@ -209,7 +210,7 @@ def test_the_first_story_has_the_mistake_and_its_remedy(handler, history, remedy
 
 def test_a_story_names_only_the_first_effects():
     assert story(lambda step: step.do("mail", lambda _: shop.calls.extend("gfedcba"))) == (
-        "the rehearsal failed in 1 of 5 histories:\n\nafter a crash during `mail`,\n  these effects were extra:\n"
+        "the rehearsal failed in 1 of 6 histories:\n\nafter a crash during `mail`,\n  these effects were extra:\n"
         "    a\n    b\n    c\n    d\n    e\n    and 2 more\n"
         "  Work that is interrupted runs again. Give the provider the step's id as its idempotency key, or "
         "`step.run.effect_id` outside steps, and not a random one. Guard a database write with a unique row. If the "
@@ -235,7 +236,7 @@ def test_the_result_has_the_steps_and_the_effects():
     result = play(order)
     shop.calls[0]["charge"].clear()
     shop.reset()
-    assert (result.steps, result.histories, result.is_sampled) == (["charge", "rest", "mail"], 9, False)
+    assert (result.steps, result.histories, result.is_sampled) == (["charge", "rest", "mail"], 10, False)
     assert result.effects[0] == {"charge": ["po-1"], "key": 64} and len(result.effects) == 2
 
 
@@ -247,7 +248,7 @@ def test_a_handler_without_steps_gets_a_crash_at_its_end():
         shop.call("charge", step.run.effect_id)
 
     result = play(order)
-    assert (result.steps, result.histories, histories) == ([], 2, ["fresh", "fresh", "fresh", "unknown"])
+    assert (result.steps, result.histories, histories) == ([], 3, ["fresh", "fresh", "fresh", "unknown", "fresh"])
 
 
 @pytest.mark.parametrize(("ship", "effects"), [(refuse, ["charge", "refund"]), (str, ["charge"])])
@@ -273,7 +274,7 @@ def test_a_providers_transient_error_must_not_be_permanent():
 
     text = story(lambda step: order(step, Busy))
     assert "extra:\n    refund\n" in text and "only final errors" in text
-    assert play(lambda step: order(step, Refused)).histories == 6
+    assert play(lambda step: order(step, Refused)).histories == 7
 
 
 @pytest.mark.parametrize("place", ["async", "thread"])
@@ -297,14 +298,14 @@ def test_each_call_of_may_fail_raises_once_in_one_history(place):
         await step.do("ship", ship)
 
     with ThreadPoolExecutor(1) as pool:
-        assert play(order, reset=lambda: request("reset") or shop.reset()).histories == 7
+        assert play(order, reset=lambda: request("reset") or shop.reset()).histories == 8
     request("afterwards")
     assert raised == ["label", "pickup"]
 
 
 def test_the_calls_of_may_fail_are_sampled():
-    assert play(lambda step: step.each("ship", range(20), lambda _, id: call_carrier(id), key=int) and None).histories == 14
-    assert play(lambda step: step.do("ship", lambda id: [call_carrier(id) for _ in range(20)]) and None).histories == 10
+    assert play(lambda step: step.each("ship", range(20), lambda _, id: call_carrier(id), key=int) and None).histories == 15
+    assert play(lambda step: step.do("ship", lambda id: [call_carrier(id) for _ in range(20)]) and None).histories == 11
 
 
 def draw_code():
@@ -445,10 +446,10 @@ def test_a_tolerated_effect_may_repeat_only_with_its_step(tolerate):
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_a_large_fan_out_is_sampled(concurrency):
     def bill(step):
-        step.each("bill", range(300), lambda user, id: shop.call(f"bill {user}", id), key=int, concurrency=concurrency)
+        step.each("bill", range(30), lambda user, id: shop.call(f"bill {user}", id), key=int, concurrency=concurrency)
 
     result = play(bill)
-    assert (len(result.steps), len(result.effects), result.histories, result.is_sampled) == (300, 300, 11, True)
+    assert (len(result.steps), len(result.effects), result.histories, result.is_sampled) == (30, 30, 12, True)
 
 
 @pytest.mark.parametrize("has_key", [True, False])
@@ -486,6 +487,7 @@ def test_each_value_of_a_signal_and_its_timeout_are_rehearsed():
 
     result = play(order, signals=[("approved", "yes"), ("approved", "no")])
     assert (result.steps, result.effects) == (["approved", "ship", "refund", "expire"], ["ship"])
+    assert result.effects_without_signals == ["expire"]
     assert "never waits for the signal `aproved`" in story(order, signals={"aproved": "yes"})
 
 
@@ -498,8 +500,13 @@ def test_a_mistake_after_a_timeout_is_found():
 
 def test_an_effect_that_depends_on_the_time_of_a_signal_is_found():
     def order(step):
-        step.wait_for("paid", 60)
-        step.do("ship", lambda id: shop.call(f"ship in run {step.run.attempt > 1}", id))
+        try:
+            step.wait_for("paid", 60)
+        except pushonce.Waiting as waiting:
+            if "crash" not in str(waiting):
+                shop.call("remind", step.run.effect_id)
+            raise
+        do(step, "ship")
 
     text = story(order, signals={"paid": None})
     assert "without a fault, with the signal `paid` before the event," in text and "when the signal arrives" in text
@@ -517,7 +524,7 @@ def test_a_signal_between_two_waits_needs_an_interim_wait():
         ends.add(tuple(shop.calls))
 
     result = play(order, signals={"paid": None})
-    assert (result.steps, result.histories) == (["paid", "ship", "remind", "expire"], 6 + 10 + 10 + 2)
+    assert (result.steps, result.histories) == (["paid", "ship", "remind", "expire"], 7 + 11 + 11 + 2)
     assert ends == {("ship",), ("remind", "ship"), ("remind", "expire")}
     assert "waited for `paid` again" in story(lambda step: order(step, "wait_for"))
 
@@ -615,16 +622,21 @@ def test_the_route_is_read_from_the_folder_or_the_given_file(tmp_path):
     assert play(ignored_error, strict=True).effects == ["charge"]
     with pytest.raises(ValueError, match="has no route for /orders"):
         play(ignored_error, routes=routes)
-    routes.write_text('[[route]]\npath = "/orders"\nstrict = true')
+    routes.write_text('[[route]]\npath = "/orders"\nconsumer = "orders"\nstrict = true')
     assert play(ignored_error).effects == ["charge"]
     assert "ignored the step's error" in story(ignored_error, strict=False)
-    assert "set `timers`" in story(lambda step: step.sleep("rest", 60))
+    assert "`timers` in the proxy" in story(lambda step: step.sleep("rest", 60))
     assert "no such topic" in story(lambda step: step.publish("announce", "orders", 1))
 
 
-def test_an_at_most_once_route_gets_no_faults(tmp_path):
-    (tmp_path / "routes.toml").write_text('[[route]]\npath = "/orders"\nat-most-once = true')
-    assert play(unused_id).histories == 1
+def test_an_at_most_once_route_may_lose_an_effect(tmp_path):
+    (tmp_path / "routes.toml").write_text('[[route]]\npath = "/orders"\nconsumer = "orders"\nat-most-once = true')
+    assert play(unused_id).effects == ["charge"]
+
+
+def test_a_handler_may_rightly_do_nothing():
+    assert play(lambda: None).effects == []
+    assert play(lambda step: step.do("load", str) and None, effects=lambda: shop.calls).steps == ["load"]
 
 
 def test_a_failed_clean_run_has_the_handlers_error():

@@ -67,7 +67,7 @@ def test_an_app_or_a_client_is_rehearsed_without_logs(kind, path, is_async_test,
     def check(app):
         result = rehearse(app, path, ORDER, tolerate="mail", **OPTIONS)
         assert (result.steps, result.effects) == (["mail", "rest"], ["mail po-1"])
-        with pytest.raises(AssertionError, match="1 of 6 histories:\n\nafter a crash during `mail`"):
+        with pytest.raises(AssertionError, match="1 of 7 histories:\n\nafter a crash during `mail`"):
             rehearse(app, path, ORDER, **OPTIONS)
         with pytest.raises(AssertionError, match=r"failed: KeyError: 'id' \(test_rehearsed_apps.py:\d+\)$"):
             rehearse(app, path, {}, **OPTIONS)
@@ -130,11 +130,10 @@ def test_a_function_of_functions_framework_gets_the_data_of_an_envelope(kind, tm
 @pytest.mark.parametrize(
     ("response", "end"),
     [
-        (("", 200), "ran: the response is 200"),
         (("", 409), "failed: the response is 409"),
         (("", 200, dead_letter("no street")), "dead-lettered: no street"),
         (dead_letter("no street"), "dead-lettered: no street"),
-        (("", 200, {"pushonce-retry-after": "60"}), "failed: the response is 200"),
+        (("", 200, {"pushonce-retry-after": "60"}), "failed: the handler asks for a retry"),
     ],
 )
 def test_the_response_decides_without_once(response, end):

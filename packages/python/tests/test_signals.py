@@ -1,4 +1,6 @@
 import asyncio
+import unittest
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
@@ -83,6 +85,49 @@ def test_a_page_without_a_proxy_gets_the_remedy(monkeypatch):
             pushonce.signal("trials", "ada", "paid")
         # From now on there is a fake, which a configured address overrides.
         FakeProxy()
+
+
+def test_a_fake_gets_no_signal_of_a_later_test(monkeypatch):
+    monkeypatch.delenv("PUSHONCE_LOCAL", raising=False)
+    fake = FakeProxy()
+    monkeypatch.setenv("PYTEST_CURRENT_TEST", "test_page.py::test_later (call)")
+    with pytest.raises(NotGuarded, match="PUSHONCE_LOCAL"):
+        pushonce.signal("trials", "ada", "paid")
+    fake.deliver()
+    assert pushonce.signal("trials", "ada", "paid") == "sent"
+
+
+def test_a_fake_gets_no_signal_of_a_later_test_of_unittest(monkeypatch):
+    class Tests(unittest.TestCase):
+        def test_first(self):
+            FakeProxy()
+            assert pushonce.signal("trials", "ada", "paid") == "sent"
+
+        def test_second(self):
+            self.assertRaises(NotGuarded, pushonce.signal, "trials", "ada", "paid")
+
+    for name in "PUSHONCE_LOCAL", "PYTEST_CURRENT_TEST":
+        monkeypatch.delenv(name, raising=False)
+    result = unittest.defaultTestLoader.loadTestsFromTestCase(Tests).run(unittest.TestResult())
+    assert (result.testsRun, result.errors, result.failures) == (2, [], [])
+
+
+def test_the_fake_counts_attempts_from_the_last_sleep():
+    fake, runs = FakeProxy(), []
+    for has_error in True, False, True, False:
+        step = Steps(fake.deliver())
+        runs.append((step.run.attempt, step.run.history))
+        with suppress(Waiting):
+            has_error or step.sleep("rest", 60)
+    assert runs == [(1, "fresh"), (2, "failed"), (1, "fresh"), (2, "failed")]
+
+
+def test_a_signal_that_has_counted_is_not_late_after_the_end(monkeypatch):
+    monkeypatch.delenv("PUSHONCE_LOCAL", raising=False)
+    fake = FakeProxy()
+    assert pushonce.signal("trials", "ada", "paid") == "sent"
+    pushonce.once(lambda: None)(SimpleNamespace(method="POST", headers=fake.deliver()))
+    assert pushonce.signal("trials", "ada", "paid") == "already-sent"
 
 
 def test_the_signal_of_a_page_reaches_the_newest_fake(monkeypatch):
