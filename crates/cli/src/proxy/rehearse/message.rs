@@ -83,7 +83,7 @@ pub(super) fn complete_event(
     Ok((event.into(), kind))
 }
 
-pub(super) fn hand_over(path: &str, event: Value) -> Result<Request<Bytes>, BoxError> {
+pub(super) fn hand_over(path: &str, event: &Value) -> Result<Request<Bytes>, BoxError> {
     Ok(Request::post(path)
         .header(CONTENT_TYPE, "application/cloudevents+json")
         .body(event.to_string().into())?)

@@ -74,7 +74,7 @@ impl Routes {
             return Err(format!("the route {} doesn't call the service", rehearsed.path()).into());
         }
         let request = match event {
-            Some(event) => message::hand_over(rehearsed.path(), event)?,
+            Some(event) => message::hand_over(rehearsed.path(), &event)?,
             None => message::deliver(data, start, &test, rehearsed.sender()?)?,
         };
         Ok((Self { rehearsed, consumers }, request))
