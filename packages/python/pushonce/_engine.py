@@ -14,7 +14,8 @@ from ._http import Reply
 from ._protocol import TOO_EARLY
 from ._transport import FAKE_RUNS, REHEARSED_SIGNALS
 
-_EXITED = {"ask": "end", "failed": "the rehearsal's proxy has exited", "status": 410, "body": "the rehearsal has ended"}
+_ENDED = "the rehearsal's proxy has exited"
+_EXITED: dict[str, Any] = {"ask": "end", "failed": _ENDED, "status": 410, "body": _ENDED}
 # The client raises `Waiting` for it, so the handler's `except Exception` doesn't run, as after a real crash.
 _CRASHED = TOO_EARLY, b"a rehearsed crash"
 
@@ -97,7 +98,7 @@ class Engine:
         self._replies[number] = replies = Queue[dict[str, Any]]()
         step = {"url": url, "method": method, "name": name, "query": query, "body": body.decode(errors="replace")}
         self._write({"id": number, "step": step})
-        reply: dict[str, Any] = _EXITED if self._has_exited else replies.get()
+        reply = _EXITED if self._has_exited else replies.get()
         return _CRASHED if reply.get("has_crashed") else (reply["status"], reply["body"].encode())
 
     def _write(self, line: dict[str, Any]) -> None:

@@ -133,7 +133,7 @@ def test_a_sleep_starts_the_attempts_again():
         step.sleep("first", DAY)
         step.sleep("second", DAY)
 
-    with pytest.raises(AssertionError, match="extra:\n    mail|missing:\n    mail"):
+    with pytest.raises(AssertionError, match=r"(extra|missing):\s+mail"):
         play("timers = true", remind)
 
 
