@@ -5,10 +5,13 @@ import { once } from "node:events";
 import { createServer, request, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
+import { setImmediate } from "node:timers";
 import { rehearsal, type Rehearsal } from "./function.js";
 import type { RequestHeaders } from "./headers.js";
 
 const FASTIFY_ERRORS = "tracing:fastify.request.handler:error";
+/** Express needs it to end a failed request, even if the test has fake timers. */
+const REAL_TIMERS = { setImmediate };
 
 export interface AppResponse {
   status: number;
@@ -111,6 +114,8 @@ async function connectExpress(app: Express, path: string, body: Uint8Array): Pro
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const { address: host, port } = server.address() as AddressInfo;
+  const own = { setImmediate: globalThis.setImmediate };
+  Object.assign(globalThis, REAL_TIMERS);
   return {
     async post(headers, onError) {
       server.once("request", (incoming, outgoing) =>
@@ -125,6 +130,9 @@ async function connectExpress(app: Express, path: string, body: Uint8Array): Pro
       });
       return { status: response.statusCode ?? 0, headers: response.headers, body: await text(response) };
     },
-    close: () => server.close().closeAllConnections(),
+    close() {
+      Object.assign(globalThis, own);
+      server.close().closeAllConnections();
+    },
   };
 }

@@ -98,6 +98,7 @@ export class FakeProxy {
   #attempt = 0;
   #runsBeforeWait = 0;
   #test = findTestName();
+  #isUnused = true;
   #hasCrashed = false;
 
   constructor(options: FakeProxyOptions = {}) {
@@ -132,8 +133,7 @@ export class FakeProxy {
 
   /** Ends the previous run, and returns the request headers of the next. The options set `Run.isReplay` and `isTie`. */
   deliver({ replay = false, tie = false }: { replay?: boolean; tie?: boolean } = {}): Record<string, string> {
-    this.#test = findTestName();
-    usedFake.enterWith(this);
+    this.#noteUse();
     // As in the proxy, a sleep or a wait starts the count again.
     if (this.sleeping) this.#runsBeforeWait = this.#attempt;
     const attempt = ++this.#attempt;
@@ -186,9 +186,14 @@ export class FakeProxy {
     this.#crashes.add(`PUT ${step}`);
   }
 
-  /** A fake that has had no delivery may come from a hook, whose async context doesn't reach its test. */
+  #noteUse(): void {
+    [this.#test, this.#isUnused] = [findTestName(), false];
+    usedFake.enterWith(this);
+  }
+
+  /** An unused fake may come from a hook, whose async context doesn't reach its test. */
   #isInUse(): boolean {
-    return this.#test === undefined ? !this.#attempt || usedFake.getStore() !== undefined : this.#test === findTestName();
+    return this.#test === undefined ? this.#isUnused || usedFake.getStore() !== undefined : this.#test === findTestName();
   }
 
   #respond(method: string, name: string, query: string, body: string): Reply {
@@ -244,6 +249,7 @@ export class FakeProxy {
 
   /** A signal from outside a run. The fake has no keys, so its waits get each one to its consumer. */
   #receive(body: string): Signalled | "not-found" {
+    this.#noteUse();
     const { existing_key: existing, ...sent } = JSON.parse(body);
     if (existing && !this.#attempt) return "not-found";
     const request: FakeProxy["signalled"][number] = { consumer: sent.consumer, key: existing, ...sent };

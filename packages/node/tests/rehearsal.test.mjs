@@ -524,5 +524,6 @@ test("a function is rehearsed with its own options, and its event needs no id", 
 test("a signed route needs no secret, and fake timers stop nothing", async (context) => {
   context.mock.timers.enable();
   const routes = writeRoutes(`${ROUTE}sender = "stripe"\nsecret-from = "MISSING"\ntimers = true`);
-  assert.deepEqual((await play((step) => step.sleep("rest", DAY).then(() => keyed(step, "charge")), { routes })).effects, ["charge"]);
+  const handler = once(({ step }) => step.sleep("rest", DAY).then(() => keyed(step, "charge")));
+  for (const app of [handler, express().post("/orders", handler)]) assert.deepEqual((await rehearseApp(app, { routes })).effects, ["charge"]);
 });

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { test } from "node:test";
+import { beforeEach, describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import express from "express";
 import { NotGuarded, once, signal, signalExisting, steps, Waiting } from "pushonce";
@@ -19,6 +19,13 @@ test("the newest fake gets a signal from outside a run", async () => {
 });
 
 test("a fake gets no signal of a later test", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));
+
+describe("a fake of a hook", () => {
+  beforeEach(() => void new FakeProxy());
+  test("gets its test's signals", async () => assert.deepEqual([await signal("c", 1, "paid"), await signal("c", 1, "paid")], ["sent", "already-sent"]));
+});
+
+test("a fake without a delivery gets no signal of a later test", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));
 
 test("the fake counts attempts from the last sleep", async () => {
   const [fake, runs] = [new FakeProxy(), []];

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
@@ -124,6 +125,21 @@ def test_a_signal_to_another_service_is_accepted():
         calls["results"] = [step.signal(name, 1, "paid") for name in ("trials", "orders2")]
 
     assert play("", order).effects == [["sent", "sent"]]
+
+
+@pytest.mark.parametrize("path", ["/order", "/Orders"])
+def test_a_path_that_nearly_has_a_route_fails(path):
+    Path("routes.toml").write_text(f'[[route]]\npath = "{path}"\nconsumer = "orders"')
+    with pytest.raises(ValueError, match=f"no route for /orders, but one for {path}"):
+        rehearse(Flask(__name__), "/orders", ORDER, **FAKES)
+
+
+def test_a_published_event_may_have_a_time():
+    def order(step):
+        now = datetime.now(timezone.utc)
+        step.publish("announce", "sales", {"at": [now.isoformat(), str(now), now.timestamp(), int(now.timestamp() * 1000)]})
+
+    assert play('publish = "sales=projects/shop/topics/sales"', order).steps == ["announce"]
 
 
 def test_a_sleep_starts_the_attempts_again():

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use chrono::Utc;
 use http::{Request, Uri};
 use pushonce::__private::letters::FUNCTION_PATH;
 use pushonce::Store;
 use pushonce::inbox::Inbox;
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::BoxFuture;
-use pushonce_core::random;
 
 use super::{Start, message};
 use crate::BoxError;
@@ -45,7 +45,7 @@ impl Routes {
         };
         let data = Bytes::from(BASE64_STANDARD.decode(&start.data)?);
         // It looks like one of Pub/Sub's own ids.
-        let id = format!("1{:015}", random::number() % 10_u64.pow(15));
+        let id = Utc::now().timestamp_micros().to_string();
         let test = TestMessage { id, attributes: start.attributes.clone() };
         let (mut routes, index, event) = match &start.function {
             Some(options) => {
@@ -86,11 +86,23 @@ fn find(start: &Start) -> Result<(Vec<Route>, Option<usize>), BoxError> {
     let default = Some(Path::new(DEFAULT_FILE)).filter(|file| file.is_file());
     let Some(file) = start.routes.as_deref().or(default) else { return Ok((Vec::new(), None)) };
     let uri = message::parse_path(&start.path)?;
-    match path_table(&Settings::parse_file(file)?.routes)?.find(uri.path()) {
+    let routes = Settings::parse_file(file)?.routes;
+    let similar = routes.iter().flat_map(Route::paths).find(|path| is_typo(uri.path(), path));
+    match path_table(&routes)?.find(uri.path()) {
         Match::Route(index) => Ok((Settings::read(Some(file), Route::default())?.routes, Some(index))),
-        _ if start.routes.is_none() => Ok((Vec::new(), None)),
-        _ => Err(NoRoute(format!("{} has no route for {}", file.display(), uri.path())).into()),
+        _ if start.routes.is_none() && similar.is_none() => Ok((Vec::new(), None)),
+        _ => {
+            let hint = similar.map(|path| format!(", but one for {path}")).unwrap_or_default();
+            Err(NoRoute(format!("{} has no route for {}{hint}", file.display(), uri.path())).into())
+        }
     }
+}
+
+/// Names that differ only in their digits, such as versions, are different on purpose.
+pub(super) fn is_typo(name: &str, known: &str) -> bool {
+    let letters = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
+    let edits = strsim::damerau_levenshtein(&name.to_lowercase(), &known.to_lowercase());
+    letters(name) != letters(known) && edits <= (known.len() / 4).min(2)
 }
 
 /// Has a new store. Nothing listens at its addresses, because the parent takes the service's place.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
+use chrono::{NaiveDateTime, Utc};
 use http::{Request, StatusCode, Uri};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pushonce::Store;
@@ -17,9 +18,12 @@ use serde_json::{Value, json};
 use tower_service::Service as _;
 
 use super::parent;
+use super::routes::is_typo;
 use crate::BoxError;
 use crate::proxy::route::{ANY_TOPIC, Parts};
 use crate::proxy::steps::lock;
+
+const YEAR_SECONDS: f64 = 366.0 * 86_400.0;
 
 #[derive(Deserialize)]
 pub(super) struct StepRequest {
@@ -123,6 +127,9 @@ impl Steps {
     fn record(&self, kind: String, mut request: Value) {
         let id = request.as_object_mut().and_then(|request| request.remove("id"));
         let identity = json!([kind, id, request["consumer"], request["key"], request["name"]]);
+        for member in ["data", "value"] {
+            request.get_mut(member).map(mask_times);
+        }
         let mut sent = lock(&self.sent);
         if sent.iter().all(|(.., earlier)| *earlier != identity) {
             sent.push((kind, request, identity));
@@ -139,9 +146,19 @@ impl Steps {
     }
 }
 
-/// Names that differ only in their digits, such as versions, are different on purpose.
-fn is_typo(name: &str, known: &str) -> bool {
-    let letters = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
-    let edits = strsim::damerau_levenshtein(&name.to_lowercase(), &known.to_lowercase());
-    letters(name) != letters(known) && edits <= (known.len() / 4).min(2)
+/// A test can leave times out of its own effects, but not out of the events that its handler sends.
+fn mask_times(value: &mut Value) {
+    let now = Utc::now().timestamp() as f64;
+    let is_unix_time =
+        |number: f64| [number, number / 1000.0].iter().any(|seconds| (seconds - now).abs() < YEAR_SECONDS);
+    let is_time =
+        |text: &str| NaiveDateTime::parse_and_remainder(&text.replacen(' ', "T", 1), "%FT%R").is_ok();
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(mask_times),
+        Value::Object(members) => members.values_mut().for_each(mask_times),
+        _ if value.as_f64().is_some_and(is_unix_time) || value.as_str().is_some_and(is_time) => {
+            *value = "<time>".into()
+        }
+        _ => {}
+    }
 }
