@@ -128,7 +128,7 @@ impl Steps {
         let id = request.as_object_mut().and_then(|request| request.remove("id"));
         let identity = json!([kind, id, request["consumer"], request["key"], request["name"]]);
         for member in ["data", "value"] {
-            request.get_mut(member).map(mask_times);
+            request.get_mut(member).into_iter().for_each(mask_times);
         }
         let mut sent = lock(&self.sent);
         if sent.iter().all(|(.., earlier)| *earlier != identity) {
@@ -157,7 +157,7 @@ fn mask_times(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(mask_times),
         Value::Object(members) => members.values_mut().for_each(mask_times),
         _ if value.as_f64().is_some_and(is_unix_time) || value.as_str().is_some_and(is_time) => {
-            *value = "<time>".into()
+            *value = "<time>".into();
         }
         _ => {}
     }
