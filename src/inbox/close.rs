@@ -127,6 +127,10 @@ async fn discard_as(
 ) -> Result<Discarded, StoreError> {
     let (store, id) = (&found.at.store, &found.id);
     let key = read_work_key(found).await?;
+    // A run that crashed after its success has left its signals, which no listing looks for once the request is closed.
+    if let Some(done) = found.work_key().filter(|_| key.as_ref().is_some_and(Stored::has_succeeded)) {
+        Mailbox::of(store, &done)?.sweep().await?;
+    }
     let discarded = found.at.amend(First::Unread, |current, stamp| {
         let Some((stored, request)) = StoredRequest::find(current)?.filter(|(stored, request)| {
             request.is_open() && found.is_still(request) && only_at.is_none_or(|only| *only == stored.version)

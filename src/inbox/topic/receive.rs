@@ -123,7 +123,10 @@ async fn find_origin(store: &Store, letter: &DeadLetterEntry) -> Result<Option<O
     // such a link may also belong to another message with the same content, whose success must not hide this dead letter.
     let is_last = letter.attempts.is_some_and(|attempts| link.attempt >= attempts);
     let is_open = |key: &Stored| !key.has_succeeded();
+    // Once that request is deleted, another message with the same id can take its place, as after an emulator's restart.
+    let published = |entry: &DeadLetterEntry| entry.published_at.map(|time| time.timestamp_millis());
     if let Some(request) = Space::Requests.read(store, &link.request).await?
+        && published(&request).is_none_or(|own| Some(own) == published(letter))
         && (is_last || (request.is_open() && read_work_key(&request).await?.as_ref().is_none_or(is_open)))
     {
         return Ok(Some(Origin::Request(Box::new(request))));

@@ -153,7 +153,7 @@ impl Redrive {
             // The lease has expired, but the handler may still be running, and could yet reject the key. If Pub/Sub has
             // given up instead, the last run has crashed, and no further delivery will take the key over.
             Status::Lapsed => event.source == Source::Attempts,
-            _ if record.is_in(Space::Requests) || !stored.record.is_rejected() => true,
+            _ if record.is_in(Space::Requests) || record.is_linked() || !stored.record.is_rejected() => true,
             _ => rejected(stored).is_some_and(|id| Some(&*id) == event.source_message_id.as_deref()),
         };
         let at = Entry { store: self.store.clone(), key: key.clone() };

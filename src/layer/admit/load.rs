@@ -129,8 +129,11 @@ pub(super) async fn history(
             (is_stored && !writer.is_new())
                 || !arrival.repeats_rejected(&key.record, found.has_rejected_value)
         }
+        // A nacked event stays stored, so it must not be the copy of a discarded one.
         Status::Done { .. } => {
-            is_stored && identity::may_have_bytewise_id(writer.arrived(event), &writer.id(event))
+            is_stored
+                && (arrival.is_nacked_by(&key.record)
+                    || identity::may_have_bytewise_id(writer.arrived(event), &writer.id(event)))
         }
         Status::Started { .. } => is_stored,
         status => status.is_free(),

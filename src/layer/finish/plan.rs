@@ -93,7 +93,9 @@ fn needs_inbox(ending: Ending, found: &Snapshot) -> bool {
     let may_be_listed = found.key == KeyState::None && found.has_max_failures;
     let is_needed = match ending {
         _ if found.request != Request::NotStored => true,
-        Ending::Succeeded => found.key == KeyState::Retried || found.has_siblings || may_be_listed,
+        Ending::Succeeded => {
+            found.key == KeyState::Retried || found.has_siblings || found.has_alias || may_be_listed
+        }
         Ending::Failed => (has_lease && found.marker != MarkerState::Written) || may_be_listed,
         Ending::Incomplete | Ending::DeadLettered => has_lease,
         Ending::Stale | Ending::StaleReplay | Ending::Blocked | Ending::Rejected => may_be_listed,

@@ -169,6 +169,7 @@ fn a_stored_request_follows_its_ending() {
 fn other_features_add_their_writes_in_order() {
     let replacing = |replaces, found| Snapshot { replaces, supersedes: true, ..found };
     let rows = [
+        ("a first run that holds an alias", Snapshot { has_alias: true, ..PLAIN }),
         ("a retry that holds an alias", Snapshot { has_alias: true, ..RETRY }),
         (
             "a wake that has waited for a signal",

@@ -45,11 +45,10 @@ impl RequestWriter {
 
         let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
             Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),
-            // Storing a request already checks for an earlier success, so check here only if this delivery stored nothing.
-            _ if self.record.is_none()
-                && key.is_some_and(|key| Status::of(key).is_free())
-                && is_done_elsewhere(&others).await? =>
-            {
+            _ if key.is_some_and(|key| Status::of(key).is_free()) && is_done_elsewhere(&others).await? => {
+                if let Some(own) = self.record.take() {
+                    own.delete().await?;
+                }
                 return Ok(Earlier::Done);
             }
             _ => return Ok(Earlier::Current),

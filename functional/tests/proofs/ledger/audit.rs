@@ -1,6 +1,7 @@
 //! Compares the book with the operator's listing and with the store's raw records.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -21,10 +22,17 @@ pub(super) struct RawRequest {
     pub(super) key: Option<String>,
     pub(super) is_given_up: bool,
     pub(super) has_own_key: bool,
+    is_expired: bool,
 }
 
-/// The stored requests that are neither discarded nor redriven, and the data of all records as text.
+/// The stored requests that are neither discarded, redriven nor expired, and the data of all records as text.
 pub(super) async fn read_raw(memory: &Memory) -> (Vec<RawRequest>, String) {
+    let (mut requests, text) = read_with_expired(memory).await;
+    requests.retain(|request| !request.is_expired);
+    (requests, text)
+}
+
+async fn read_with_expired(memory: &Memory) -> (Vec<RawRequest>, String) {
     let listing = memory.list(&Filter::default(), &Page { after: None, limit: usize::MAX }).await.unwrap();
     let (mut requests, mut text) = (Vec::new(), String::new());
     for found in listing.found {
@@ -43,7 +51,6 @@ pub(super) async fn read_raw(memory: &Memory) -> (Vec<RawRequest>, String) {
         let headers = entry["request"]["headers"].as_array().into_iter().flatten();
         if let Some(number) = headers.into_iter().find(|header| header[0] == "x-number")
             && entry["state"] == "kept"
-            && Status::of(&stored) != Status::Expired
         {
             requests.push(RawRequest {
                 name: found.key,
@@ -52,6 +59,7 @@ pub(super) async fn read_raw(memory: &Memory) -> (Vec<RawRequest>, String) {
                 key: entry["key"].as_str().map(str::to_owned),
                 is_given_up: entry["source"] != "unfinished",
                 has_own_key: entry["progress"]["has_own_key"] == true,
+                is_expired: Status::of(&stored) == Status::Expired,
             });
         }
     }
@@ -60,7 +68,7 @@ pub(super) async fn read_raw(memory: &Memory) -> (Vec<RawRequest>, String) {
 
 impl World {
     /// Notes whether a discard has had its effect, which its caller may not have learnt.
-    pub(super) async fn note_discard(&self, row: &Row) {
+    pub(super) async fn note_discard(&self, row: &Row, started: Duration) {
         let found = DeadLetters::new(self.memory.clone()).show(&row.id).await.unwrap();
         let (requests, _) = read_raw(&self.memory).await;
         let mut book = self.book();
@@ -84,6 +92,7 @@ impl World {
                 account.discarded_at.get_or_insert(now);
                 book.seen.insert("discard".to_owned());
             }
+            row.key.iter().for_each(|key| book.signals.note_discard(key, started));
         }
     }
 
@@ -96,7 +105,8 @@ impl World {
             listed =
                 Some(operator::list(&Arc::new(self.process(None, 0)).store(), has_timers).await.unwrap());
         }
-        let (requests, text) = read_raw(&self.memory).await;
+        let (mut requests, text) = read_with_expired(&self.memory).await;
+        let expired: Vec<_> = requests.extract_if(.., |request| request.is_expired).collect();
         if lists {
             let events = requests.iter().map(|request| (request.id.clone(), request.event)).collect();
             self.audit_signals(&events, &text).await;
@@ -122,9 +132,14 @@ impl World {
             let current = book.route.key(&book.accounts[event].event);
             let has_lost_steps = (book.accounts[event].resumable.values())
                 .any(|(key, _)| book.may_lose_key(event, key) && current.as_ref() != Some(key));
+            let is_covered = !is_open && current.as_ref().is_some_and(|key| book.has_succeeded(key));
             let account = &mut book.accounts[event];
             account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
             let was_stored = std::mem::replace(&mut account.was_stored, is_stored);
+            // A success under today's key has closed it, and only its request led to its steps under an earlier key.
+            if was_stored && !is_stored && is_covered && !account.was_discarded {
+                account.resumable.retain(|_, (key, _)| current.as_ref() == Some(key));
+            }
             if is_stored && !was_stored {
                 // A copy that has missed a tombstone doesn't renew it.
                 if account.discarded_at.is_none() {
@@ -136,7 +151,11 @@ impl World {
             }
             let has_payload =
                 text.contains(&account.event.marker()) && !account.may_have_orphans && !is_shared;
-            let is_done = account.done_at.is_some() && account.keys.len() == 1 && !account.may_stay_open;
+            // No listing sees an expired request, so it stays until the store purges it.
+            let is_done = account.done_at.is_some()
+                && account.keys.len() == 1
+                && !account.may_stay_open
+                && expired.iter().all(|request| request.event != event);
             let is_discarded = account.discarded_at.is_some() && !account.may_have_unchecked_copy;
             let is_forwarded = account.forwards > 0;
             if is_open && !has_stored_twin && was_stored {

@@ -139,6 +139,8 @@ pub(super) struct Book {
     /// The keys that were ever cancelled or erased, and ever rejected.
     pub(super) cancelled: BTreeSet<String>,
     pub(super) rejected: BTreeSet<String>,
+    /// The fencing token of each key's last cancel. A run up to that one records nothing more.
+    fenced_out: BTreeMap<String, u64>,
     /// The event and the last key of each request that an audit has found.
     pub(super) requests: BTreeMap<String, (usize, Option<String>)>,
     /// When each key's unfinished work first waited.
@@ -186,6 +188,7 @@ impl Book {
             successes,
             cancelled: BTreeSet::new(),
             rejected: BTreeSet::new(),
+            fenced_out: BTreeMap::new(),
             requests: BTreeMap::new(),
             first_parked: BTreeMap::new(),
             receipts: BTreeSet::new(),
@@ -308,6 +311,14 @@ impl Book {
         account.keys.extend(original.map(str::to_owned));
     }
 
+    /// Without kept requests, only the record of its usual key leads a copy to its success under a key of its own.
+    pub(super) fn note_no_record(&mut self, event: usize) {
+        let account = &mut self.accounts[event];
+        if !self.route.keeps && account.last_key.as_ref().is_some_and(|key| key.starts_with("6.replay|")) {
+            account.deduplicated = None;
+        }
+    }
+
     fn note_key_of_copy(&mut self, event: usize) {
         let (now, route, own) = (self.now(), self.route, &self.accounts[event].event);
         let shares_id =
@@ -382,6 +393,18 @@ impl Book {
         // A copy that has missed its request is remembered only by today's key, for the ttl.
         let is_forgotten = |at| account.may_miss_request && process.started + SLACK > at + self.route.ttl;
         if account.done_at.is_some_and(is_forgotten) {
+            account.recorded.clear();
+        }
+        // So are its steps. If it came a ttl after its request, they look like those of later work from the start.
+        let is_unseen = is_forgotten(account.recorded_at)
+            || (account.may_miss_request
+                && account.recorded_at + SLACK > account.last_stored + self.route.ttl);
+        if process.is_replay
+            && !self.route.keeps
+            && is_unseen
+            && account.done_at.is_none()
+            && account.last_key.take_if(|last| Some(&*last) != key.as_ref()).is_some()
+        {
             account.recorded.clear();
         }
         let is_done = account.done_at.is_some_and(|at| !is_forgotten(at) && Some(at) > account.restarted_at);
@@ -506,6 +529,9 @@ impl Book {
     pub(super) fn note_recorded(&mut self, run: &Run, step: &'static str) {
         let Some(key) = run.key.clone() else { return };
         self.calls[run.call].recorded.insert(step);
+        if run.fence <= self.fenced_out.get(&key).copied() {
+            return;
+        }
         let (now, account) = (self.now(), &mut self.accounts[run.event]);
         if account.recorded.insert(step) {
             account.recorded_at = now;
@@ -567,6 +593,7 @@ impl Book {
         self.waited.extend(self.first_parked.remove_entry(key.text()).map(|(key, from)| (key, from, now)));
         if record.is_cancelled() {
             self.waited.push((key.text().to_owned(), Duration::ZERO, now + record.ttl + SLACK));
+            self.fenced_out.insert(key.text().to_owned(), record.fence);
             return self.note_cancel(key.text());
         }
         // A done key that names a skipped request is written again, which is no further success.

@@ -12,6 +12,7 @@ use pushonce::inbox::Inbox;
 use pushonce::{Clock as _, Delivery};
 use pushonce_testing::Push;
 
+use super::audit::read_raw;
 use super::book::{Book, Call, Invariant, RETENTION, SLACK};
 use super::history::Entry;
 use super::process::Process;
@@ -74,10 +75,14 @@ impl World {
         let event = self.book().accounts[number].event.clone();
         let id = format!("d{}", self.book().lines.len());
         let entry = letters::parse(&forwarded_push(&event, id), self.clock.wall().into()).unwrap();
+        let published_at = entry.published_at;
         let (letter, _) = letters::receive(&cli.store(), entry, None).await.unwrap();
         let listed = Inbox::new(cli.store()).failures().await.unwrap().found;
 
         let mut book = self.book();
+        if letter.published_at != published_at {
+            book.violate(Invariant::Accounted, number, "is forwarded, and taken for another event's request");
+        }
         book.log(format!("    received {} with the key {:?}", letter.id, letter.key));
         book.seen.insert(format!("forward {}", if letter.key.is_some() { "linked" } else { "unlinked" }));
         let call = (first_call..book.calls.len()).find(|call| book.calls[*call].event == number);
@@ -109,11 +114,13 @@ impl World {
     }
 
     pub(super) async fn redrive_forwarded(&self, number: usize, id: String, cli: Arc<Process>, latency: u64) {
-        let copy = self.redrive(number, id, cli, latency).await;
+        // Once its request is deleted, another tenant's event with the same id can take that request's id.
+        let (requests, _) = read_raw(&self.memory).await;
+        let owner = requests.iter().find(|request| request.id == id).map_or(number, |request| request.event);
+        let copy = self.redrive(owner, id, cli, latency).await;
         let mut book = self.book();
-        let Some((index, key)) = book.forwarded.remove(&number).and_then(|letter| letter.resumes) else {
-            return;
-        };
+        let resumes = book.forwarded.remove(&number).and_then(|letter| letter.resumes);
+        let Some((index, key)) = resumes.filter(|_| owner == number) else { return };
         let Some(again) = book.calls.iter().find(|call| Some(call.event) == copy) else { return };
         let last = &book.calls[index];
         // After a new key rule, a copy may have got further under today's key.

@@ -66,6 +66,12 @@ impl Signals {
         used.for_each(|signal| signal.may_stay = true);
     }
 
+    /// A discard removes the values of a success that it has seen, but not of one that comes while it runs.
+    pub(super) fn note_discard(&mut self, key: &str, started: Duration) {
+        let used = self.sent.iter_mut().filter(|signal| signal.key == key && signal.used_at >= Some(started));
+        used.for_each(|signal| signal.may_stay = true);
+    }
+
     pub(super) fn note_success(&mut self, key: &str, now: Duration, is_discarded: bool) {
         if let Some(Some(value)) = self.branches.get(key) {
             (self.sent[*value].used_at, self.sent[*value].may_stay) = (Some(now), is_discarded);

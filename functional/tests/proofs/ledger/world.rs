@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::{FutureExt as _, LocalBoxFuture, join_all};
-use pushonce::Clock;
 use pushonce::store::{Backend as _, Memory};
+use pushonce::{Clock, IntoKey as _};
 use pushonce_testing::TokioClock;
 use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
@@ -173,7 +173,7 @@ impl World {
     async fn discard(&self, row: Row, cli: Arc<Process>) {
         let result = cli.run(operator::discard(&cli.store(), &row.id)).await;
         self.book().log(format!("    discarded {}: {result:?}", row.id));
-        self.note_discard(&row).await;
+        self.note_discard(&row, cli.started).await;
         if let Some(plant) = self.plant.filter(|_| result == Some(true)) {
             plant.after_discard(&cli, &row.id);
         }
@@ -195,6 +195,11 @@ impl World {
             book.note_arrival(number);
             (book.route, book.accounts[number].event.clone(), book.url_version)
         };
+        if let Some(key) = route.key(&event)
+            && self.memory.read(&("shop", key).into_key().unwrap()).await.unwrap().is_none()
+        {
+            self.book().note_no_record(number);
+        }
         let request = route.request(&event, version, attempt);
         let response = process.run(route.app(&process, &self.book, bug).oneshot(request)).await;
         let response = response.map(|response| {

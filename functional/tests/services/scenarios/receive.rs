@@ -1,15 +1,21 @@
-//! `pushonce receive` loses no message, and takes none that isn't a dead letter.
+//! `pushonce receive` loses no message, takes none that isn't a dead letter, and finds the key of each.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use axum::Router;
+use axum::routing::post;
 use functional::process::{Process, plain};
 use functional::programs::program;
 use functional::pubsub::{Message, PubSub, Push};
 use functional::site::Site;
 use functional::{report, wait};
 use pushonce::inbox::Inbox;
-use pushonce::pubsub::dead_letter::SUBSCRIPTION;
+use pushonce::pubsub::dead_letter::{DELIVERY_COUNT, PUBLISH_TIME, SUBSCRIPTION};
+use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease};
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 use super::stage::{POLL, SOON};
 use super::terminal::Terminal;
@@ -87,4 +93,42 @@ async fn a_dry_run_or_a_typo_acks_nothing() {
     terminal.expect(&receive("push"), 1, "pushes to a service. Its dead letters go to").await;
     terminal.expect(&receive("missing"), 2, "doesn't exist").await;
     report::test("pubsub-emulator", "a_dry_run_or_a_typo_acks_nothing");
+}
+
+#[tokio::test]
+async fn a_dead_letter_resumes_after_another_message_has_rejected_its_key() {
+    const PUBLISHED: &str = "2026-01-02T11:22:33.044Z";
+    const ORDER: &str = r#"{"id":"po-1"}"#;
+    let (site, pubsub) = (Site::datastore_emulator().await, PubSub::from_env("rejected").await);
+    let charges = Arc::new(AtomicUsize::new(0));
+    let counted = charges.clone();
+    let handler = async move |lease: Lease, delivery: Delivery| -> pushonce::Result {
+        lease.run_step("charge", async |_| Ok::<_, String>(counted.fetch_add(1, Ordering::Relaxed))).await?;
+        match delivery.message_id() {
+            Some("first") => Err(Failure::new("a bug")),
+            Some("second") => Err(DeadLetter::new("no such article").into()),
+            _ => Ok(Ack),
+        }
+    };
+    let layer = IdempotentLayer::without_env("orders", site.store()).key("/id");
+    let app = Router::new().route("/", post(handler).layer(layer));
+    let order = |id| pushonce_testing::Push::bytes(ORDER).id(id).subscription("projects/p/subscriptions/s");
+    assert_eq!(order("first").publish_time(PUBLISHED).attempt(5).send(&app).await.status, 500);
+
+    let source = [(SUBSCRIPTION, "s"), (DELIVERY_COUNT, "5"), (PUBLISH_TIME, PUBLISHED)];
+    let forwarded = source.iter().fold(Message::new(ORDER), |all, (name, value)| all.attribute(name, value));
+    let receive =
+        format!("pushonce receive {} --emulator", subscription_with(&pubsub, vec![forwarded]).await);
+    Terminal { variables: site.variables() }.expect(&receive, 0, ": stored").await;
+    let inbox = Inbox::new(site.store());
+    let id = inbox.failures().await.unwrap().found.remove(0).request.unwrap().id;
+    assert_eq!(order("second").send(&app).await.status, 200);
+
+    let topic = FakeTopic::new();
+    inbox.redrive(id).to(&topic.publisher(), "projects/p/topics/t").await.unwrap();
+    let attributes = topic.messages().remove(0).attributes.into_iter();
+    let copy = attributes.fold(order("copy"), |push, (name, value)| push.attribute(name, value));
+    assert_eq!((copy.send(&app).await.status.as_u16(), charges.load(Ordering::Relaxed)), (200, 1));
+    assert_eq!(inbox.failures().await.unwrap().found.len(), 0);
+    report::test("pubsub-emulator", "a_dead_letter_resumes_after_another_message_has_rejected_its_key");
 }
