@@ -184,6 +184,20 @@ assert pushonce.Steps(pushonce.testing.FakeProxy().deliver()).do("bill", lambda 
     assert run(PROJECT, "python", "-W", "ignore", "-c", program, "{}") == (0, "")
 
 
+def test_a_rehearsal_works_under_gevent(tmp_path):
+    program = """
+import gevent.monkey
+gevent.monkey.patch_all()
+import flask, pushonce.testing
+
+app, bills = flask.Flask("shop"), set()
+app.post("/")(pushonce.once(lambda step: step.do("bill", bills.add)))
+pushonce.testing.rehearse(app, "/", {}, effects=lambda: [len(bills)], reset=bills.clear)
+assert len(bills) == 1
+"""
+    assert run(tmp_path, "python", "-W", "ignore", "-c", program) == (0, "")
+
+
 def test_an_interrupted_request_stays_open_for_the_proxy_to_complete():
     program = """
 import gevent.monkey

@@ -113,6 +113,18 @@ def test_dunning_never_cancels_after_the_payment():
     play(["unpaid", "stop"], BY_ID, cancelled, lambda run: not run.began_after("cancel", "stop"))
 
 
+def test_a_signal_that_is_late_for_a_retry_is_not_taken_for_an_old_read():
+    def ticket(data, step):
+        if data["kind"] == "stop":
+            step.signal("work", "a", "replied")
+            step.do("resolve", lambda _: save(incident=0))
+        elif step.wait_for("replied", DAY) is None:
+            step.do("page", lambda _: save(incident=1))
+
+    with fails_with("before the retry.*A signal counts only until its wait has timed out"):
+        play(["opened", "stop"], BY_ID, ticket, lambda run: not rows["incident"])
+
+
 def test_a_parcel_gets_one_email_for_a_state_and_a_ticket_only_when_it_rests():
     def remembered(data, step):
         if not step.do("read", lambda _: rows["state"]):
