@@ -1,4 +1,4 @@
-//! Every recorded request, and what each sender is answered in each situation. `statuses.md` has the table.
+//! Every recorded request, and the status that each sender gets in each situation. `statuses.md` has the table.
 
 use std::sync::Arc;
 use std::time::Duration;
