@@ -16,6 +16,7 @@ type Pay = Arc<dyn Fn(&Order, String) + Send + Sync>;
 
 async fn charge(State(pay): State<Pay>, lease: Lease, PubSub(order): PubSub<Order>) -> pushonce::Result {
     // This id is the same if the order runs again, so the provider can drop the repeat.
+    // Return a real provider's errors with `?`, so that the order is retried.
     pay(&order, lease.effect_id("charge"));
     Ok(Ack)
 }
