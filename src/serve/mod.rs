@@ -69,6 +69,9 @@ const NO_FILES: [i32; 2] = [23, 24];
 /// On the signal it accepts no more connections, and lets running requests end and record their results. After eight
 /// seconds at most it cancels the rest. See [`drain`](crate::drain).
 ///
+/// It calls the store of every layer in the process, and a connection ends with the runtime that opened it. So a test
+/// that calls it, or [`timer::start`](crate::timer::start), must not run beside other tests that use a database server.
+///
 /// It speaks HTTP/1.1. Leave end-to-end HTTP/2 off in Cloud Run.
 pub fn serve(router: Router) -> Serve {
     // Builds the layers of the handlers now, instead of for each request.
