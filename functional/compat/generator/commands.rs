@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use functional::fake_pubsub::{Answer, FakePubSub};
-use serde_json::Value;
+use pushonce::inbox::Inbox;
+use serde_json::{Value, json};
 use sqlx::Sqlite;
 
 use crate::inbox::request_id;
-use crate::recording::{Invocation, invoke, restore};
+use crate::recording::{Invocation, invoke, read_lines, restore};
 use crate::shop::Shop;
 
 /// `[CONSUMER:KEY:NUMBER]` is the id of that event's stored request. Entities come before the purge, which deletes them
@@ -19,9 +20,9 @@ failures --json --consumer orders --scan
 failures --json --consumer kept --step mail
 failures --json --consumer kept-github --error server --since 2026-12-17T08:00:00Z
 failures --json --until 2001-01-01T00:00:00Z
-keys get kept kept --json --values
-keys get replayable dead-letter --json
-dead-letters show {given-up} --json
+show kept:kept --json --values
+show replayable:dead-letter --json
+show {given-up} --json
 replay --all --consumer replayable --dry-run --json --concurrency 1
 replay kept:kept --json
 replay kept:kept --json
@@ -42,36 +43,35 @@ check --json --retention 2h --ack-deadline 10s
 check --json --min-backoff 600
 check --json --max-backoff 60
 check --json --max-delivery-attempts 5
-keys get orders done --json
-keys show orders done --json --values
-keys --json --store {store} get -- orders failed
-keys get orders failed --json --values
-keys get orders missing --json
-keys list orders --json
-keys list orders --json --prefix fail
-keys list --json --limit 1
-keys list --json --prefix {processing}
-keys list --json --prefix {processing} --all
-keys list --json --state claimed
-keys list --json --state held
-keys list --json --state lapsed
-keys list --json --state released
-keys list --json --state started
-keys list --json --state expired
-keys list orders --json --state done
-keys reset orders done --json
-keys reset orders failed --json
-keys reset orders failed --json --from-start
-keys reset orders missing --json
-keys reset long-lease held --json
-keys reset long-lease held --json --force
+show orders:done --json
+show orders:done --json --values
+show --json --store {store} -- orders:failed
+show orders:failed --json --values
+show orders:missing --json
+list --json --scan --consumer orders --status failing,stuck,dead-lettered,lost,incomplete,running,waiting,stale,done,cancelled,discarded
+show fail --json --scan
+list --json --scan --status failing,stuck,dead-lettered,lost,incomplete,running,waiting,stale,done,cancelled,discarded
+show {processing} --json --scan
+list --json --scan --status running,stuck
+list --json --scan --status running
+list --json --scan --status stuck
+list --json --scan --status failing
+list --json --scan --status lost
+show short-ttl:a --json
+list --json --scan --consumer orders --status done
+reset orders:done --json
+reset orders:failed --json
+reset orders:failed --json --drop-steps
+reset orders:missing --json
+reset long-lease:held --json
+reset long-lease:held --json --force
 failures --json --consumer versions
-keys get versions current --entity --json
+show versions:current --entity --json
 replay [versions:overtaken:1] --json
 replay [versions:overtaken:1] --json --allow-stale
-keys reset versions current --entity --json
-keys purge --json --limit 1
-keys purge --json
+reset versions:current --entity --json
+purge --json --limit 1
+purge --json
 tasks list --json
 tasks list --json --limit 1 --store {store}
 tasks list --json --state processing
@@ -82,39 +82,38 @@ tasks show {processing} --json
 tasks get 00000000-0000-4000-8000-000000000000 --json
 tasks cancel {completed} --json
 tasks cancel {processing} --json
-dead-letters list --json
-dead-letters list --json --limit 1 --store {store}
-dead-letters list --json --subscription orders-push
-dead-letters show {rejected} --json
-dead-letters get {forwarded} --json
-dead-letters show {forwarded} --data -
-dead-letters redrive --all --subscription orders-push --topic projects/p/topics/t --dry-run --emulator --json
-dead-letters redrive {rejected} --topic projects/p/topics/t --dry-run --emulator --json
-dead-letters redrive {rejected} {rejected} --topic projects/p/topics/t --emulator --json
-dead-letters discard {rejected} --json
-dead-letters discard {forwarded} --json
-dead-letters redrive {forwarded} --topic projects/p/topics/t --emulator --json
-dead-letters list --json --state kept
-dead-letters list --json --state redriven
-dead-letters list --json --state discarded
+list --status dead-lettered --json
+list --status dead-lettered --json --limit 1 --store {store}
+list --status dead-lettered --json --scan
+show {rejected} --json
+show {forwarded} --json
+show {forwarded} --data -
+redrive --all --subscription orders-push --topic projects/p/topics/t --dry-run --emulator --json
+redrive {rejected} --topic projects/p/topics/t --dry-run --emulator --json
+redrive {rejected} {rejected} --topic projects/p/topics/t --emulator --json
+discard {rejected} --json
+discard {forwarded} --json
+redrive {forwarded} --topic projects/p/topics/t --emulator --json
+list --json --status dead-lettered,failing
+list --json --status discarded --scan
 tasks list --json --state failed
 failures --json --consumer inbox
 failures --json --consumer inbox-checked
 failures --json --consumer deferred
-keys list inbox --json --state failed
-keys find shared --json
-keys find inbox:shared:2 --json --limit 1
-keys find recovered --json --scan
-keys find missing --json
-keys get inbox:shared --json --values
-keys get inbox:recovered --json
-keys get inbox:cancelled --json
-keys get inbox:erased --json
-keys get letters:incomplete --json
-keys get trials:sleeping --json --values
-dead-letters show [inbox:shared:2] --json
-dead-letters show [fields:filtered:1] --json --request
-dead-letters show [letters:rejected:2] --data -
+list --json --consumer inbox
+show shared --json
+show inbox:shared:2 --json
+show recovered --json --scan
+show missing --json
+show inbox:shared --json --values
+show inbox:recovered --json
+show inbox:cancelled --json
+show inbox:erased --json
+show letters:incomplete --json
+show trials:sleeping --json --values
+show [inbox:shared:2] --json
+show [fields:filtered:1] --json --request
+show [letters:rejected:2] --data -
 replay [inbox:shared:2] --json
 replay [inbox:shared:1] --json
 replay fields:filtered --json --set-query email=grace --set-header authorization:t --path /v1/fields
@@ -127,27 +126,27 @@ replay letters:discarded --json
 replay [inbox-checked:failing:1] --json
 replay [inbox-checked:failing:2] --json
 replay [inbox-checked:taken:2] --json
-dead-letters discard [inbox-checked:failing:2] [inbox:to-erase:1] --json
+discard [inbox-checked:failing:2] [inbox:to-erase:1] --json
 failures --json --consumer inbox-checked
-waiting --json
-waiting --json --consumer trials --limit 1
+list --status waiting --json
+list --status waiting --json --consumer trials --limit 1
 replay trials:to-wake --json
 replay trials:to-wake --json --now
 replay deferred:unrun --json --now
 replay deferred:backoff --json
 replay retries:later --json --now
-keys cancel trials:to-cancel --json
-waiting --json
-keys cancel inbox:to-cancel --json
-keys cancel inbox:cancelled --json
-keys cancel inbox:missing --json
-keys erase inbox:to-erase inbox:recovered --json
-keys erase inbox:to-forget --forget --json
-keys get inbox:to-forget --json
-keys reset inbox:to-skip --skip-step charge --json
+cancel trials:to-cancel --json
+list --status waiting --json
+cancel inbox:to-cancel --json
+cancel inbox:cancelled --json
+cancel inbox:missing --json --force
+erase inbox:to-erase inbox:recovered --json
+erase inbox:to-forget --forget --json
+show inbox:to-forget --json
+reset inbox:to-skip --skip-step charge --json
 replay inbox:to-skip --json
-keys reset inbox:to-repeat --step charge --json
-keys reset inbox:to-repeat --drop-steps --json
+reset inbox:to-repeat --step charge --json
+reset inbox:to-repeat --drop-steps --json
 replay inbox:to-repeat --json
 failures --json --consumer inbox
 list --json --consumer approvals
@@ -196,22 +195,37 @@ purge --json --limit 1";
 pub(crate) async fn record(folder: &Path) -> Vec<Invocation> {
     let (db, pubsub) = (restore::<Sqlite>(folder).await, FakePubSub::start([Answer::Id("1")]).await);
     let (shop, mut commands) = (Shop::start(db.store()).await, COMMANDS.to_owned());
-    for (placeholder, list, (field, value), id) in [
-        ("{processing}", "tasks", ("state", "processing"), "task_id"),
-        ("{completed}", "tasks", ("state", "completed"), "task_id"),
-        ("{rejected}", "dead-letters", ("consumer", "worker"), "id"),
-        ("{given-up}", "dead-letters", ("source", "failures"), "id"),
-        ("{forwarded}", "dead-letters", ("subscription", "projects/kestrel-orders-demo/subscriptions/orders-push"), "id"),
+    let tasks = invoke("tasks list --json", &db.url, &pubsub, &shop).await.stdout;
+    for state in ["processing", "completed"] {
+        let task = tasks.iter().find(|task| task["state"] == state).unwrap();
+        commands = commands.replace(&format!("{{{state}}}"), task["task_id"].as_str().unwrap());
+    }
+    let failures = Inbox::new(&shop.store).failures().await.unwrap().found;
+    let letters: Vec<_> = failures.into_iter().filter_map(|failure| Some(json!(failure.request?))).collect();
+    for (placeholder, field, value) in [
+        ("{rejected}", "consumer", "worker"),
+        ("{given-up}", "source", "failures"),
+        ("{forwarded}", "subscription", "projects/kestrel-orders-demo/subscriptions/orders-push"),
     ] {
-        let listed = invoke(&format!("{list} list --json"), &db.url, &pubsub, &shop).await.stdout;
-        let found: &Value = listed.iter().find(|row| row[field] == value).unwrap();
-        commands = commands.replace(placeholder, found[id].as_str().unwrap());
+        let is_wanted = |letter: &&Value| letter[field] == value;
+        commands = commands.replace(placeholder, letters.iter().find(is_wanted).unwrap()["id"].as_str().unwrap());
     }
     for name in COMMANDS.split(['[', ']']).skip(1).step_by(2) {
         commands = commands.replace(&format!("[{name}]"), &request_id(&shop, name).await);
     }
-    let mut recorded = Vec::new();
-    for arguments in commands.lines() {
+    run_all(folder, commands.lines()).await
+}
+
+/// Runs the commands that were recorded for the rows of an earlier release.
+pub(crate) async fn record_again(folder: &Path) -> Vec<Invocation> {
+    let recorded = read_lines::<Invocation>(&folder.join("commands.jsonl"));
+    run_all(folder, recorded.iter().map(|invocation| &*invocation.arguments)).await
+}
+
+async fn run_all(folder: &Path, commands: impl Iterator<Item = &str>) -> Vec<Invocation> {
+    let (db, pubsub) = (restore::<Sqlite>(folder).await, FakePubSub::start([Answer::Id("1")]).await);
+    let (shop, mut recorded) = (Shop::start(db.store()).await, Vec::new());
+    for arguments in commands {
         let invocation = invoke(arguments, &db.url, &pubsub, &shop).await;
         assert_ne!(invocation.code, 2, "{arguments}");
         recorded.push(invocation);

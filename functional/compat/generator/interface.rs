@@ -3,11 +3,11 @@
 use functional::process::plain;
 use functional::programs::program;
 
-use crate::recording::{Flag, read_lines};
+use crate::recording::Flag;
 
 /// The first page of the help hides some of these, and groups the others.
 const COMMANDS: &str = "new push run proxy doctor failures list show replay signal cancel discard reset erase console \
-    check schema subscribe receive redrive dismiss tasks purge keys dead-letters waiting";
+    check schema subscribe receive redrive dismiss tasks purge";
 
 pub(crate) async fn record() -> Vec<Flag> {
     let mut commands: Vec<_> = COMMANDS.split(' ').map(str::to_owned).collect();
@@ -32,12 +32,6 @@ pub(crate) async fn record() -> Vec<Flag> {
             flag.values
                 .extend(note("[possible values: ").iter().flat_map(|all| all.split(", ")).map(str::to_owned));
         }
-    }
-    // Each release's file has only what that release has added.
-    for folder in std::fs::read_dir(functional::root().join("tests/records")).unwrap() {
-        let file = folder.unwrap().path().join("flags.jsonl");
-        let known: Vec<Flag> = if file.exists() { read_lines(&file) } else { Vec::new() };
-        flags.retain(|flag| !known.contains(flag));
     }
     flags
 }

@@ -13,12 +13,13 @@ use crate::recording::{Handler, Request};
 use crate::requests::{Script, post};
 
 const PUBLISHED: &str = "2026-12-17T09:00:00.000Z";
+const SUBSCRIPTION: &str = "projects/p1/subscriptions/linked-push";
+const SIBLING: &str = "projects/p1/subscriptions/sibling-push";
 
 fn push(id: &str, data: &str, attributes: &Value, attempt: u32, handler: Handler) -> Request {
     let data = BASE64_STANDARD.encode(data);
     let message = json!({ "messageId": id, "publishTime": PUBLISHED, "data": data, "attributes": attributes });
-    let subscription = "projects/p1/subscriptions/linked-push";
-    let body = json!({ "message": message, "subscription": subscription, "deliveryAttempt": attempt });
+    let body = json!({ "message": message, "subscription": SUBSCRIPTION, "deliveryAttempt": attempt });
     Request { handler, ..post("/linked", Push::json(body.to_string())) }
 }
 
@@ -46,11 +47,15 @@ impl Script {
 
         let publisher: Arc<dyn Publisher> = self.shop.journal.clone();
         let redrive = Inbox::new(&self.shop.store).redrive(request_id(&self.shop, "redriven").await);
-        let _ = redrive.to(&publisher, "projects/p1/topics/linked").await.unwrap();
+        let of_topic = [SUBSCRIPTION, SIBLING].map(str::to_owned);
+        let _ = redrive.among(of_topic.into()).to(&publisher, "projects/p1/topics/linked").await.unwrap();
         self.shop.take_effects();
         let attributes = json!(self.shop.journal.published.lock().unwrap().pop().unwrap().attributes);
         for id in ["copy-1", "copy-2"] {
             self.send_later(&format!("redriven {id}"), push(id, "redriven", &attributes, 1, Handler::RunSteps));
         }
+        let copy = push("copy-1", "redriven", &attributes, 1, Handler::RunSteps);
+        let (path, body) = ("/pubsub".to_owned(), copy.body.replace(SUBSCRIPTION, SIBLING));
+        self.send_later("redriven copy on a sibling", Request { path, body, ..copy });
     }
 }

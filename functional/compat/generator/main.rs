@@ -59,6 +59,13 @@ async fn record() {
     write_lines(folder.join("flags.jsonl"), &interface::record().await);
     write_lines(folder.join("proxy.jsonl"), &proxy_calls::record(&folder).await);
     write_lines(folder.join("firestore.jsonl"), &record_firestore(&script.first).await);
+
+    for earlier in std::fs::read_dir(std::env::var_os("PUSHONCE_TEST_RECORDS").unwrap()).unwrap() {
+        let earlier = earlier.unwrap().path();
+        if earlier.join("commands.jsonl").exists() {
+            write_lines(earlier.join("commands.jsonl"), &commands::record_again(&earlier).await);
+        }
+    }
 }
 
 async fn record_wakes(folder: &Path) -> Vec<Wakes> {

@@ -150,13 +150,8 @@ pub(crate) async fn invoke(arguments: &str, store: &str, pubsub: &FakePubSub, sh
     let output = command.output().await.unwrap();
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).unwrap();
-    let parse = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
-    let prints_lines = [" list ", " redrive ", "failures ", "replay ", "waiting ", " find ", " erase "]
-        .iter()
-        .any(|word| arguments.contains(word))
-        || ["list ", "show "].iter().any(|command| arguments.starts_with(command))
-        || (arguments.contains(" discard ") && arguments.matches(" dl-").count() > 1);
-    let stdout = if prints_lines { text.lines().map(parse).collect() } else { vec![parse(&text)] };
+    let documents: Result<_, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
+    let stdout = documents.unwrap_or_else(|_| vec![Value::from(&*text)]);
     let (code, effects) = (output.status.code().unwrap(), shop.take_effects());
     Invocation { arguments: arguments.to_owned(), code, stdout, effects }
 }

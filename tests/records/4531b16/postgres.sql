@@ -1,0 +1,9 @@
+CREATE TABLE IF NOT EXISTS "recorded" (
+    name       text        COLLATE "C" PRIMARY KEY,
+    token      text        NOT NULL,
+    document   text        NOT NULL,
+    written_at timestamptz NOT NULL,
+    expires_at timestamptz NOT NULL
+);
+CREATE INDEX IF NOT EXISTS "recorded_expires_at" ON "recorded" (expires_at);
+COMMENT ON TABLE "recorded" IS 'pushonce schema 1';
