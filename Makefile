@@ -14,7 +14,7 @@ MERMAID := target/tools/mermaid-$(MERMAID_VERSION).js
 # Where functional/tool installs what is missing.
 export PATH := $(CURDIR)/target/tools/bin:$(PATH)
 
-.PHONY: help demo local quick test test-tools test-build functional lint book test-long test-packages test-install side-by-side api crates deps instructions terraform image storm fuzz soak mutants benchmarks console packages pictures clean
+.PHONY: help demo local quick test test-tools test-build functional lint book test-long test-packages test-install side-by-side crates deps instructions terraform image storm fuzz soak mutants benchmarks console packages pictures clean
 
 LIST = @awk -F ':.*\#\# ' '/^\#\#@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*\#\# / { printf "  make %-14s %s\n", $$1, $$2 }'
 
@@ -105,16 +105,8 @@ test-install: ## builds and runs the quick start and the service of `pushonce ne
 	$(TESTS) --test projects
 	functional/install/check
 
-side-by-side: ## runs each release and this build on one store
-	functional/compat/side-by-side e563411
-	functional/compat/side-by-side 8dfcfdd
-	functional/compat/side-by-side 20d8865
-	functional/compat/side-by-side 49ea012
-	functional/compat/side-by-side bbd02d8
-	functional/compat/side-by-side 0473ef0
-
-api: ## checks that the public Rust API has lost nothing
-	functional/compat/rust-api
+side-by-side: ## runs the last release and this build on one store, and the programs of its guides
+	functional/compat/side-by-side
 
 crates: ## compiles each crate with the Rust version that it declares, and each feature by itself
 	.ci/check_crates.py msrv

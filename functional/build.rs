@@ -5,7 +5,7 @@
 //!
 //! It also writes the programs that `src/starters.rs` and `src/guides.rs` include.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 const COMMENT: &str = "<!-- around the sample:";
@@ -22,38 +22,49 @@ const PROGRAMS: [&str; 10] = [
     "import",
 ];
 const OTHER_PAGES: [&str; 2] = ["README.md", "crates/testing/src/laws/write-a-store.md"];
+/// The samples and the scaffold of the last release, which must keep working.
+const FROZEN: &str = "compat/manual";
 const TEMPLATE: &str = "../crates/cli/src/new/service/main.rs";
 
 fn main() {
-    let root = Path::new("..");
-    let out = env::var("OUT_DIR").expect("cargo sets it");
-    let docs = fs::read_dir(root.join("docs")).expect("the docs").map(|entry| entry.expect("a page").path());
-    let pages = docs
-        .chain(OTHER_PAGES.map(|page| root.join(page)))
-        .filter(|path| path.extension().is_some_and(|is| is == "md"));
+    let (root, out) = (Path::new(".."), PathBuf::from(env::var("OUT_DIR").expect("cargo sets it")));
     // A new page with samples is listed there.
     println!("cargo::rerun-if-changed=src/pages.rs");
+    write_pages(list(&root.join("docs")).chain(OTHER_PAGES.map(|page| root.join(page))), &out);
+    write_starters(&root.join("docs"), Path::new(TEMPLATE), &out);
+
+    let (frozen, out) = (Path::new(FROZEN), out.join("released"));
+    fs::create_dir_all(&out).expect("a place for the released samples");
+    write_pages(list(frozen), &out);
+    write_starters(frozen, &frozen.join("template.rs"), &out);
+}
+
+fn list(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(folder).expect("the docs").map(|entry| entry.expect("a page").path())
+}
+
+fn write_pages(files: impl Iterator<Item = PathBuf>, out: &Path) {
+    let pages = files.filter(|path| path.extension().is_some_and(|is| is == "md"));
     // A benchmark writes its page, which must not rebuild every other benchmark.
     for page in pages.filter(|path| !path.to_string_lossy().ends_with("benchmarks.md")) {
         println!("cargo::rerun-if-changed={}", page.display());
         let text = fs::read_to_string(&page).expect("a page");
         let name = page.file_name().expect("a name");
-        fs::write(Path::new(&out).join(name), completed(&text)).expect("a place for the page");
+        fs::write(out.join(name), completed(&text)).expect("a place for the page");
     }
-    write_starters(Path::new(&out));
 }
 
-fn write_starters(out: &Path) {
+fn write_starters(docs: &Path, template: &Path, out: &Path) {
     for name in PROGRAMS {
-        let page = fs::read_to_string(format!("../docs/{name}.md")).expect("a guide");
+        let page = fs::read_to_string(docs.join(format!("{name}.md"))).expect("a guide");
         let blocks =
             page.split("```rust").skip(1).filter_map(|rest| rest.split_once('\n')?.1.split("```").next());
         let program = with_providers(&blocks.collect::<String>());
         fs::write(out.join(format!("{name}.rs")), program).expect("a place for its program");
     }
 
-    println!("cargo::rerun-if-changed={TEMPLATE}");
-    let template = fs::read_to_string(TEMPLATE).expect("the template");
+    println!("cargo::rerun-if-changed={}", template.display());
+    let template = fs::read_to_string(template).expect("the template");
     // `include!` rejects inner doc comments.
     let template = template.replace("//!", "//").replace("%name%", "shop");
     fs::write(out.join("template.rs"), template).expect("a place for the template");

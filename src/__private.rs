@@ -1,15 +1,19 @@
 //! Everything that `pushonce-submit` and the CLI use beyond the public API. Not for applications.
 
+pub use crate::inbox::signal::DELAYED;
 pub use crate::inbox::storage::http::OriginalBody;
 pub use crate::key_rule::{CONTINUED_KEY, TENANT};
-pub use crate::layer::{OtherPath, RemoteHandler, ServiceDown, ServiceFailed, entity_key};
+pub use crate::layer::plumbing::*;
 #[cfg(feature = "oidc")]
-pub use crate::oidc::{Iap, IapRejection, PushAuth};
+pub use crate::oidc::{
+    iap::{Iap, IapRejection},
+    route_auth::PushAuth,
+};
 pub use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES};
 pub use crate::pubsub::dead_letter;
 #[cfg(not(feature = "oidc"))]
 pub use crate::push_auth::PushAuth;
-pub use crate::sender::{IsForced, Signing, key_header};
+pub use crate::sender::{cloud_scheduler::IsForced, key_header, signing::Signing};
 #[cfg(feature = "serve")]
 pub use crate::serve::front::{Front, respond_to_probe, serve_front, serve_steps};
 pub use crate::{body, canonical, document, problem, setting};

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum_core::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode};
@@ -10,7 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use pushonce_core::chain::chain;
-use pushonce_core::lease::{Cause, DeadLetter, RetryAfter, WorkError};
+use pushonce_core::lease::{Cause, WorkError};
 use pushonce_core::outcome::{HEADER, outcome_of};
 use pushonce_core::store::BoxError;
 
@@ -104,20 +103,6 @@ impl Failure {
     /// ```
     pub fn new(error: impl Into<BoxError>) -> Self {
         Self(error.into())
-    }
-
-    /// A failure with a [`DeadLetter`].
-    #[doc(hidden)]
-    #[deprecated(note = "use `DeadLetter::new(reason).into()`, which works with every error type")]
-    pub fn dead_letter(reason: impl Into<String>) -> Self {
-        Self(DeadLetter::new(reason).into())
-    }
-
-    /// A failure with a [`RetryAfter`].
-    #[doc(hidden)]
-    #[deprecated(note = "use `RetryAfter::new(wait).into()`, which works with every error type")]
-    pub fn retry_after(wait: Duration) -> Self {
-        Self(RetryAfter::new(wait).into())
     }
 }
 

@@ -34,10 +34,12 @@
 
 #[doc(inline)]
 pub use pushonce_core::{
+    disabled::Misplaced,
     lease::{
-        AfterCommit, CommitError, Misuse, Panicked, PermanentFailure, Shutdown, StepError, TimedOut,
+        AfterCommit, CommitError, Misuse, NoLease, Panicked, PermanentFailure, Shutdown, StepError, TimedOut,
         WorkError,
     },
-    outcome::outcome_of,
+    outcome::{Verdict, outcome_of},
     store::BoxError,
+    verbs::InvalidSetting,
 };

@@ -148,7 +148,7 @@ fn report_idle_layer() {
     let is_idle = || LAYERS.compare_exchange(IDLE, KNOWN, Ordering::Relaxed, Ordering::Relaxed).is_ok();
     if !disabled().unwrap_or(false) && is_idle() {
         tracing::error!(
-            target: "pushonce::pubsub::extract",
+            target: "pushonce::__private::extract",
             "this push is not guarded: its route has no `IdempotentLayer`, although this process has built one. \
              `Router::layer` wraps only the routes that were added before it: add the layer after its routes, \
              or to the route itself, by `post(handler).layer(layer)`"

@@ -72,9 +72,6 @@ mod ack;
 pub mod body;
 #[doc(hidden)]
 pub mod canonical;
-mod compat;
-#[doc(hidden)]
-pub mod dead_letter;
 mod delivery;
 #[doc(hidden)]
 pub mod document;
@@ -104,26 +101,23 @@ pub mod sender;
 mod serve;
 #[doc(hidden)]
 pub mod setting;
-#[doc(hidden)]
 pub mod sizing;
 pub mod store;
 pub mod timer;
 
 #[doc(inline)]
 pub use pushonce_core::{
-    lease::{DeadLetter, Lease, RetryAfter},
+    lease::{DeadLetter, History, Lease, RetryAfter},
     outcome::Outcome,
     store::Store,
-    task::drain,
+    task::{Drained, drain},
+    verbs::{lock, unless_done},
 };
 #[cfg(feature = "telemetry")]
 #[doc(inline)]
 pub use pushonce_telemetry as telemetry;
 
-#[doc(hidden)]
-pub use self::__private::PushAuth;
 pub use self::ack::{Ack, Failure};
-pub use self::compat::root::*;
 pub use self::delivery::Delivery;
 pub use self::extract::{Metadata, PubSub};
 pub use self::layer::options::IdempotentLayer;

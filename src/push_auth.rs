@@ -8,7 +8,7 @@ use http::Response;
 use http::request::Parts;
 
 use crate::sender::Sender;
-use pushonce_core::__private::env::Env;
+use pushonce_core::__private::env::{Env, MISNAMED_PUSH_AUTH};
 
 /// A build without the feature `oidc` never has this value.
 #[derive(Debug, Clone)]
@@ -20,12 +20,11 @@ impl PushAuth {
     /// # Errors
     /// `PUSHONCE_PUSH_AUTH` asks for a check. The service must not start.
     pub fn from_env(_: Option<Arc<dyn Sender>>) -> Result<Option<Self>, String> {
-        let [mode, ..] = Env::read().push_auth;
-        match (mode.name, mode.use_value().as_deref()) {
-            (_, Ok("" | "none")) => Ok(None),
-            (name, _) => Err(format!(
-                "`{name}` is set, but this build can't check tokens: enable the feature `oidc` of pushonce"
-            )),
+        let Env { push_auth: [mode, ..], has_misnamed_push_auth, .. } = Env::read();
+        match mode.as_deref() {
+            _ if has_misnamed_push_auth => Err(MISNAMED_PUSH_AUTH.to_owned()),
+            Ok("" | "none") => Ok(None),
+            _ => Err("`PUSHONCE_PUSH_AUTH` is set, but this build can't check tokens: enable the feature `oidc` of pushonce".to_owned()),
         }
     }
 

@@ -9,11 +9,10 @@ use pushonce_core::store::address::{normalize, plain_word};
 pub use pushonce_core::store::record::{self, Record};
 #[doc(no_inline)]
 pub use pushonce_core::store::{Backend, BoxFuture, Standing, Stored, Swap, Version};
-#[doc(hidden)]
+#[doc(no_inline)]
 pub use pushonce_core::store::{BoxError, Store};
-pub use pushonce_core::store::{Cached, Filter, Found, InvalidAddress, Listing, Memory, Page, StoreError};
-
-pub use crate::compat::store::*;
+pub use pushonce_core::store::{Filter, Found, InvalidAddress, Listing, Members, Memory, Page, StoreError};
+pub use pushonce_core::time::{Clock, SystemClock};
 
 const KNOWN: &str = "`memory:`, `datastore://project/database`, `firestore://project/database`, \
     `redis://host`, `rediss://host`, `postgres://host/database`, \

@@ -6,7 +6,7 @@ locals {
   pubsub_metric   = "AND metric.type = \"pubsub.googleapis.com/subscription"
 
   # How long a healthy message may wait: for as long as its key can be held, and for one backoff more.
-  longest_wait = module.sizing.held_for_seconds + local.sizing.max_backoff_seconds
+  longest_wait = module.sizing.held_seconds + local.sizing.max_backoff_seconds
 
   # On Pub/Sub's own metrics. Counts are summed over five minutes, because Pub/Sub waits longer and longer before it
   # delivers a refused message again. A condition would not hold for five minutes in a row.

@@ -79,7 +79,7 @@ locals {
     retention_seconds     = max(local.sizing.retention_seconds, local.advised_attempts * (local.sizing.max_backoff_seconds + local.sizing.ack_deadline_seconds) + 1)
   })
   default_sizing = {
-    lease_seconds       = 30, time_limit_seconds = 900, ttl_seconds = 604800, ack_deadline_seconds = 600,
+    lease_seconds       = 30, time_limit_seconds = 900, ttl_seconds = local.default_ttl_seconds, ack_deadline_seconds = 600,
     min_backoff_seconds = 10, max_backoff_seconds = 600, max_delivery_attempts = 12, retention_seconds = 604800,
   }
   sizing_line = "sizing = { ${join(", ", [for name in reverse(keys(local.advised_sizing)) : "${name} = ${local.advised_sizing[name]}" if local.advised_sizing[name] != local.default_sizing[name]])} }"

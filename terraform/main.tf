@@ -1,11 +1,11 @@
+locals {
+  default_ttl_seconds = max(604800, var.sizing.retention_seconds)
+  sizing              = merge(var.sizing, { ttl_seconds = coalesce(var.sizing.ttl_seconds, local.default_ttl_seconds) })
+}
+
 module "sizing" {
   source = "./modules/sizing"
   sizing = local.sizing
-
-  # For compat.tf.
-  holders_ahead           = var.holders_ahead
-  real_failures           = var.real_failures
-  request_timeout_seconds = var.request_timeout_seconds
 }
 
 check "sizing" {

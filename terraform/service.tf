@@ -27,16 +27,11 @@ locals {
   # The longest startup probe that Cloud Run allows. It outlasts the five minutes for which Datastore caches a denial.
   startup_seconds = 600
 
-  # The sizing has the same names in the service's environment: LEASE_SECONDS and so on.
-  settings = merge({ for name, value in local.sizing : upper(name) => value }, {
-    PUSH_AUTH            = var.auth
-    PUSH_AUDIENCE        = join(",", local.audiences)
-    PUSH_SERVICE_ACCOUNT = join(",", concat([google_service_account.push.email], var.more_push_accounts, local.console_callers))
-  })
+  environment = merge({ for name, value in local.sizing : "PUSHONCE_${upper(name)}" => value }, local.timer_environment, {
+    PUSHONCE_PUSH_AUTH            = var.auth
+    PUSHONCE_PUSH_AUDIENCE        = join(",", local.audiences)
+    PUSHONCE_PUSH_SERVICE_ACCOUNT = join(",", concat([google_service_account.push.email], var.more_push_accounts, local.console_callers))
 
-  # The prefixed names win, so an image's own ENV can't override the module. Older images read only the unprefixed ones.
-  # The child of `pushonce run` would inherit those, and may have a TTL_SECONDS of its own.
-  environment = merge(var.pushonce_run ? {} : local.settings, { for name, value in local.settings : "PUSHONCE_${name}" => value }, local.compat_environment, local.timer_environment, {
     GOOGLE_CLOUD_PROJECT = var.project
     RUST_LOG             = var.log_filter
   })
@@ -264,7 +259,7 @@ resource "google_cloud_run_v2_service" "this" {
       error_message = "secret_environment: ${join(", ", local.secret_conflicts)} is already set by the module or by environment. For the store's URL, use store_secret."
     }
     precondition {
-      condition     = length(module.sizing.refused) == 0 || local.sizing_only_warns
+      condition     = length(module.sizing.refused) == 0
       error_message = join("\n", concat(["The sizing is refused."], values(module.sizing.refused)))
     }
   }

@@ -703,15 +703,15 @@ variable "ttl_policy" {
 # --- The times ----------------------------------------------------------------------------------------
 
 variable "sizing" {
-  description = "The times of the service and of its subscription. The plan fails or warns if a healthy message could run out of delivery attempts. To outlast an outage of an hour, set max_delivery_attempts = 26."
+  description = "The times of the service and of its subscription. The plan warns if a healthy message could run out of delivery attempts. To outlast an outage of an hour, set max_delivery_attempts = 26."
   type = object({
     lease_seconds         = optional(number, 30)     # how long a crashed holder keeps its key
     time_limit_seconds    = optional(number, 900)    # how long a handler may run
-    ttl_seconds           = optional(number, 604800) # how long a done key is remembered
+    ttl_seconds           = optional(number)         # how long a done key is remembered; by default the longer of 7 days and the retention
     ack_deadline_seconds  = optional(number, 600)    # how long Pub/Sub waits for the answer to a push
     min_backoff_seconds   = optional(number, 10)     # the pause after the first failed delivery
     max_backoff_seconds   = optional(number, 600)    # the longest pause between two deliveries
-    max_delivery_attempts = optional(number, 12)     # after how many failures a message is dead-lettered; kept low so that upgrades change no subscription
+    max_delivery_attempts = optional(number, 12)     # after how many failures a message is dead-lettered
     retention_seconds     = optional(number, 604800) # how long an unacked message is kept
   })
   default  = {}

@@ -15,7 +15,7 @@ def freeze(checkout: Path, folder: Path) -> None:
     folder.mkdir()
     others = [checkout / "README.md", checkout / "crates/testing/src/laws/write-a-store.md"]
     for page in [*checkout.glob("docs/*.md"), *others]:
-        samples = [found for found in SAMPLE.finditer(page.read_text()) if found[1] in PROGRAMS | {"toml"}]
+        samples = [found for found in SAMPLE.finditer(page.read_text()) if found[1] in PROGRAMS | {"toml", "sh", "text"}]
         if any(found[1] in PROGRAMS for found in samples):
             (folder / page.name).write_text("\n".join(found[0] for found in samples))
     shutil.copy(checkout / "crates/cli/src/new/service/main.rs", folder / "template.rs")

@@ -1,10 +1,9 @@
-//! The proxies of a release and of the current build on one store. Run it with `functional/compat/side-by-side`.
+//! The proxies of the last release and of the current build on one store. Run it with `functional/compat/side-by-side`.
 
 #[expect(dead_code, reason = "other tests read the log and the published messages")]
 #[path = "../tests/services/compat/proxy.rs"]
 mod proxy;
 
-use std::future::ready;
 use std::path::{Path, PathBuf};
 
 use functional::process::plain;
@@ -12,8 +11,6 @@ use functional::programs::program;
 use functional::pubsub::{PubSub, Push};
 use functional::site::Site;
 use futures_util::future::join_all;
-use pushonce::{Lease, PermanentFailure, RunError, lock};
-use pushonce_testing::support::deadline::Deadline;
 use serde_json::{Value, json};
 
 use self::proxy::{Proxy, header, outcome, post, push};
@@ -29,20 +26,13 @@ functional::on_servers! {
         the_current_build_follows_the_release
         the_release_follows_the_current_build
         the_dead_letters_of_the_release_are_listed_and_replayed
-        the_release_neither_runs_nor_acks_a_parked_key
         the_current_build_finishes_waiting_and_failing_events
         the_release_finishes_waiting_and_failing_events
-        the_release_loses_neither_a_waiter_nor_its_signal
         the_current_build_signals_and_replaces_waiting_events
         the_release_signals_and_replaces_waiting_events
-        the_release_keeps_an_interim_wait_and_its_signal
-        requests_whose_ids_hash_bytes_are_found
-        the_release_ignores_findings
         both_share_findings_and_interim_waits
         each_receiver_reads_the_others_links
         no_mix_of_releases_loses_a_redriven_copy
-        the_release_fails_closed_on_steps_that_it_cannot_read
-        the_release_marks_a_chunked_replay_as_lacking_its_body
     }
 }
 
@@ -148,29 +138,6 @@ async fn operate_with(site: &Site, cli: &Path, arguments: &str) -> Vec<Value> {
     serde_json::Deserializer::from_str(&text).into_iter().map(Result::unwrap).collect()
 }
 
-async fn the_release_neither_runs_nor_acks_a_parked_key(site: &Site) {
-    let routes = |option: &str| {
-        format!("route = [{{ consumer = 'orders', key = '/id', wait = '0s', {option} = true }}]")
-    };
-    let release = start_one(site, &release(), &routes("keep-requests")).await;
-    let current = start_one(site, &program("pushonce"), &routes("timers")).await;
-    let run = current.hold(push("1", "po-1")).await;
-    assert_eq!(run.step("POST", "trial?sleep", r#"{"seconds":3600}"#).await.0, 425);
-    assert_eq!(outcome(&run.finish(200).await), (202, "waiting"));
-
-    for message in ["1", "2"] {
-        assert_eq!(outcome(&release.send(push(message, "po-1")).await), (503, "in-progress"));
-    }
-    let waiting = operate(site, "waiting").await;
-    let wake = format!("wake.{}.0.{}.secret", waiting[0]["id"].as_str().unwrap(), "0".repeat(32));
-    assert_eq!(
-        outcome(&release.send(post("/", &[("pushonce-replay-grant", &wake)], "")).await),
-        (401, "unauthorized")
-    );
-    assert_eq!(outcome(&current.send(push("1", "po-1")).await), (202, "waiting"));
-    assert_eq!(operate(site, "waiting").await, waiting);
-}
-
 async fn the_current_build_finishes_waiting_and_failing_events(site: &Site) {
     finish_events(site, [release(), program("pushonce")]).await;
 }
@@ -214,7 +181,7 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     resume("short", true).await;
 
     assert_eq!(outcome(&second.send(push("long", "long")).await), (202, "waiting"));
-    assert_eq!(operate_with(site, &finisher, "keys list --state failed").await.len(), 2);
+    assert_eq!(operate_with(site, &finisher, "list --status failing").await.len(), 2);
     for (order, flag) in [("long", " --now"), ("replayed", "")] {
         let arguments = format!("replay orders:{order} --url http://127.0.0.1:{}{flag}", second.port);
         let (replayed, ()) =
@@ -229,74 +196,9 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     for (order, _) in &effect_ids {
         assert_eq!(outcome(&first.send(push(order, order)).await), (204, "duplicate"), "{order}");
     }
-    for listing in ["failures", "waiting"] {
+    for listing in ["failures", "list"] {
         assert_eq!(operate_with(site, &writer, listing).await, [Value::Null; 0], "{listing}");
     }
-}
-
-/// The release acks copies, and takes the wakes. It can't serve a wait, so it fails them and sets their retries.
-async fn the_release_loses_neither_a_waiter_nor_its_signal(site: &Site) {
-    const DAY: &str = r#"{"seconds":86400}"#;
-    let routes = "route = [{ consumer = 'orders', key = '/id', wait = '0s', timers = true }]";
-    let current = start_one(site, &program("pushonce"), routes).await;
-    for order in ["before", "after"] {
-        let run = current.hold(push(order, order)).await;
-        assert_eq!(run.step("POST", "paid?wait", DAY).await.0, 425);
-        assert_eq!(outcome(&run.finish(200).await), (202, "waiting"));
-    }
-    drop(current);
-    assert_eq!(operate(site, "signal orders:before paid 7").await[0]["result"], "sent");
-
-    let old = start_one(site, &release(), routes).await;
-    assert_eq!(outcome(&old.send(push("after", "after")).await), (202, "waiting"));
-    let (request, status) = next_run(&old).await;
-    assert_eq!(proxy::step(&request, "POST", "paid?wait", DAY).await.0, 400);
-    status.send(500).unwrap();
-    let deadline = Deadline::until("the key is listed as failed");
-    while operate_with(site, &release(), "keys list --state failed").await.is_empty() {
-        deadline.check();
-    }
-    drop(old);
-
-    let current = start_one(site, &program("pushonce"), routes).await;
-    assert_eq!(operate(site, "signal orders:after paid 7").await[0]["result"], "sent");
-    for _ in 0..2 {
-        let (request, status) = next_run(&current).await;
-        assert_eq!(proxy::step(&request, "POST", "paid?wait", DAY).await, (200, json!({ "value": 7 })));
-        status.send(200).unwrap();
-    }
-}
-
-/// The signal comes from the release, after the wait's timeout. The release refuses the wait, and retries the event.
-async fn the_release_keeps_an_interim_wait_and_its_signal(site: &Site) {
-    const INTERIM: &str = r#"{"seconds":0,"interim":true}"#;
-    let routes = "route = [{ consumer = 'orders', key = '/id', timers = true }]";
-    let current = start_one(site, &program("pushonce"), routes).await;
-    let run = current.hold(push("1", "po-1")).await;
-    assert_eq!(run.step("POST", "paid?wait", INTERIM).await.0, 204);
-    assert_eq!(operate_with(site, &release(), "signal orders:po-1 paid 7").await[0]["result"], "sent");
-    assert_eq!(run.step("POST", "gap?sleep", r#"{"seconds":3}"#).await.0, 425);
-    assert_eq!(outcome(&run.finish(200).await), (202, "waiting"));
-    drop(current);
-
-    let old = start_one(site, &release(), routes).await;
-    let (request, status) = next_run(&old).await;
-    assert_eq!(proxy::step(&request, "POST", "paid?wait", INTERIM).await.0, 400);
-    status.send(500).unwrap();
-    let deadline = Deadline::until("the key is listed as failed");
-    while operate_with(site, &release(), "keys list --state failed").await.is_empty() {
-        deadline.check();
-    }
-    drop(old);
-
-    let current = start_one(site, &program("pushonce"), routes).await;
-    let (request, status) = next_run(&current).await;
-    assert_eq!(proxy::step(&request, "POST", "paid?wait", INTERIM).await.0, 204);
-    assert_eq!(
-        proxy::step(&request, "POST", "paid?wait", r#"{"seconds":60}"#).await,
-        (200, json!({ "value": 7 }))
-    );
-    status.send(200).unwrap();
 }
 
 async fn the_current_build_signals_and_replaces_waiting_events(site: &Site) {
@@ -340,17 +242,6 @@ async fn signal_and_replace(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     assert!(matches!(outcome(&again), (204, "stale" | "duplicate")), "{again:?}");
 }
 
-async fn the_release_ignores_findings(site: &Site) {
-    let [old, current] = start(site, [release(), program("pushonce")]).await;
-    assert_eq!(outcome(&current.rename_step("po-1").await.finish(200).await), (200, "ran"));
-    assert_eq!(outcome(&old.send(push("2", "po-1")).await), (204, "duplicate"));
-    let release = release();
-    let cleared = async { while !operate_with(site, &release, "failures").await.is_empty() {} };
-    tokio::time::timeout(proxy::TIMEOUT, cleared).await.expect("the first run's failure ends");
-    assert_eq!(operate_with(site, &release, "dead-letters list").await, [Value::Null; 0]);
-    assert_eq!(operate(site, "list --findings").await[0]["step"], "charge");
-}
-
 async fn each_receiver_reads_the_others_links(site: &Site) {
     let routes = "route = [
         { consumer = 'plain', path = '/plain' },
@@ -380,12 +271,7 @@ async fn each_receiver_reads_the_others_links(site: &Site) {
     let mut keys: Vec<_> =
         operate(site, "list --status dead-lettered").await.iter().map(|row| row["key"].to_string()).collect();
     keys.sort();
-    // 0.1.4 neither writes nor uses a link to a key, so those two dead letters are stored without one.
-    let expected = match std::env::var("PUSHONCE_TEST_RELEASE_COMMIT").unwrap().as_str() {
-        "8dfcfdd" => [r#""m-1""#, r#""m-2""#, "null", "null"],
-        _ => [r#""m-0""#, r#""m-1""#, r#""m-2""#, r#""m-3""#],
-    };
-    assert_eq!(keys, expected);
+    assert_eq!(keys, [r#""m-0""#, r#""m-1""#, r#""m-2""#, r#""m-3""#]);
 }
 
 async fn no_mix_of_releases_loses_a_redriven_copy(site: &Site) {
@@ -425,12 +311,12 @@ async fn no_mix_of_releases_loses_a_redriven_copy(site: &Site) {
         .await;
         pubsub.pull("tap", proxy::TIMEOUT).await
     };
-    let mixes = [(&new_cli, &new, true), (&new_cli, &old, false), (&old_cli, &new, false)];
-    for (number, (cli, service, is_skipped)) in mixes.into_iter().enumerate() {
+    let mixes = [(&new_cli, &new), (&new_cli, &old), (&old_cli, &new)];
+    for (number, (cli, service)) in mixes.into_iter().enumerate() {
         let copy = redrive(cli, "a", json!({ "messageId": format!("d-{number}"), "data": "eA==" })).await;
         assert_eq!(outcome(&service.hold(push_to("a", &copy)).await.finish(200).await), (200, "ran"));
         let sibling = service.send(push_to("b", &copy)).await;
-        assert_eq!(outcome(&sibling).1, if is_skipped { "skipped" } else { "ran" }, "{number}");
+        assert_eq!(outcome(&sibling).1, "skipped", "{number}");
     }
 
     // A copy that has begun on the release resumes on this build.
@@ -441,10 +327,6 @@ async fn no_mix_of_releases_loses_a_redriven_copy(site: &Site) {
     let run = new.hold(push_to("a", &copy)).await;
     assert_eq!(run.step("POST", "charge", "").await, (200, json!(7)));
     run.finish(200).await;
-
-    // The release's CLI keeps the address of a sibling's letter of that copy. The sibling has had the original, and skips it.
-    let again = redrive(&old_cli, "b", copy).await;
-    assert_eq!(outcome(&new.send(push_to("b", &again)).await), (204, "skipped"));
     for route in ["a", "b"] {
         pubsub.delete(route).await;
     }
@@ -473,32 +355,6 @@ async fn both_share_findings_and_interim_waits(site: &Site) {
     }
 }
 
-async fn requests_whose_ids_hash_bytes_are_found(site: &Site) {
-    let routes = "route = [{ consumer = 'orders', key = '/id', keep-requests = true, payload-check = 'refuse', max-failures = 3 }]";
-    let [release, current] = start_with(site, [release(), program("pushonce")], routes).await;
-    let bare = |order| post("/", &[], &json!({ "id": order }).to_string());
-    // The first two have no id, and the last reuses one.
-    let events = || [bare("dropped"), bare("failing"), push("1", "first"), push("1", "second")];
-    let ids = async || {
-        let mut listed = operate(site, "dead-letters list").await;
-        listed.sort_by_key(|entry| entry["key"].to_string());
-        listed.iter().map(|entry| entry["id"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
-    };
-    for event in events().into_iter().chain([bare("dropped"), bare("dropped")]) {
-        release.hold(event).await.finish(500).await;
-    }
-    let stored = ids().await;
-    assert_eq!(stored.len(), 4);
-    operate(site, &format!("dead-letters discard {}", stored[0])).await;
-    let before = ids().await;
-
-    assert_eq!(outcome(&current.send(bare("dropped")).await), (204, "duplicate"));
-    for event in events().into_iter().skip(1) {
-        assert_eq!(outcome(&current.hold(event).await.finish(500).await), (500, "failed"));
-    }
-    assert_eq!(ids().await, before);
-}
-
 async fn the_dead_letters_of_the_release_are_listed_and_replayed(site: &Site) {
     let routes = "route = [
         { consumer = 'dead', path = '/dead', key = '/id', allow-replay = true, max-failures = 1 },
@@ -519,7 +375,7 @@ async fn the_dead_letters_of_the_release_are_listed_and_replayed(site: &Site) {
         let expected = if *path == "/dead" { (200, "dead-lettered") } else { (500, "failed") };
         assert_eq!(outcome(&run.finish(500).await), expected);
     }
-    assert_eq!(operate(site, "dead-letters list").await.len(), events.len());
+    assert_eq!(operate(site, "list").await.len(), events.len());
 
     let arguments = format!("replay --all --concurrency 1 --url http://127.0.0.1:{}", current.port);
     let serve = async {
@@ -534,54 +390,10 @@ async fn the_dead_letters_of_the_release_are_listed_and_replayed(site: &Site) {
     let both = async { tokio::join!(operate(site, &arguments), serve).0 };
     let replayed = tokio::time::timeout(proxy::TIMEOUT, both).await.expect("each event is replayed");
     assert_eq!(replayed.iter().map(|line| &line["outcome"]).collect::<Vec<_>>(), ["succeeded"; 4]);
-    assert_eq!(operate(site, "dead-letters list").await, [Value::Null; 0]);
+    assert_eq!(operate(site, "list").await, [Value::Null; 0]);
     for (path, body, _) in &events {
         for proxy in [&release, &current] {
             assert_eq!(outcome(&proxy.send(post(path, &[], body)).await).1, "duplicate");
         }
-    }
-}
-
-/// It must neither repeat these steps nor drop them from the record.
-async fn the_release_fails_closed_on_steps_that_it_cannot_read(site: &Site) {
-    let [current, release] = start(site, [program("pushonce"), release()]).await;
-    let value = json!("x".repeat(100_000));
-    let run = current.hold(push("1", "chunked")).await;
-    assert_eq!(run.step("POST", "ship", "").await.0, 201);
-    assert_eq!(run.step("PUT", "ship", &value.to_string()).await.0, 204);
-    assert_eq!(outcome(&run.finish(500).await), (500, "failed"));
-
-    let store = site.store();
-    let ship = |result: Result<(), &'static str>| {
-        lock(("orders", "failed"), &store).run_with(move |lease: Lease| async move {
-            Ok(lease.fallible_step("ship", |_| ready(result), |_| true).await??)
-        })
-    };
-    ship(Err("out of stock")).await.unwrap_err();
-
-    for order in ["chunked", "failed"] {
-        let run = release.hold(push("1", order)).await;
-        for step in ["ship", "ship?at-most-once", "mail"] {
-            assert_eq!(run.step("POST", step, "").await.0, 409, "{order}: {step}");
-        }
-        assert_eq!(outcome(&run.finish(500).await), (500, "failed"));
-    }
-
-    let run = current.hold(push("1", "chunked")).await;
-    assert!(run.step("POST", "ship", "").await == (200, value));
-    assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
-    assert!(matches!(ship(Ok(())).await, Err(RunError::Work(error)) if error.is::<PermanentFailure>()));
-}
-
-async fn the_release_marks_a_chunked_replay_as_lacking_its_body(site: &Site) {
-    let [current, release] = start(site, [program("pushonce"), release()]).await;
-    let body = "x".repeat(100_000);
-    let call = || post("/api", &[("idempotency-key", "k"), ("x-account", "acme"), ("x-echo", "1")], &body);
-    assert!(*current.hold(call()).await.finish(201).await.body() == body);
-    for (proxy, body, omitted) in [(&release, "", "true"), (&current, &body, "")] {
-        let replay = proxy.send(call()).await;
-        assert_eq!(outcome(&replay), (201, "duplicate"));
-        assert_eq!(header(replay.headers(), "pushonce-body-omitted"), omitted);
-        assert!(replay.body() == body, "{} bytes", replay.body().len());
     }
 }

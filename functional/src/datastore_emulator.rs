@@ -11,8 +11,8 @@ use gcloud_sdk::google::datastore::v1::key::path_element::IdType;
 use gcloud_sdk::google::datastore::v1::mutation::Operation;
 use gcloud_sdk::google::datastore::v1::value::ValueType;
 use gcloud_sdk::tonic::transport::Channel;
+use pushonce::key::{IntoKey, Key};
 use pushonce::store::record::{Id, Record};
-use pushonce::{IntoKey, Key};
 use pushonce_datastore::{Datastore, DatastoreBuilder};
 
 pub const PROJECT: &str = "p1";

@@ -8,7 +8,7 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use gcloud_sdk::tonic::Request;
 use gcloud_sdk::tonic::transport::Channel;
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce_datastore::firestore::v1::document_transform::FieldTransform;
 use pushonce_datastore::firestore::v1::document_transform::field_transform::TransformType;
 use pushonce_datastore::firestore::v1::firestore_client::FirestoreClient;

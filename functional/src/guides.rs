@@ -28,7 +28,7 @@ macro_rules! println {
 
 macro_rules! provider {
     ($key:expr, $($format:tt)*) => {
-        super::call_provider(&CONSOLE, &$key, format!($($format)*))
+        crate::guides::call_provider(&CONSOLE, &$key, format!($($format)*))
     };
 }
 
@@ -73,18 +73,24 @@ async fn watched_database(console: &Console, query: &'static str) -> sqlx::Sqlit
     db
 }
 
-/// The guide's program, and a test of it that sees its private items.
+/// The guide's program and that of the last release, each with a test that sees its private items.
 macro_rules! guide {
     ($name:ident, $file:literal, $test:item) => {
-        #[expect(dead_code, reason = "the test calls `app` instead of `main`")]
         mod $name {
-            include!(concat!(env!("OUT_DIR"), $file));
+            guide!(@in current, "", $file, $test);
+            guide!(@in released, "/released", $file, $test);
+        }
+    };
+    (@in $version:ident, $folder:literal, $file:literal, $test:item) => {
+        #[expect(dead_code, reason = "the test calls `app` instead of `main`")]
+        mod $version {
+            include!(concat!(env!("OUT_DIR"), $folder, $file));
 
-            static CONSOLE: super::Console = super::Console::new(Default::default);
+            static CONSOLE: crate::guides::Console = crate::guides::Console::new(Default::default);
 
             mod tests {
-                use super::super::*;
                 use super::{CONSOLE, app};
+                use crate::guides::*;
 
                 #[tokio::test]
                 $test

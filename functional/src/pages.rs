@@ -8,6 +8,14 @@ macro_rules! pages {
             #[doc = include_str!(concat!(env!("OUT_DIR"), "/", $page))]
             pub struct $name;
         )*
+
+        /// The same pages of the last release.
+        pub mod released {
+            $(
+                #[doc = include_str!(concat!(env!("OUT_DIR"), "/released/", $page))]
+                pub struct $name;
+            )*
+        }
     };
 }
 
@@ -27,5 +35,4 @@ pages! {
     OneTransaction "one-transaction.md"
     Submit "submit.md"
     Senders "senders.md"
-    Telemetry "telemetry.md"
 }

@@ -15,7 +15,7 @@ use object_store::ObjectStoreExt as _;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::signer::Signer as _;
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce_bucket::{Bucket, BucketBuilder};
 use sha2::{Digest as _, Sha256};
 

@@ -9,9 +9,9 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::record::{Id, Record};
 use pushonce::store::{Swap, Version};
-use pushonce::{IntoKey as _, Key};
 use pushonce_sql::Sql;
 use sqlx::pool::PoolOptions;
 use sqlx::{Connection, Pool};

@@ -14,3 +14,13 @@ mod template {
     #[cfg(test)]
     mod outage;
 }
+
+#[expect(dead_code, reason = "only its tests run")]
+mod released_quick_start {
+    include!(concat!(env!("OUT_DIR"), "/released/first-service.rs"));
+}
+
+#[expect(dead_code, reason = "only its tests run")]
+mod released_template {
+    include!(concat!(env!("OUT_DIR"), "/released/template.rs"));
+}

@@ -49,8 +49,7 @@ MISTAKES = [
     *(
         (f"a wrong sizing: {setting}", EXAMPLE, block("sizing ="), f"  sizing = {{ {setting} }}\n", plan, said)
         for setting, said in (
-            ("max_delivery_attempts = 10", "max_delivery_attempts is 10: expected at least 11"),
-            ("retention_seconds = 11430", "retention_seconds is 11430: expected more than 11430"),
+            ("retention_seconds = 7808", "retention_seconds is 7808: expected more than 7808"),
         )
     ),
     *(
@@ -59,15 +58,13 @@ MISTAKES = [
             ("too few attempts are accepted", "local.attempts >= local.needed", "true"),
             ("a short retention is accepted", "local.s.retention_seconds > local.longest", "true"),
             ("no warning of the ttl", "local.s.ttl_seconds >= local.s.retention_seconds", "true"),
-            ("the successful delivery is not counted", "1 + var.real_failures", "var.real_failures"),
+            ("the successful delivery is not counted", "needed = 2 +", "needed = 1 +"),
             ("the lease is not counted", " + local.s.lease_seconds", ""),
-            ("each pause counts in full", " * var.floor_ratio <", " <"),
-            ("a delivery that finds the key free is counted", "< local.held", "<= local.held"),
             ("the ack deadlines are not counted", " + local.attempts * local.s.ack_deadline_seconds", ""),
         )
     ),
-    ("the real backoff doubles", "modules/sizing/backoff.tf", "pow(1.3, i)", "pow(2, i)", sizing, "every_case_of_the_table.*fail"),
-    ("a wrong sizing is not refused", SERVICE, "length(module.sizing.refused) == 0", "length(module.sizing.refused) >= 0", push, "too_few_attempts_are_refused.*fail"),
+    ("the real backoff doubles", SIZING, "pow(1.3, i)", "pow(2, i)", sizing, "every_case_of_the_table.*fail"),
+    ("a wrong sizing is not refused", SERVICE, "length(module.sizing.refused) == 0", "length(module.sizing.refused) >= 0", push, "a_retention_that_the_attempts_outlast_is_refused.*fail"),
     ("a warning is not shown", "main.tf", "length(module.sizing.warned) == 0", "length(module.sizing.warned) >= 0", push, "a_ttl_below_the_retention_is_warned_of.*fail"),
     ("the service does not get the sizing", SERVICE, "value in local.sizing", "value in {}", push, "numbers of the service's environment"),
     ("the request timeout is a fixed number", SERVICE, '"${var.request_timeout_seconds}s"', '"600s"', push, "numbers of the subscription"),
@@ -126,7 +123,7 @@ MISTAKES = [
     ("Cloud Run does not know the audience", SERVICE, line("custom_audiences"), "", auth, "platform_by_default.*fail"),
     *(
         (f"the service does not get {name}", SERVICE, line(f"{name} "), "", auth, "platform_by_default.*fail")
-        for name in ("PUSH_AUTH", "PUSH_AUDIENCE", "PUSH_SERVICE_ACCOUNT")
+        for name in ("PUSHONCE_PUSH_AUTH", "PUSHONCE_PUSH_AUDIENCE", "PUSHONCE_PUSH_SERVICE_ACCOUNT")
     ),
     # The service and its store.
     ("CPU is always on", SERVICE, line("cpu_idle"), "", service, "CPU while a request is active"),

@@ -1,6 +1,7 @@
 """upgrade.py COMMIT..: applies each commit's module, and checks the plan of today's module on that state.
 
-The caller is releases/COMMIT/main.tf, with any files that override it. Run this through `with-provider`.
+The caller is releases/COMMIT/main.tf, with any files that override it. upgraded.tf replaces it if its inputs have changed.
+Run this through `with-provider`.
 """
 
 import json
@@ -19,7 +20,10 @@ RELEASES = Path(__file__).resolve().parent / "releases"
 # Other types must not change at all, because the fake provider doesn't know every argument that forces a replacement.
 UPDATABLE = {"google_cloud_run_v2_service", "google_monitoring_alert_policy", "google_monitoring_dashboard"}
 # Patterns of the differences that are intended.
-SINCE_BBD02D8 = [
+ALWAYS = [
+    # The service reads only the names with our prefix, and no user doc shows the output `sizing`.
+    r"env\.(?!PUSHONCE_)(PUSH_\w+|\w+_SECONDS|MAX_DELIVERY_ATTEMPTS) was .*, and is missing or unknown$",
+    r"output of module(\.\w+)?\.sizing\b",
     # These have `count = 0`, and only refuse an upgrade from 81f5436 without `moved` blocks.
     r"no call in main\.tf creates \w+\.move_me_see_upgrade_md$",
     # Each update of the service repeats this call of gcloud. Nothing in Google Cloud is deleted.
@@ -31,16 +35,9 @@ EXPECTED = {
     "81f5436": [
         # These only carried preconditions.
         r"module\.sizing\.terraform_data\.rule\[.*: delete",
-        # Leases renew themselves now, and a key is held for one lease beyond the time limit.
-        r"env\.(LEASE|REQUEST_TIMEOUT)_SECONDS ",
-        r"sizing\.held_for_seconds was (900, and is 930|1400, and is 1460)$",
-        r"sizing\.(burned was 8, and is 9|needed was 10, and is 11)$",
     ],
-    "bbd02d8": SINCE_BBD02D8,
-    "49ea012": [*SINCE_BBD02D8, FEWER_WAKES + "400$"],
-    "20d8865": [*SINCE_BBD02D8, FEWER_WAKES + "398$"],
-    "8dfcfdd": SINCE_BBD02D8,
-    "e563411": SINCE_BBD02D8,
+    "49ea012": [FEWER_WAKES + "400$"],
+    "20d8865": [FEWER_WAKES + "398$"],
 }
 
 
@@ -116,13 +113,15 @@ def check_upgrade(commit: str) -> list[str]:
 
         shutil.rmtree(folder / "terraform")
         shutil.copytree(ROOT / "terraform", folder / "terraform", ignore=shutil.ignore_patterns(".terraform*"))
+        for caller in (RELEASES / commit).glob("upgraded.tf"):
+            shutil.copy(caller, folder / "main.tf")
         terraform(folder, "init")
         moves = RELEASES / commit / "moved.tf"
         if moves.exists():
             found += check_refusal(folder, moves)
             shutil.copy(moves, folder)
         found += check_plan(folder)
-    expected = EXPECTED.get(commit, [])
+    expected = ALWAYS + EXPECTED.get(commit, [])
     return [f"{commit}: {line}" for line in found if not any(re.search(pattern, line) for pattern in expected)]
 
 

@@ -102,7 +102,7 @@ pub(crate) enum Origin {
     /// A client of an API.
     Client {
         caller: Option<String>,
-        /// The id that earlier releases gave this request, if it differs.
+        /// The former id of this request, under which it may be stored, if that differs.
         former_id: Option<String>,
     },
     /// A forced run of Cloud Scheduler, which has the headers of the next tick.
@@ -465,7 +465,7 @@ impl fmt::Debug for Delivery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pubsub::message_id;
+    use crate::key::message_id;
 
     #[test]
     fn data_is_decoded_at_the_first_call_only() {

@@ -67,24 +67,6 @@ impl Trace {
         delivery.and_then(|delivery| Self::of_event(headers, delivery)).or_else(|| Self::of(headers))
     }
 
-    /// The `traceparent` for an event that the handler of this request publishes.
-    #[doc(hidden)]
-    pub fn to_continue(headers: &HeaderMap, delivery: Option<&Delivery>) -> Option<String> {
-        Self::of_sender(headers, delivery).map(Self::to_traceparent)
-    }
-
-    /// Gives a request that is passed on the sender's trace as its `traceparent`.
-    #[doc(hidden)]
-    pub fn propagate(headers: &mut HeaderMap, delivery: &Delivery) {
-        let own = single(headers, &TRACEPARENT).and_then(Self::from_traceparent);
-        let trace =
-            Self::of_sender(headers, Some(delivery)).filter(|trace| own.is_none_or(|own| own.id != trace.id));
-        if let Some(Ok(value)) = trace.map(|trace| trace.to_traceparent().try_into()) {
-            headers.insert(&TRACEPARENT, value);
-            headers.remove(TRACESTATE);
-        }
-    }
-
     fn to_traceparent(self) -> String {
         let (id, span, is_sampled) = self.to_parent();
         // `format!` would grow the string several times, for each message.
@@ -147,6 +129,25 @@ impl Trace {
     /// Whether the sender records the trace. `None` if the header does not say.
     pub fn sampled(&self) -> Option<bool> {
         self.sampled
+    }
+}
+
+#[doc(hidden)]
+impl Trace {
+    /// The `traceparent` for an event that the handler of this request publishes.
+    pub fn to_continue(headers: &HeaderMap, delivery: Option<&Delivery>) -> Option<String> {
+        Self::of_sender(headers, delivery).map(Self::to_traceparent)
+    }
+
+    /// Gives a request that is passed on the sender's trace as its `traceparent`.
+    pub fn propagate(headers: &mut HeaderMap, delivery: &Delivery) {
+        let own = single(headers, &TRACEPARENT).and_then(Self::from_traceparent);
+        let trace =
+            Self::of_sender(headers, Some(delivery)).filter(|trace| own.is_none_or(|own| own.id != trace.id));
+        if let Some(Ok(value)) = trace.map(|trace| trace.to_traceparent().try_into()) {
+            headers.insert(&TRACEPARENT, value);
+            headers.remove(TRACESTATE);
+        }
     }
 }
 

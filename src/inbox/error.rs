@@ -24,7 +24,7 @@ pub enum RedriveError {
         /// The id.
         id: String,
     },
-    /// The entry has no data to publish, because release 0.1.0 didn't store the data of large messages. Pull the message
+    /// The entry has no data to publish, because it is a large message that was stored without chunks. Pull the message
     /// from the dead-letter subscription, publish it by hand, then discard the entry. Once the entry is discarded, the
     /// message is acked the next time that the dead-letter subscription delivers it.
     #[error(
@@ -62,7 +62,7 @@ pub enum RedriveError {
         key: Key,
     },
     /// The key's record is gone or has been reused by later work, so a redrive would repeat finished steps. Nothing was
-    /// published. To redrive anyway, use [`from_start`](crate::dead_letter::Redrive::from_start).
+    /// published. To redrive anyway, use [`from_start`](crate::inbox::Redrive::from_start).
     #[error(
         "the history of `{key}` is gone, so its finished steps would run again: to accept that, use `--from-start`"
     )]

@@ -21,9 +21,9 @@ use pushonce_core::key::{Consumer, Key};
 use pushonce_core::store::{Filter, Found, Page, StoreError, Stored};
 
 /// A key with its stored events.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct KeyEvents {
+    /// The key's record.
     pub stored: Option<Stored>,
     /// The key's last run, summarized from the key's record alone. Stored requests are ignored.
     pub own: Option<Summary>,

@@ -26,6 +26,7 @@ pub(crate) mod error;
 mod events;
 mod failure;
 pub(crate) mod half_done;
+mod letters;
 mod listing;
 pub(crate) mod locked;
 mod operator;
@@ -46,25 +47,26 @@ mod waiting;
 pub use self::cancel::Cancelled;
 pub use self::close::Discarded;
 pub use self::erase::Erased;
-pub use self::error::{DiscardError, RedriveError};
-#[doc(hidden)]
-pub use self::events::KeyEvents;
+pub use self::error::{DiscardError, NotKept, RedriveError};
 pub use self::failure::OpenFailure;
 pub use self::listing::Failures;
 pub use self::operator::Inbox;
-#[doc(hidden)]
-pub use self::query::{Depth, Events, Query};
 pub use self::replay::{Replay, ReplayError, ReplayOutcome, Replayed};
-#[doc(hidden)]
-pub use self::search::Unfinished;
 pub use self::signal::{SignalError, Signalled};
-#[doc(hidden)]
-pub use self::state::EventState;
 pub use self::status::EventStatus;
 pub use self::storage::finding::Finding;
 pub use self::storage::letter::{DeadLetterEntry, DeadLetterState, Republished, Source};
 pub use self::storage::wait::WaitReason;
-#[doc(hidden)]
-pub use self::summary::{Summary, format_time};
 pub use self::topic::redrive::{Redrive, Redriven};
 pub use self::waiting::Waiting;
+pub use crate::listed::Listed;
+
+// The CLI's view of events.
+#[doc(hidden)]
+pub use self::{
+    events::KeyEvents,
+    query::{Depth, Events, Query},
+    search::Unfinished,
+    state::EventState,
+    summary::{Summary, format_time},
+};

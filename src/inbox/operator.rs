@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
 
 use super::cancel::{Cancelled, cancel};
-use super::close::{self, Discarded, read_work_key, sweep};
+use super::close::{self, Discarded, sweep};
 use super::erase::{Erased, erase_all};
 use super::error::DiscardError;
 use super::failure::OpenFailure;
@@ -65,13 +65,6 @@ impl Inbox {
         &self.store
     }
 
-    /// Stops listings from deleting the stored requests of done events. Use it for a dry run.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_sweeping(self) -> Self {
-        Self { sweeps: false, ..self }
-    }
-
     /// Lists every stored request that needs attention, and every failed key without a stored request. Given write access to
     /// the store, it also deletes the requests that turn out to be done.
     pub async fn failures(&self) -> Result<Failures, StoreError> {
@@ -97,21 +90,6 @@ impl Inbox {
             }
             None => Box::pin(listing::failures(store, sources::indexed(store), lister)).await,
         }
-    }
-
-    /// Returns the failures of one key. It finds the events through the key's record instead of listing the whole inbox, so
-    /// it may miss events that never claimed the key.
-    #[doc(hidden)]
-    pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
-        let requests = self.named_by(key, Vec::new()).await?;
-        let ids: Vec<_> = requests.iter().map(|request| request.id.clone()).collect();
-        let sources = Sources { requests, markers: vec![Marker::of_key(key)], ..Sources::default() };
-        let mut found =
-            listing::failures(&self.store, stream::iter([Ok(sources)]), Lister::default()).await?.found;
-        found.sort_by_key(|failure| {
-            (Reverse(failure.last_at), ids.iter().take_while(|id| failure.request_id() != Some(id)).count())
-        });
-        Ok(found)
     }
 
     /// Reads the requests whose ids are in `ids` or in the key's record, and returns the ones that belong to `key`.
@@ -141,24 +119,6 @@ impl Inbox {
     pub async fn requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
         let is_wanted = |request: &RequestRecord| request.named_key().is_some_and(|key| keys.contains(&key));
         self.with_letters(keys, sources::find_requests(&self.store, is_wanted).await?).await
-    }
-
-    /// Like [`requests_of`](Self::requests_of), but usually faster, because it reads only the requests that each key's
-    /// record lists. It may therefore miss events that never claimed their key. If a key lists no open request, this falls
-    /// back to `requests_of`, unless that key's only work has succeeded.
-    #[doc(hidden)]
-    pub async fn current_requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
-        let mut found = Vec::new();
-        for key in keys {
-            let named = self.named_by(key, Restarts::ids(&self.store, key).await?).await?;
-            if !named.iter().any(|request| request.is_open())
-                && !read_key(&self.store, key).await?.is_some_and(|stored| stored.has_only_succeeded())
-            {
-                return self.requests_of(keys).await;
-            }
-            found.extend(named);
-        }
-        self.with_letters(keys, found).await
     }
 
     async fn with_letters(
@@ -195,22 +155,6 @@ impl Inbox {
             found = self.events_of(key, Depth::All).await?;
         }
         Ok(found.summary().map(|event| event.status))
-    }
-
-    /// The state of the stored request with this id.
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.3", note = "use `status`")]
-    pub async fn state(&self, id: &str) -> Result<Option<EventState>, StoreError> {
-        let Some(mut found) = records::find(&self.store, id).await? else { return Ok(None) };
-        Backlogs::default().check(&mut found).await?;
-        Ok(Some(assess(read_work_key(&found).await?.as_ref(), Some(&found)).state))
-    }
-
-    /// The state of a key's last run, ignoring its stored requests.
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.3", note = "use `key_status`")]
-    pub async fn key_state(&self, key: &Key) -> Result<Option<EventState>, StoreError> {
-        Ok(read_key(&self.store, key).await?.map(|stored| assess(Some(&stored), None).state))
     }
 
     /// The stored event with this id, including its data. `None` if there is none, or if it was removed because it is done.
@@ -287,17 +231,6 @@ impl Inbox {
         self.next_waiting(None, usize::MAX, std::convert::identity).await
     }
 
-    /// The first `limit` events of [`waiting`](Self::waiting). `convert` can shrink each event to save memory.
-    #[doc(hidden)]
-    pub async fn next_waiting<T: Send>(
-        &self,
-        consumer: Option<&str>,
-        limit: usize,
-        convert: impl Fn(Waiting) -> T + Send + Sync,
-    ) -> Result<Vec<T>, StoreError> {
-        Box::pin(Finder::new(&self.store, consumer).next(limit, convert)).await
-    }
-
     /// The event that is waiting under this key, if any. To run it at once, [replay](Self::replay) its request with
     /// [`now`](Replay::now).
     pub async fn waiting_for(&self, key: &Key) -> Result<Option<Waiting>, StoreError> {
@@ -346,13 +279,6 @@ impl Inbox {
         Box::pin(erase_all(&self.store, keys, true)).await
     }
 
-    /// Finds unfinished work by the sender's event id, or by the id of a stored request. Unless `is_whole`, it reads only the
-    /// first few hundred stored requests and markers.
-    #[doc(hidden)]
-    pub async fn search(&self, id: &str, is_whole: bool) -> Result<Unfinished, StoreError> {
-        search(&self.store, id, is_whole).await
-    }
-
     /// Returns the page's entries, except those that are done or wait for a timer. Deletes the requests of done events.
     pub(crate) async fn sweep_page(
         &self,
@@ -363,6 +289,62 @@ impl Inbox {
             .map(|record| unless_done_or_waiting(record, &backlogs))
             .buffered(CONCURRENT_SWEEPS);
         entries.collect::<Vec<_>>().await.into_iter().filter_map(Result::transpose).collect()
+    }
+}
+
+#[doc(hidden)]
+impl Inbox {
+    /// Stops listings from deleting the stored requests of done events. Use it for a dry run.
+    #[must_use]
+    pub fn without_sweeping(self) -> Self {
+        Self { sweeps: false, ..self }
+    }
+
+    /// Returns the failures of one key. It finds the events through the key's record instead of listing the whole inbox, so
+    /// it may miss events that never claimed the key.
+    pub async fn failures_of(&self, key: &Key) -> Result<Vec<OpenFailure>, StoreError> {
+        let requests = self.named_by(key, Vec::new()).await?;
+        let ids: Vec<_> = requests.iter().map(|request| request.id.clone()).collect();
+        let sources = Sources { requests, markers: vec![Marker::of_key(key)], ..Sources::default() };
+        let mut found =
+            listing::failures(&self.store, stream::iter([Ok(sources)]), Lister::default()).await?.found;
+        found.sort_by_key(|failure| {
+            (Reverse(failure.last_at), ids.iter().take_while(|id| failure.request_id() != Some(id)).count())
+        });
+        Ok(found)
+    }
+
+    /// Like [`requests_of`](Self::requests_of), but usually faster, because it reads only the requests that each key's
+    /// record lists. It may therefore miss events that never claimed their key. If a key lists no open request, this falls
+    /// back to `requests_of`, unless that key's only work has succeeded.
+    pub async fn current_requests_of(&self, keys: &[Key]) -> Result<Vec<DeadLetterEntry>, StoreError> {
+        let mut found = Vec::new();
+        for key in keys {
+            let named = self.named_by(key, Restarts::ids(&self.store, key).await?).await?;
+            if !named.iter().any(|request| request.is_open())
+                && !read_key(&self.store, key).await?.is_some_and(|stored| stored.has_only_succeeded())
+            {
+                return self.requests_of(keys).await;
+            }
+            found.extend(named);
+        }
+        self.with_letters(keys, found).await
+    }
+
+    /// The first `limit` events of [`waiting`](Self::waiting). `convert` can shrink each event to save memory.
+    pub async fn next_waiting<T: Send>(
+        &self,
+        consumer: Option<&str>,
+        limit: usize,
+        convert: impl Fn(Waiting) -> T + Send + Sync,
+    ) -> Result<Vec<T>, StoreError> {
+        Box::pin(Finder::new(&self.store, consumer).next(limit, convert)).await
+    }
+
+    /// Finds unfinished work by the sender's event id, or by the id of a stored request. Unless `is_whole`, it reads only the
+    /// first few hundred stored requests and markers.
+    pub async fn search(&self, id: &str, is_whole: bool) -> Result<Unfinished, StoreError> {
+        search(&self.store, id, is_whole).await
     }
 }
 

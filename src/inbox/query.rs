@@ -1,4 +1,5 @@
 //! The options of a listing, and the collector that sorts and limits its results.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -15,7 +16,6 @@ use pushonce_core::store::StoreError;
 pub(super) const PAGE_SIZE: usize = 500;
 
 /// Which events to list.
-#[doc(hidden)]
 #[expect(missing_debug_implementations)]
 pub struct Query {
     pub is_wanted: Box<dyn Fn(&Summary) -> bool + Send + Sync>,
@@ -27,7 +27,6 @@ pub struct Query {
     pub max_records: usize,
 }
 
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Events {
     /// Failures, then running, waiting and closed events. Waiting events are sorted by due time, the others newest first.
@@ -121,7 +120,6 @@ fn keep_first(found: &mut Vec<Summary>, limit: usize) {
 
 /// Where to look for a key's events. `Named` reads only the requests whose ids are in the key's record. It misses events
 /// that never claimed the key, and older events from before the key was reused for new work.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     Named,

@@ -26,7 +26,6 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXTRA_WAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a signal is [`Signalled::Delayed`], and the remedy.
-#[doc(hidden)]
 pub const DELAYED: &str = "its handler gets it only at its deadline, because this process can't create a task for that \
     service. Send signals from that service, or with its `PUSHONCE_TIMER_QUEUE`, `PUSHONCE_SERVICE_URL` and \
     `PUSHONCE_TIMER_SERVICE_ACCOUNT`. `pushonce replay KEY` delivers this one now";
@@ -234,7 +233,7 @@ impl Inbox {
                 tracing::warn!(event = "signal-delayed", %key, signal = name, "the signal counts, but {DELAYED}");
                 return Ok(false);
             };
-            // Prefer the timer id in the key's record. An instance on release 0.1.2 leaves an outdated id in the request.
+            // Prefer the timer id in the key's record. The id in the stored request may be outdated.
             let timer = parked.as_ref().map_or(awaited.timer, |parked| parked.timer);
             let ends = |wait: &Wait| wait.step.as_deref() == Some(name);
             hasten(&request, timer, &*queue, ends, CREATE_TIMEOUT).await.map_err(SignalError::NotWoken)?;

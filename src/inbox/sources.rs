@@ -1,7 +1,6 @@
 //! Reads the inputs of a listing, a page at a time: stored requests, and the markers of failures without a stored request.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
@@ -24,8 +23,6 @@ const MAX_SEARCHED_PAGES: usize = 10;
 const CONCURRENT_PAGES: usize = 3;
 /// The maximum number of concurrent reads. It is high enough that a store can batch them.
 pub(super) const CONCURRENT_READS: usize = 64;
-const MAX_TRIES: u32 = 4;
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct Sources {
@@ -42,16 +39,7 @@ pub(super) struct Sources {
 pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, StoreError> {
-    let mut tries = 1;
-    loop {
-        match call().await {
-            Err(error) if error.is_transient() && tries < MAX_TRIES => {
-                tokio::time::sleep(RETRY_DELAY * tries).await;
-            }
-            result => return result,
-        }
-        tries += 1;
-    }
+    pushonce_core::retry::retry(StoreError::is_transient, call).await
 }
 
 pub(super) fn is_unreadable(error: &StoreError) -> bool {
@@ -106,8 +94,10 @@ pub(super) fn searched<'a>(
     limited.boxed()
 }
 
+/// One listing follows the other. If they overlapped, [`examine`] could stop polling one of them in mid-call, while it holds
+/// the store's only connection, and then wait for reads that need that connection.
 pub(super) fn indexed(store: &Store) -> impl Stream<Item = Result<Sources, StoreError>> + Send {
-    stream::select(requests(store).boxed(), markers(store).boxed())
+    requests(store).boxed().chain(markers(store).boxed())
 }
 
 /// Runs `examine` on each page in a separate task while the next page is fetched. The results come in any order.

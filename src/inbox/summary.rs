@@ -1,4 +1,5 @@
 //! `Summary`: one row of a listing, for an event of any status.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use chrono::{DateTime, Utc};
 
@@ -16,7 +17,6 @@ use pushonce_core::store::record::Verb;
 use pushonce_core::store::{StoreError, Stored};
 
 /// One row of a listing. To save memory, only the row of a failure includes the stored request.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Summary {
     pub status: EventStatus,

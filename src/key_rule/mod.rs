@@ -35,7 +35,7 @@ pub const TENANT: &str = "pushonce-tenant";
 /// Finds the text of a key in a delivery.
 ///
 /// Make one with [`message_id`], [`attribute`], [`json_pointer`] or [`key_fn`]. [`and`](Self::and) joins several, and
-/// [`or`](Self::or) takes the first that finds something. A [`RequestRule`](crate::RequestRule) reads the path, a
+/// [`or`](Self::or) takes the first that finds something. A [`RequestRule`](crate::key::RequestRule) reads the path, a
 /// header, the query or a form.
 ///
 /// ```
@@ -178,7 +178,7 @@ impl KeyRule {
     /// scope is this rule's, or the other's if this one has none.
     ///
     /// Write `.and(json_pointer("/b"))` for a pointer, and `.and(header("x-tenant").into())` for a part of the request.
-    // Not `impl Into<Self>`, with which `.and("/b".into())` would no longer compile.
+    // Not `impl Into<Self>`, with which the second form wouldn't compile.
     pub fn and(mut self, other: Self) -> Self {
         self.scope = self.scope.or(other.scope);
         self.parts.extend(other.parts);

@@ -39,7 +39,6 @@ impl<S> Layer<S> for AnyBody {
 }
 
 /// Converts the bodies of a service's requests and responses into axum's.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct BoxBodies<S>(S);
 

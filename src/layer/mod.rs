@@ -74,26 +74,25 @@ mod stored_response;
 mod task_tracking;
 pub(crate) mod warnings;
 
-#[doc(hidden)]
-pub use self::admit::entity::RemoteHandler;
 pub use self::any_body::AnyBody;
 #[doc(hidden)]
 pub use self::any_body::{BoxBodies, FromBytes};
 pub use self::config::InvalidLayer;
-#[doc(hidden)]
-pub use self::options::IdempotentLayer;
 pub use self::options::PayloadCheck;
-#[doc(hidden)]
-pub use self::read::key::entity_key;
-#[doc(hidden)]
-pub use self::rejection::ServiceDown;
 pub use self::report::Report;
-#[doc(hidden)]
-pub use self::respond::reply::OtherPath;
-#[doc(hidden)]
-pub use self::run::attempt::ServiceFailed;
 pub use self::service::IdempotentService;
 #[doc(hidden)]
 pub use self::service::ResponseFuture;
 pub use self::stored_response::Retryable;
 pub use crate::follow::{End, Follow, Wanted};
+
+pub(crate) use self::options::IdempotentLayer;
+
+/// Exported by `__private`.
+pub(crate) mod plumbing {
+    pub use super::admit::entity::RemoteHandler;
+    pub use super::read::key::entity_key;
+    pub use super::rejection::ServiceDown;
+    pub use super::respond::reply::OtherPath;
+    pub use super::run::attempt::ServiceFailed;
+}

@@ -21,9 +21,9 @@ use super::pipeline::{Pipeline, handle_request};
 use super::span;
 use crate::timer::wake::is_wake;
 use pushonce_core::__private::startup;
+use pushonce_core::meter;
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::task::{Outliving, box_in_place, outlive_caller};
-use pushonce_core::{env, meter};
 
 /// A shorter lease logs a warning, because it may expire while a slow store is still renewing it.
 const MIN_SAFE_LEASE: Duration = Duration::from_secs(3);
@@ -35,7 +35,6 @@ impl<S> Layer<S> for IdempotentLayer {
     fn layer(&self, inner: S) -> IdempotentService<S> {
         let mut config = Config::validate(self.options.clone())
             .unwrap_or_else(|error| panic!("invalid `IdempotentLayer`: {error}"));
-        env::flush_warnings();
         if self.options.settings.lease < MIN_SAFE_LEASE {
             tracing::warn!(
                 target: "pushonce::layer::idempotent",

@@ -37,7 +37,7 @@ const CHUNKS_TIMEOUT: Duration = Duration::from_secs(10);
 /// ```
 /// use axum::{http::StatusCode, response::IntoResponse};
 ///
-/// let response = (StatusCode::INTERNAL_SERVER_ERROR, pushonce::Retryable, "try again").into_response();
+/// let response = (StatusCode::INTERNAL_SERVER_ERROR, pushonce::layer::Retryable, "try again").into_response();
 /// # let _ = response;
 /// ```
 #[derive(Debug, Clone, Copy, Default)]
@@ -79,7 +79,7 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
         tracing::warn!(
             target: "pushonce::layer::kept",
             status = response.status().as_u16(),
-            "a server error is stored, and replayed to each retry: if it is temporary, add `pushonce::Retryable` to the \
+            "a server error is stored, and replayed to each retry: if it is temporary, add `pushonce::layer::Retryable` to the \
              response, or return 503"
         );
     }
@@ -109,7 +109,7 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     // handler completed the key in its database transaction. The record is then final, and every `try_store` fails.
     (stored.text, stored.base64) = (None, None);
     stored.blob = write_body(lease, response.body(), ttl).await;
-    // Instances that run 0.1.0 can't read chunks, and return an empty body. This header tells their clients so. `load_body`
+    // The stored body is empty, because it is in chunks. This header says so to a reader that skips them. `load_body`
     // removes the header once it has read the chunks.
     let omitted = (BODY_OMITTED.to_string(), "true".to_owned());
     stored.headers.push(omitted.clone());

@@ -45,8 +45,11 @@ pub enum InvalidPushAuth {
         "`PUSHONCE_PUSH_AUTH` is not set, but a push audience or service account is: set it to `verify` or `platform`"
     )]
     Missing,
+    /// The mode is in a variable whose name lacks `PUSHONCE_`.
+    #[error("{}", pushonce_core::__private::env::MISNAMED_PUSH_AUTH)]
+    Misnamed,
     /// `PUSHONCE_PUSH_AUTH` has an unknown value.
-    #[error("`PUSHONCE_PUSH_AUTH` (or `PUSH_AUTH`) is {value:?}: expected `verify`, `platform` or `none`")]
+    #[error("`PUSHONCE_PUSH_AUTH` is {value:?}: expected `verify`, `platform` or `none`")]
     Mode {
         /// The value.
         value: String,
@@ -61,7 +64,7 @@ pub enum InvalidPushAuth {
         name: &'static str,
     },
     /// The environment asks for a layer that can't work.
-    #[error("`PUSHONCE_{name}` (or `{name}`), in mode `{mode}`", name = source.variable())]
+    #[error("`{name}`, in mode `{mode}`", name = source.variable())]
     Environment {
         /// The value of `PUSHONCE_PUSH_AUTH`.
         mode: String,
@@ -76,10 +79,10 @@ impl InvalidPushAuth {
     /// The variable to correct.
     fn variable(&self) -> &'static str {
         match self {
-            Self::NoAudience | Self::Audience { .. } => "PUSH_AUDIENCE",
-            Self::NoCaller | Self::Caller { .. } => "PUSH_SERVICE_ACCOUNT",
-            Self::KeysUrl => "PUSH_KEYS_URL",
-            _ => "PUSH_AUTH",
+            Self::NoAudience | Self::Audience { .. } => "PUSHONCE_PUSH_AUDIENCE",
+            Self::NoCaller | Self::Caller { .. } => "PUSHONCE_PUSH_SERVICE_ACCOUNT",
+            Self::KeysUrl => "PUSHONCE_PUSH_KEYS_URL",
+            _ => "PUSHONCE_PUSH_AUTH",
         }
     }
 }

@@ -90,7 +90,7 @@ impl PushAuthLayer {
     ///
     /// `PUSHONCE_PUSH_AUTH` is [`verify`](Self::verify), [`platform`](Self::platform) or `none`, and must be set on Cloud Run.
     /// `PUSHONCE_PUSH_AUDIENCE` and `PUSHONCE_PUSH_SERVICE_ACCOUNT` are comma-separated lists. `PUSHONCE_PUSH_KEYS_URL` is for tests, and is
-    /// rejected on Cloud Run. Each falls back to its name without `PUSHONCE_`, with a warning.
+    /// rejected on Cloud Run.
     ///
     /// ```
     /// use axum::{Router, routing::post};
@@ -106,15 +106,15 @@ impl PushAuthLayer {
     /// # Errors
     /// [`InvalidPushAuth`] names the variable to correct. Do not start the service.
     pub fn from_env() -> Result<Option<Self>, InvalidPushAuth> {
-        let Env { push_auth: [mode, audiences, callers, url], is_cloud_run_service: on_cloud_run, .. } =
-            Env::read();
-        let (mode_name, url_name) = (mode.name, url.name);
-        let [mode, audiences, callers, url] = [mode, audiences, callers, url].map(|variable| {
-            variable.use_value().map_err(|NotUnicode(name)| InvalidPushAuth::NotUnicode { name })
-        });
+        let Env { push_auth, has_misnamed_push_auth, is_cloud_run_service: on_cloud_run, .. } = Env::read();
+        if has_misnamed_push_auth {
+            return Err(InvalidPushAuth::Misnamed);
+        }
+        let [mode, audiences, callers, url] = push_auth
+            .map(|variable| variable.map_err(|NotUnicode(name)| InvalidPushAuth::NotUnicode { name }));
         let (mode, audiences, callers, url) = (mode?, split_list(&audiences?), split_list(&callers?), url?);
         if !url.is_empty() {
-            reject_on_cloud_run(url_name).map_err(InvalidPushAuth::Misplaced)?;
+            reject_on_cloud_run("PUSHONCE_PUSH_KEYS_URL").map_err(InvalidPushAuth::Misplaced)?;
         }
         // There is no default, because neither mode is right for every service.
         let mut layer = match &*mode {
@@ -124,7 +124,7 @@ impl PushAuthLayer {
             "none" => {
                 if on_cloud_run {
                     tracing::warn!(
-                        "`{mode_name}` is `none`: unless the service's own code checks its callers, all of them can push, and mark keys as done"
+                        "`PUSHONCE_PUSH_AUTH` is `none`: unless the service's own code checks its callers, all of them can push, and mark keys as done"
                     );
                 }
                 return Ok(None);

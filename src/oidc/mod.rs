@@ -35,7 +35,7 @@
 //!
 //! **A guarded route needs none of this on Cloud Run.** If the environment has `PUSHONCE_PUSH_AUTH`, as the Terraform module sets
 //! it, [`IdempotentLayer`](crate::IdempotentLayer) makes this check itself. Add a layer for other routes, and for
-//! settings in code. In the second case, set `PUSH_AUTH=none` on Cloud Run.
+//! settings in code. In the second case, set `PUSHONCE_PUSH_AUTH=none` on Cloud Run.
 //!
 //! # Choose the mode
 //!
@@ -105,21 +105,17 @@
 mod bearer;
 mod error;
 mod fetch;
-mod iap;
+pub(crate) mod iap;
 mod jwks;
 mod layer;
 mod refusal;
 mod report;
-mod route_auth;
+pub(crate) mod route_auth;
 mod service;
 mod token;
 mod verifier;
 
 pub use self::error::InvalidPushAuth;
-#[doc(hidden)]
-pub use self::iap::{Iap, IapRejection};
 pub use self::layer::PushAuthLayer;
-#[doc(hidden)]
-pub use self::route_auth::PushAuth;
 pub use self::service::{PushAuthService, ResponseFuture};
 pub use self::token::Caller;

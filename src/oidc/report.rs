@@ -77,7 +77,7 @@ impl Reports {
             return;
         } else {
             tracing::info!(
-                "push tokens arrive signed, so `PUSH_AUTH=verify` works here and is safer than `platform`, which \
+                "push tokens arrive signed, so `PUSHONCE_PUSH_AUTH=verify` works here and is safer than `platform`, which \
                  also accepts stripped tokens: anybody can forge those if the service is ever made public"
             );
             self.saw_stripped.load(Ordering::SeqCst)
@@ -87,7 +87,7 @@ impl Reports {
                 event = MIXED_TOKENS,
                 unlogged,
                 "this instance accepted both signed and stripped push tokens, so the stripped ones may be forged: \
-                 check that the service requires authentication, and set `PUSH_AUTH=verify`"
+                 check that the service requires authentication, and set `PUSHONCE_PUSH_AUTH=verify`"
             );
         }
     }

@@ -1,7 +1,7 @@
-//! The parts of a [`Delivery`], and why a push can't be read.
+//! The parts of a [`Delivery`](crate::Delivery), and why a push can't be read.
 //!
 //! Pub/Sub wraps a message into JSON, or sends its data as the body and the rest as headers. Eventarc sends a
-//! CloudEvent. [`Delivery::decode`] reads each of them into a [`Delivery`]. A [`KeyRule`] then finds the key.
+//! CloudEvent. [`Delivery::decode`](crate::Delivery::decode) reads each of them into a [`Delivery`](crate::Delivery). A [`KeyRule`](crate::key::KeyRule) then finds the key.
 //!
 //! ```
 //! use bytes::Bytes;
@@ -24,14 +24,3 @@ pub mod dead_letter;
 
 pub use crate::delivery::{BadData, CloudEvent, Refused, Shape, Trace};
 pub use crate::extract::NotExtracted;
-
-#[doc(hidden)]
-pub use crate::__private::{CONTINUED_KEY, TENANT, extract};
-// Rustdoc shows these at the root and in `key`.
-#[doc(hidden)]
-pub use crate::key::{
-    KeyRule, KeyRuleError, RequestRule, attribute, event_time, form_field, header, json_pointer, key_fn,
-    message_id, path_param, publish_time, query_param,
-};
-#[doc(hidden)]
-pub use crate::{Ack, Delivery, Failure, Outcome, PubSub, Verdict, outcome_of};

@@ -28,7 +28,7 @@ const MAX_KEY_BYTES: usize = 255;
 /// | with another body, apart from JSON's member order and whitespace, or a multipart boundary | 422 |
 ///
 /// If a retry should run the handler again, return a [`Failure`](crate::Failure) (any error by `?`), or add
-/// [`Retryable`](crate::Retryable) to the response. Neither is stored. Nor is a 5xx after a failed step, or a response that
+/// [`Retryable`](crate::layer::Retryable) to the response. Neither is stored. Nor is a 5xx after a failed step, or a response that
 /// rejects the request (400, 401, 403, 408, 415, 422, 425, 429) or reports an outage (502 to 504).
 ///
 /// A body of more than 1 MiB is not replayed, and the header `pushonce-body-omitted: true` says so. After

@@ -61,7 +61,7 @@
 //! }
 //! ```
 
-mod cloud_scheduler;
+pub(crate) mod cloud_scheduler;
 mod cloud_tasks;
 mod enqueue;
 mod event_bridge;
@@ -82,7 +82,7 @@ mod send_grid;
 mod shopify;
 #[cfg(feature = "webhooks")]
 mod signed_webhook;
-mod signing;
+pub(crate) mod signing;
 #[cfg(feature = "webhooks")]
 mod slack;
 #[cfg(feature = "sns")]
@@ -105,8 +105,6 @@ use pushonce_core::outcome::Outcome;
 use pushonce_core::store::BoxFuture;
 
 pub use self::cloud_scheduler::CloudScheduler;
-#[doc(hidden)]
-pub use self::cloud_scheduler::IsForced;
 pub use self::cloud_tasks::CloudTasks;
 pub use self::enqueue::{enqueue, enqueue_with_attributes};
 pub use self::event_bridge::EventBridge;
@@ -126,8 +124,7 @@ pub use self::send_grid::SendGrid;
 pub use self::shopify::Shopify;
 #[cfg(feature = "webhooks")]
 pub use self::signed_webhook::{Algorithm, Encoding, SignedWebhook};
-#[doc(hidden)]
-pub use self::signing::Signing;
+pub(crate) use self::signing::Signing;
 pub(crate) use self::signing::encode_parameter;
 #[cfg(feature = "webhooks")]
 pub use self::slack::Slack;

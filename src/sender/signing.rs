@@ -1,4 +1,5 @@
 //! `Signing`: a request that a sender signs with its shared secret, for `pushonce push` and for a replay.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,7 +13,6 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 pub(super) const NO_SHARED_SECRET: &str = "this sender has no shared secret to sign with";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-#[doc(hidden)]
 pub struct Signing<'a> {
     pub head: &'a mut Parts,
     pub body: &'a Bytes,

@@ -30,7 +30,7 @@ use self::front::Front;
 use self::waiting::{Arriving, Departing, Waiting};
 use crate::timer::screen::screen_and_call;
 use crate::timer::wake::is_wake;
-use pushonce_core::__private::env::{self, Env};
+use pushonce_core::__private::env::Env;
 use pushonce_core::store::BoxFuture;
 use pushonce_core::task::{self, Drained};
 
@@ -163,7 +163,6 @@ impl Serve {
                 Box::pin(terminated()?)
             }
         };
-        env::flush_warnings();
         match &self.front {
             Some(front) => crate::timer::start_with(&front::target_of(front.clone()))?,
             None if self.starts_timer => crate::timer::start(&self.router)?,

@@ -1,7 +1,7 @@
-//! Pub/Sub's real backoff, and how many delivery attempts it needs.
+//! Pub/Sub's backoff, and how many delivery attempts it needs.
 //!
 //! Google documents only that the backoff is exponential. This is the formula of its emulator, which pauses in public
-//! production logs confirm for a minimum of 10 s. `terraform/modules/sizing/backoff.tf` has it too.
+//! production logs confirm for a minimum of 10 s. `terraform/modules/sizing/main.tf` has it too.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -43,19 +43,19 @@ impl Sizing {
 
     /// How many delivery attempts outlast a [held](Self::held) key, even with Pub/Sub's shortest pauses: those that find
     /// it held, one that fails, and the one that works. More than 100 means that Pub/Sub has too few.
-    pub fn attempts_for_held_key(&self) -> u32 {
+    pub fn attempts_needed(&self) -> u32 {
         self.attempts_within(self.held()) + 2
     }
 
     /// How many delivery attempts to set, so that they outlast both a held key and an outage of an hour.
     pub fn advised_attempts(&self) -> u32 {
         let for_outage = self.attempts_within(ADVISED_OUTAGE) + 1 + SPARE_ATTEMPTS;
-        for_outage.max(self.attempts_for_held_key()).max(self.attempts_needed())
+        for_outage.max(self.attempts_needed())
     }
 
-    /// A warning with the id `backoff`, if there are fewer attempts than [`attempts_for_held_key`](Self::attempts_for_held_key).
+    /// A warning with the id `backoff`, if there are fewer attempts than [`attempts_needed`](Self::attempts_needed).
     pub fn backoff_warning(&self) -> Option<Finding> {
-        let (attempts, needed) = (self.max_delivery_attempts, self.attempts_for_held_key());
+        let (attempts, needed) = (self.max_delivery_attempts, self.attempts_needed());
         let remedy = match self.advised_attempts() {
             advised @ ..=100 => format!("raise it to {advised}, which also outlasts an outage of an hour"),
             _ => format!(

@@ -5,7 +5,7 @@
 //! attempts run out, Pub/Sub dead-letters a healthy message.
 //!
 //! [`IdempotentLayer`](crate::IdempotentLayer) reads the variables of [`Sizing::from_env`]. The service doesn't start
-//! if [`Sizing::findings`] refuses them, and logs the stricter [`Sizing::backoff_warning`].
+//! if [`Sizing::findings`] refuses them, and logs [`Sizing::backoff_warning`].
 
 mod backoff;
 
@@ -13,10 +13,8 @@ use std::ffi::OsString;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use pushonce_core::__private::env::{Aliased, Env};
+use pushonce_core::__private::env::Env;
 use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TIME_LIMIT, DEFAULT_TTL};
-
-pub use crate::compat::sizing::*;
 
 /// The most delivery attempts that a dead-letter policy takes.
 const MAX_ATTEMPTS: usize = 100;
@@ -28,8 +26,8 @@ const MAX_ATTEMPTS: usize = 100;
 /// use pushonce::sizing::Sizing;
 ///
 /// let hour = Duration::from_secs(3600);
-/// assert_eq!(Sizing::default().attempts_for_held_key(), 17);
-/// assert_eq!(Sizing { time_limit: hour, ..Sizing::default() }.attempts_for_held_key(), 25);
+/// assert_eq!(Sizing::default().attempts_needed(), 17);
+/// assert_eq!(Sizing { time_limit: hour, ..Sizing::default() }.attempts_needed(), 25);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sizing {
@@ -69,13 +67,14 @@ impl Default for Sizing {
 impl Sizing {
     /// Reads the variables that the Terraform module sets: `PUSHONCE_LEASE_SECONDS`, `PUSHONCE_TIME_LIMIT_SECONDS`,
     /// `PUSHONCE_TTL_SECONDS`, `PUSHONCE_ACK_DEADLINE_SECONDS`, `PUSHONCE_MIN_BACKOFF_SECONDS`, `PUSHONCE_MAX_BACKOFF_SECONDS`,
-    /// `PUSHONCE_MAX_DELIVERY_ATTEMPTS` and `PUSHONCE_RETENTION_SECONDS`. One that is blank or not set falls back to
-    /// its name without `PUSHONCE_`, with a warning. Returns `None` if none is set.
+    /// `PUSHONCE_MAX_DELIVERY_ATTEMPTS` and `PUSHONCE_RETENTION_SECONDS`. Returns `None` if none is set.
+    ///
+    /// The default of the TTL is the longer of 7 days and the retention.
     ///
     /// # Errors
     /// [`InvalidSizing`] if a variable is not a whole number above zero. Correct it.
     pub fn from_env() -> Result<Option<Self>, InvalidSizing> {
-        Self::from_numbers(Env::read().sizing.map(Aliased::use_value))
+        Self::from_numbers(Env::read().sizing)
     }
 
     /// Reads the variables of [`from_env`](Self::from_env) from `lookup`.
@@ -83,8 +82,7 @@ impl Sizing {
     /// # Errors
     /// [`InvalidSizing`] if a variable is not a whole number above zero.
     pub fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Self, InvalidSizing> {
-        let numbers = Env::from_lookup(lookup).sizing.map(|variable| variable.value);
-        Ok(Self::from_numbers(numbers)?.unwrap_or_default())
+        Ok(Self::from_numbers(Env::from_lookup(lookup).sizing)?.unwrap_or_default())
     }
 
     fn from_numbers(numbers: [Result<Option<NonZeroU32>, String>; 8]) -> Result<Option<Self>, InvalidSizing> {
@@ -93,15 +91,16 @@ impl Sizing {
             numbers.map(|number| number.map_err(InvalidSizing));
         let seconds = |number: NonZeroU32| Duration::from_secs(number.get().into());
         let default = Self::default();
+        let retention = retention?.map_or(default.retention, seconds);
         Ok(is_set.then_some(Self {
             lease: lease?.map_or(default.lease, seconds),
             time_limit: time_limit?.map_or(default.time_limit, seconds),
-            ttl: ttl?.map_or(default.ttl, seconds),
+            ttl: ttl?.map_or(default.ttl.max(retention), seconds),
             ack_deadline: ack_deadline?.map_or(default.ack_deadline, seconds),
             min_backoff: min_backoff?.map_or(default.min_backoff, seconds),
             max_backoff: max_backoff?.map_or(default.max_backoff, seconds),
             max_delivery_attempts: attempts?.map_or(default.max_delivery_attempts, NonZeroU32::get),
-            retention: retention?.map_or(default.retention, seconds),
+            retention,
         }))
     }
 
@@ -110,47 +109,12 @@ impl Sizing {
         self.time_limit.saturating_add(self.lease)
     }
 
-    /// The delivery attempts without which a service doesn't start: those that find a key held, one that fails, and the
-    /// one that works. Counts no further than Pub/Sub's 100 attempts, so 102 means "more than that".
-    ///
-    /// This assumes a backoff that doubles. Pub/Sub's grows more slowly, so set [`advised_attempts`](Self::advised_attempts).
-    pub fn attempts_needed(&self) -> u32 {
-        let (mut sent, mut needed) = (Duration::ZERO, 2);
-        for delay in self.delays() {
-            if sent >= self.held() {
-                break;
-            }
-            needed += 1;
-            // Pub/Sub keeps its backoff on a best-effort basis, so this counts on only half of each pause.
-            sent = sent.saturating_add(delay / 2);
-        }
-        needed
-    }
-
-    /// The pauses of a backoff that doubles. The rules that refuse a sizing keep it, so that a deployed service still starts.
-    pub(crate) fn delays(&self) -> impl Iterator<Item = Duration> {
-        let doubled = std::iter::successors(Some(self.min_backoff), |delay| Some(delay.saturating_mul(2)));
-        doubled.map(|delay| delay.min(self.max_backoff)).take(MAX_ATTEMPTS)
-    }
-
-    /// What is wrong, if the backoff doubled. [`backoff_warning`](Self::backoff_warning) checks Pub/Sub's real backoff.
+    /// What is wrong, apart from too few attempts, which [`backoff_warning`](Self::backoff_warning) checks.
     pub fn findings(&self) -> Vec<Finding> {
         let Self { ttl, ack_deadline, max_delivery_attempts: attempts, retention, .. } = *self;
-        let (held, needed) = (self.held(), self.attempts_needed());
-        let longest = self
-            .delays()
-            .zip(0..attempts)
-            .fold(Duration::ZERO, |sum, (delay, _)| sum.saturating_add(delay).saturating_add(ack_deadline));
+        let longest =
+            self.retry_window().end().saturating_add(ack_deadline.saturating_mul(attempts.min(100)));
         let rules = [
-            (attempts < needed).then(|| Finding {
-                id: "attempts",
-                refused: true,
-                text: format!(
-                    "max_delivery_attempts is {attempts}: expected at least {needed}, or a healthy message is \
-                     dead-lettered while its key is held for up to {held:?}; raise it (Pub/Sub takes {MAX_ATTEMPTS} \
-                     at most), raise the backoff or lower the time limit"
-                ),
-            }),
             (retention <= longest).then(|| Finding {
                 id: "retention",
                 refused: true,
@@ -177,7 +141,7 @@ impl Sizing {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// `attempts`, `retention`, `ttl` or `backoff`.
+    /// `retention`, `ttl` or `backoff`.
     pub id: &'static str,
     /// Whether the service must not start with it. If not, it is a warning.
     pub refused: bool,

@@ -50,7 +50,7 @@ impl TaskQueue {
                     .to_owned(),
             );
         }
-        let (url, audiences) = (url.trim_end_matches('/').to_owned(), audiences.value.unwrap_or_default());
+        let (url, audiences) = (url.trim_end_matches('/').to_owned(), audiences.unwrap_or_default());
         let audience = choose_audience(&url, &audiences);
         let token = OidcToken::new().set_service_account_email(&account).set_audience(audience);
         Ok(Self {

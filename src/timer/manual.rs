@@ -17,7 +17,7 @@ use pushonce_core::store::{Store, StoreError};
 use pushonce_core::time::micros;
 
 /// The routes that were built in this runtime. Each method that fires gets the `app` that takes the wakes.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct Manual {
     lanes: Vec<Arc<Lane>>,
 }

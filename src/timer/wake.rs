@@ -19,7 +19,7 @@ use pushonce_core::outcome::{HEADER, Outcome};
 use pushonce_core::random::Id;
 use pushonce_core::store::BoxFuture;
 
-/// Begins the value of [`GRANT_HEADER`]. Release 0.1.1 rejects that value, so it can't ack a wake.
+/// Begins the value of [`GRANT_HEADER`]. It tells a wake from a replay.
 const PREFIX: &str = "wake.";
 
 /// A request extension that marks a timer's wake, which has none of its sender's credentials. Only pushonce can create

@@ -19,14 +19,14 @@ run "platform_by_default" {
 
   assert {
     condition = (
-      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_AUTH"]) == "platform"
-      && one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_SERVICE_ACCOUNT"]) == google_service_account.push.email
+      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_AUTH"]) == "platform"
+      && one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_SERVICE_ACCOUNT"]) == google_service_account.push.email
     )
     error_message = "the service must check the claims, and expect the push account"
   }
   assert {
     condition = (
-      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_AUDIENCE"]) == "https://orders.europe-west1.shop-prod.internal"
+      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_AUDIENCE"]) == "https://orders.europe-west1.shop-prod.internal"
       && google_pubsub_subscription.push["orders"].push_config[0].oidc_token[0].audience == "https://orders.europe-west1.shop-prod.internal"
       && google_cloud_run_v2_service.this.custom_audiences == tolist(["https://orders.europe-west1.shop-prod.internal"])
     )
@@ -43,7 +43,7 @@ run "a_changed_audience_changes_everywhere" {
 
   assert {
     condition = (
-      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_AUDIENCE"]) == "orders,https://orders-abc-ew.a.run.app,billing"
+      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_AUDIENCE"]) == "orders,https://orders-abc-ew.a.run.app,billing"
       && google_pubsub_subscription.push["orders"].push_config[0].oidc_token[0].audience == "orders"
       && google_cloud_run_v2_service.this.custom_audiences == tolist(["orders", "billing"])
     )
@@ -59,7 +59,7 @@ run "verify_with_a_grant_to_all" {
   }
 
   assert {
-    condition     = one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_AUTH"]) == "verify"
+    condition     = one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_AUTH"]) == "verify"
     error_message = "the service checks the signature"
   }
   assert {
@@ -97,7 +97,7 @@ run "a_private_service_may_verify" {
 
   assert {
     condition = (
-      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_AUTH"]) == "verify"
+      one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_AUTH"]) == "verify"
       && length(google_cloud_run_v2_service_iam_member.public_invoker) == 0
       && !google_cloud_run_v2_service.this.invoker_iam_disabled
     )

@@ -226,7 +226,7 @@ run "the_service_url_covers_an_audience_with_the_path" {
   }
 
   assert {
-    condition     = one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_AUDIENCE"]) == "${output.audience},https://orders-abc-ew.a.run.app,https://orders-abc-ew.a.run.app/orders"
+    condition     = one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_AUDIENCE"]) == "${output.audience},https://orders-abc-ew.a.run.app,https://orders-abc-ew.a.run.app/orders"
     error_message = "the service accepts both forms"
   }
 }

@@ -185,7 +185,7 @@ run "unsupported_combinations_are_rejected" {
 run "a_secret_cannot_replace_a_variable_of_the_module" {
   command = plan
   variables {
-    secret_environment = { PUSH_AUTH = { secret = "projects/shop-prod/secrets/a" } }
+    secret_environment = { PUSHONCE_PUSH_AUTH = { secret = "projects/shop-prod/secrets/a" } }
   }
   expect_failures = [google_cloud_run_v2_service.this]
 }

@@ -46,7 +46,7 @@ run "named_accounts_of_other_subscriptions_invoke_the_service" {
     error_message = "run.invoker for the account of the other subscription"
   }
   assert {
-    condition     = one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSH_SERVICE_ACCOUNT"]) == "${google_service_account.push.email},billing-push@shop-prod.iam.gserviceaccount.com"
+    condition     = one([for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.value if env.name == "PUSHONCE_PUSH_SERVICE_ACCOUNT"]) == "${google_service_account.push.email},billing-push@shop-prod.iam.gserviceaccount.com"
     error_message = "the service expects both accounts"
   }
 }

@@ -140,15 +140,6 @@ run "the_sizing_reaches_service_and_subscription" {
 
   assert {
     condition = tomap({ for env in google_cloud_run_v2_service.this.template[0].containers[0].env : env.name => env.value if endswith(env.name, "_SECONDS") || endswith(env.name, "_ATTEMPTS") }) == tomap({
-      LEASE_SECONDS         = "31"
-      TIME_LIMIT_SECONDS    = "501"
-      TTL_SECONDS           = "800000"
-      ACK_DEADLINE_SECONDS  = "520"
-      MIN_BACKOFF_SECONDS   = "11"
-      MAX_BACKOFF_SECONDS   = "590"
-      MAX_DELIVERY_ATTEMPTS = "33"
-      RETENTION_SECONDS     = "700000"
-
       PUSHONCE_LEASE_SECONDS         = "31"
       PUSHONCE_TIME_LIMIT_SECONDS    = "501"
       PUSHONCE_TTL_SECONDS           = "800000"
@@ -181,21 +172,40 @@ run "the_defaults_are_those_of_the_crate" {
   expect_failures = [check.backoff]
 
   assert {
-    condition     = jsonencode(var.sizing) == jsonencode(jsondecode(file("../tests/it/sizing/cases.json"))[0].sizing)
-    error_message = jsonencode(var.sizing)
+    condition     = jsonencode(local.sizing) == jsonencode(jsondecode(file("../tests/it/sizing/cases.json"))[0].sizing)
+    error_message = jsonencode(local.sizing)
   }
   assert {
-    condition     = jsonencode(local.default_sizing) == jsonencode(var.sizing)
+    condition     = jsonencode(local.default_sizing) == jsonencode(local.sizing)
     error_message = jsonencode(local.default_sizing)
   }
 }
 
-run "too_few_attempts_are_refused" {
+run "too_few_attempts_are_a_warning" {
   command = plan
   variables {
-    sizing = { max_delivery_attempts = 10 }
+    sizing = { max_delivery_attempts = 5 }
   }
-  expect_failures = [google_cloud_run_v2_service.this, check.backoff]
+  expect_failures = [check.backoff]
+}
+
+run "a_retention_that_the_attempts_outlast_is_refused" {
+  command = plan
+  variables {
+    sizing = { retention_seconds = 7200, max_delivery_attempts = 26 }
+  }
+  expect_failures = [google_cloud_run_v2_service.this]
+}
+
+run "the_default_ttl_covers_the_retention" {
+  command = plan
+  variables {
+    sizing = { retention_seconds = 2678400, max_delivery_attempts = 26 }
+  }
+  assert {
+    condition     = tonumber(local.environment.PUSHONCE_TTL_SECONDS) == 2678400
+    error_message = local.environment.PUSHONCE_TTL_SECONDS
+  }
 }
 
 run "a_ttl_below_the_retention_is_warned_of" {

@@ -132,7 +132,7 @@ run "always_on_cpu_needs_512_mib" {
 run "environment_cannot_override_the_sizing" {
   command = plan
   variables {
-    environment = { LEASE_SECONDS = "60" }
+    environment = { PUSHONCE_LEASE_SECONDS = "60" }
   }
   expect_failures = [google_cloud_run_v2_service.this]
 }

@@ -4,9 +4,10 @@ use pushonce::Store;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::store::Backend;
-use pushonce::store::{Memory, StoreError};
-use pushonce::{IntoKey, Key, RunError, Skip, lock};
+use pushonce::guard::{RunError, Skip};
+use pushonce::key::{IntoKey, Key};
+use pushonce::lock;
+use pushonce::store::{Backend, Memory, StoreError};
 use pushonce_testing::chaos::{Chaos, Fault, On, Trips};
 
 fn wrapped() -> (Arc<Chaos>, Store, Key) {

@@ -17,13 +17,13 @@ use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use pushonce::inbox::{Inbox, OpenFailure};
-use pushonce::store::Backend;
+use pushonce::key::{IntoKey, Key};
 use pushonce::store::record::{Ended, State};
-use pushonce::store::{Memory, Record};
-use pushonce::{Ack, Clock, DeadLetter, Delivery, Failure, IdempotentLayer, IntoKey, Key, Lease};
+use pushonce::store::{Backend, Clock, Memory, Record};
+use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease};
 use pushonce_testing::chaos::Chaos;
-use pushonce_testing::own::log::{Line, Log};
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::log::{Line, Log};
+use pushonce_testing::support::payload::Push;
 use pushonce_testing::{ManualClock, TokioClock};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -419,4 +419,9 @@ pub(crate) fn file(name: &str) -> Request<Body> {
     let mut request = Request::post("/").body(body.into()).unwrap();
     *request.headers_mut() = headers;
     request
+}
+
+/// What pushonce's features have stored in the record, by name.
+pub(crate) fn members(record: &pushonce::store::Record) -> serde_json::Map<String, serde_json::Value> {
+    serde_json::to_value(&record.members).unwrap().as_object().cloned().unwrap_or_default()
 }

@@ -12,7 +12,10 @@ use http_body_util::Full;
 use pushonce::store::Memory;
 use pushonce_testing::chaos::{Fault, On};
 
-use pushonce::{Clock, IdempotentLayer, RunError, at_most_once, attribute, lock};
+use pushonce::guard::{RunError, at_most_once};
+use pushonce::key::attribute;
+use pushonce::store::Clock;
+use pushonce::{IdempotentLayer, lock};
 use tokio::time::{Instant, sleep};
 use tower::{Layer as _, ServiceExt as _, service_fn};
 

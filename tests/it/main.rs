@@ -1,9 +1,7 @@
 //! Tests of the layer, the verbs, their logs and their metrics, without a server.
 
 mod alone;
-mod cached;
 mod chaos;
-mod compat;
 mod configuration;
 mod delivery;
 #[cfg(feature = "sns")]

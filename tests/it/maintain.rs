@@ -3,9 +3,10 @@
 use pushonce::Store;
 use std::time::Duration;
 
-use pushonce::store::Backend;
-use pushonce::store::{Filter, Force, Inspected, Page, Reset, Status};
-use pushonce::{History, IntoKey as _, Key, RunError, at_most_once, lock, mutex};
+use pushonce::guard::{RunError, at_most_once, mutex};
+use pushonce::key::{IntoKey as _, Key};
+use pushonce::store::{Backend, Filter, Force, Inspected, Page, Reset, Status};
+use pushonce::{History, lock};
 
 use crate::fixture::{DAY, World, key};
 

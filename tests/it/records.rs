@@ -9,10 +9,11 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::{Router, routing::post};
 use bytes::Bytes;
-use pushonce::store::Backend;
+use pushonce::guard::RunError;
+use pushonce::key::{IntoKey, Key};
 use pushonce::store::record::{Ended, Id, Progress, Receipt, State, Verb};
-use pushonce::store::{BoxFuture, Memory, Record, Standing, StoreError, Stored, Swap, Version};
-use pushonce::{Ack, Failure, IdempotentLayer, IntoKey, Key, RunError, lock};
+use pushonce::store::{Backend, BoxFuture, Memory, Record, Standing, StoreError, Stored, Swap, Version};
+use pushonce::{Ack, Failure, IdempotentLayer, lock};
 use serde_json::json;
 use tower::ServiceExt as _;
 
@@ -75,7 +76,7 @@ fn every_state_is_decoded_correctly() {
         assert_eq!(record.holder, (name != "reset").then_some(HOLDER), "{name}");
         assert_eq!(record.ttl, if verb == Verb::Mutex { Duration::ZERO } else { TTL }, "{name}");
         assert_eq!((record.aged, record.digest, record.data), (Duration::ZERO, None, Bytes::new()), "{name}");
-        assert!(record.unknown.is_empty(), "{name}");
+        assert!(record.unknown.is_empty() && record.members.is_empty(), "{name}");
     }
 }
 
@@ -111,6 +112,7 @@ fn every_field_is_decoded_correctly() {
         written: WRITTEN,
         expires: WRITTEN + 900_000_000 + 604_800_000_000 + 86_400_000_000,
         unknown: serde_json::Map::new(),
+        members: pushonce::store::Members::default(),
     };
     assert_eq!(golden("everything"), expected);
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use axum::routing::post;
 use futures_util::FutureExt as _;
-use pushonce::{Ack, DeadLetter, IdempotentLayer, Lease, Outcome, StepError, Store};
+use pushonce::error::StepError;
+use pushonce::{Ack, DeadLetter, IdempotentLayer, Lease, Outcome, Store};
 use pushonce_core::random;
 use pushonce_testing::{Effects, ManualTimer, Push, Rehearsal, rehearse};
 
@@ -171,7 +172,7 @@ async fn a_handler_without_steps_needs_its_effect_id_or_at_most_once() {
 async fn a_large_fan_out_and_an_endless_wait_are_sampled() {
     let fan_out = async |lease: Lease, fake: Effects| {
         let bill = async |customer: u32, id| call(&fake, id, &format!("bill {customer}")).await;
-        Ok(drop(lease.step_each("bill", 0..40, |customer| *customer, 4, bill).await?))
+        Ok(drop(lease.step_batch("bill", 0..40, |customer| *customer, 4, bill, |_| false).await?))
     };
     let rehearsed = of(fan_out).await;
     assert_eq!((rehearsed.effects.len(), rehearsed.histories, rehearsed.is_sampled), (40, 12, true));
@@ -285,7 +286,7 @@ async fn a_fake_topic_must_drop_the_copy_of_a_crashed_publish() {
     let keeps_copies = async |lease: Lease, fake: Effects| {
         let record = async move |_, _| Ok((fake.record("published"), "1".into()).1);
         let topic = pushonce::publish::Topic::new(
-            pushonce_testing::own::fake_topic::FakeTopic::calling(record),
+            pushonce_testing::support::fake_topic::FakeTopic::calling(record),
             "orders",
         )?;
         Ok(drop(lease.publish("announce", topic, &1).await?))

@@ -9,10 +9,10 @@ use axum::extract::State;
 use axum::handler::Handler;
 use axum::routing::post;
 use pushonce::inbox::Inbox;
-use pushonce::key::json_pointer;
+use pushonce::key::{IntoKey as _, json_pointer};
 use pushonce::publish::Topic;
-use pushonce::{Ack, IdempotentLayer, IntoKey as _, Lease, PubSub, Store};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce::{Ack, IdempotentLayer, Lease, PubSub, Store};
+use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{Effects, History, Push, rehearse, rehearse_together};
 use serde::{Deserialize, Serialize};
 

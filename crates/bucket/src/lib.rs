@@ -27,7 +27,6 @@
 compile_error!("enable the feature `gcs` or `s3` of pushonce-bucket");
 
 mod client;
-mod compat;
 mod config;
 mod document;
 mod error;

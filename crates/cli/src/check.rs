@@ -6,7 +6,6 @@ use clap::Args;
 use pushonce::sizing::Sizing;
 
 use crate::check_report::{Finding, Report};
-use crate::compat::check::DeprecatedFlags;
 use crate::duration;
 use crate::{BoxError, Output};
 
@@ -29,7 +28,7 @@ pub(crate) struct Check {
     /// Handler timeout [default: 15m]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     time_limit: Option<Duration>,
-    /// Deduplication window [default: 7d]
+    /// Deduplication window [default: 7d, or the retention if that is longer]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     ttl: Option<Duration>,
     /// Ack deadline [default: 600]
@@ -47,8 +46,6 @@ pub(crate) struct Check {
     /// Retention of unacked messages [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     retention: Option<Duration>,
-    #[command(flatten)]
-    deprecated: DeprecatedFlags,
 }
 
 impl Check {
@@ -57,7 +54,7 @@ impl Check {
         let sizing = Sizing {
             lease: self.lease.unwrap_or(defaults.lease),
             time_limit: self.time_limit.unwrap_or(defaults.time_limit),
-            ttl: self.ttl.unwrap_or(defaults.ttl),
+            ttl: self.ttl.unwrap_or(defaults.ttl.max(self.retention.unwrap_or_default())),
             ack_deadline: self.ack_deadline.unwrap_or(defaults.ack_deadline),
             min_backoff: self.min_backoff.unwrap_or(defaults.min_backoff),
             max_backoff: self.max_backoff.unwrap_or(defaults.max_backoff),
@@ -72,12 +69,10 @@ impl Check {
             attempts_needed: sizing.attempts_needed(),
             max_delivery_attempts: sizing.max_delivery_attempts,
             findings,
-            attempts_for_held_key: sizing.attempts_for_held_key(),
             min_retry_seconds: window.start().as_secs(),
             max_retry_seconds: window.end().as_secs(),
             backoff_warning: sizing.backoff_warning().map(Finding::from),
         };
-        self.deprecated.apply(&sizing, &mut report)?;
         let refused = report.all_findings().any(|finding| self.strict || finding.severity == "refused");
         report.refused = refused;
         let text = if self.json { serde_json::to_string_pretty(&report)? + "\n" } else { report.to_string() };

@@ -9,11 +9,9 @@ use serde::Serialize;
 pub(crate) struct Report {
     pub(crate) refused: bool,
     pub(crate) held_seconds: u64,
-    /// This and `findings` assume a backoff that doubles. The members after them follow Pub/Sub's real backoff.
     pub(crate) attempts_needed: u32,
     pub(crate) max_delivery_attempts: u32,
     pub(crate) findings: Vec<Finding>,
-    pub(crate) attempts_for_held_key: u32,
     pub(crate) min_retry_seconds: u64,
     pub(crate) max_retry_seconds: u64,
     pub(crate) backoff_warning: Option<Finding>,
@@ -41,8 +39,7 @@ impl From<pushonce::sizing::Finding> for Finding {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { held_seconds, max_delivery_attempts, .. } = self;
-        let needed = self.attempts_needed.max(self.attempts_for_held_key);
+        let Self { held_seconds, attempts_needed: needed, max_delivery_attempts, .. } = self;
         let (unit, name) = if self.min_retry_seconds < 120 { (1, "seconds") } else { (60, "minutes") };
         let [shortest, longest] = [self.min_retry_seconds, self.max_retry_seconds]
             .map(|seconds| seconds.saturating_add(unit / 2) / unit);

@@ -85,7 +85,7 @@ impl Serialize for EventRow {
         let (event, mut map) = (&self.event, serializer.serialize_map(None)?);
         map.serialize_entry("event_status", event.status.name())?;
         map.serialize_entry("consumer", &event.consumer)?;
-        map.serialize_entry("key", &event.key.as_ref().map(pushonce::Key::text))?;
+        map.serialize_entry("key", &event.key.as_ref().map(pushonce::key::Key::text))?;
         map.serialize_entry("display", &name_of(event))?;
         map.serialize_entry("id", &event.id)?;
         map.serialize_entry("event_id", &event.event_id)?;

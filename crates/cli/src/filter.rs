@@ -2,7 +2,7 @@
 
 use std::sync::Once;
 
-use chrono::{DateTime, Datelike as _, NaiveDate, NaiveDateTime, NaiveTime, Utc};
+use chrono::{DateTime, Datelike as _, Utc};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pushonce::inbox::{EventStatus, Events, Finding, Inbox, Query, Summary};
@@ -31,7 +31,7 @@ pub(crate) struct Filter {
     pub(crate) details: Details,
 }
 
-/// The part of a [`Filter`] that `keys list` has too.
+/// The part of a [`Filter`] that is about an event's runs.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Details {
     /// Only failures whose error contains this text, in any case; * stands for an id or a number
@@ -159,7 +159,7 @@ impl Filter {
     }
 }
 
-pub(crate) fn status_named(name: &str) -> Option<EventStatus> {
+fn status_named(name: &str) -> Option<EventStatus> {
     EventStatus::ALL.iter().copied().find(|status| status.name() == name)
 }
 
@@ -170,57 +170,18 @@ fn parse_status() -> impl TypedValueParser<Value = EventStatus> {
 
 /// Takes the times that the CLI prints too. One without an offset is in UTC.
 pub(crate) fn parse_time(text: &str) -> Result<DateTime<Utc>, &'static str> {
-    let text = if text.trim() == "now" { "0" } else { text.trim() };
-    if let Some(time) = parse_digits(text) {
-        return time.ok_or("this may be a date, a Unix time or seconds: write it as 2026-01-31, 2026-01-31T12:00:00Z or 900s (ago)");
-    }
-    if text.len() == 4 && NaiveTime::parse_from_str(text, "%H%M").is_ok() {
-        warn(&format!(
-            "{text} is read as seconds ago. Write a time of day with its date, as in 2026-01-31T09:00"
-        ));
-    }
-    let span = || duration::parse(text.strip_suffix(" ago").unwrap_or(text)).ok();
-    let ago = || Utc::now().checked_sub_signed(chrono::Duration::from_std(span()?).ok()?);
-    // chrono would take the `27` of `27-01-04` for a year.
-    let has_year = text.split('-').next().is_some_and(|year| year.len() == 4);
-    let plain = text.trim_end_matches("UTC").trim_end_matches('Z').trim_end().replacen('T', " ", 1);
-    let local = ["%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M"]
-        .iter()
-        .find_map(|format| NaiveDateTime::parse_from_str(&plain, format).ok());
-    let local = local.or_else(|| plain.parse::<NaiveDate>().ok()?.and_hms_opt(0, 0, 0));
-    (text.parse().ok())
-        .or(local.map(|time| time.and_utc()))
-        .filter(|_| has_year)
-        .or_else(ago)
+    let text = if text.trim() == "now" { "0s" } else { text.trim() };
+    let with_offset =
+        ["", "Z", ":00Z", "T00:00:00Z"].iter().find_map(|rest| format!("{text}{rest}").parse().ok());
+    // A bare number may be a date, a Unix time or seconds.
+    let span = duration::parse(text.strip_suffix(" ago").unwrap_or(text))
+        .ok()
+        .filter(|_| text.ends_with(char::is_alphabetic));
+    with_offset
+        // chrono takes the `27` of `27-01-04` for a year.
+        .filter(|time: &DateTime<Utc>| time.year() >= 1970)
+        .or_else(|| Utc::now().checked_sub_signed(chrono::Duration::from_std(span?).ok()?))
         .ok_or("expected a time such as 2h (ago), 2026-01-31 or 2026-01-31T12:00:00Z")
-}
-
-/// Reads a compact date or a Unix time. `None` for seconds, and `Some(None)` if it could be meant in several ways.
-fn parse_digits(text: &str) -> Option<Option<DateTime<Utc>>> {
-    let number: i64 = text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))?;
-    let date = || NaiveDate::parse_from_str(text.get(..8)?, "%Y%m%d").ok().filter(|_| text.starts_with("20"));
-    let is_this_century = |time: &DateTime<Utc>| (2001..2100).contains(&time.year());
-    match text.len() {
-        4 if (2001..2100).contains(&number) => Some(None),
-        // Such as 202701.
-        6 if text.starts_with("20") && (1..=12).contains(&(number % 100)) => Some(None),
-        6 if is_short_date(text) => Some(None),
-        8 if text.starts_with("20") => Some(date().map(|date| date.and_time(NaiveTime::MIN).and_utc())),
-        // Such as 31012027.
-        8 if text[4..].starts_with("20") && !text.ends_with("00") => Some(None),
-        ..=9 => None,
-        10 if date().is_none() => Some(DateTime::from_timestamp(number, 0).filter(is_this_century)),
-        13 => Some(DateTime::from_timestamp_millis(number).filter(is_this_century)),
-        _ => Some(None),
-    }
-}
-
-/// Whether six digits, such as 261231, spell a day within a year of today.
-fn is_short_date(text: &str) -> bool {
-    let is_near = |date: NaiveDate| (date - Utc::now().date_naive()).num_days().abs() <= 366;
-    ["%y%m%d", "%d%m%y", "%m%d%y"]
-        .iter()
-        .any(|format| NaiveDate::parse_from_str(text, format).is_ok_and(is_near))
 }
 
 #[cfg(test)]
@@ -228,38 +189,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_read_as_meant_or_refused() {
-        for text in ["20270101", "1798761600", "1798761600000", " 2027-01-01 "] {
+    fn a_time_is_read_as_meant_or_refused() {
+        for text in
+            [" 2027-01-01 ", "2027-01-01T00:00", "2027-01-01 00:00:00 UTC", "2027-01-01T01:00:00+01:00"]
+        {
             assert_eq!(parse_time(text).unwrap().to_rfc3339(), "2027-01-01T00:00:00+00:00", "{text}");
         }
-        for text in [
-            "2028",
-            "27-01-04",
-            "04-01-27",
-            "27-01-04T10:00:00Z",
-            "202701",
-            "20270132",
-            "01012027",
-            "2027010112",
-            "202701011200",
-            "20270101120000",
-            "1798761600000000",
-        ] {
+        for text in ["2028", "0900", "20270101", "1798761600", "27-01-04", "04-01-27", "27-01-04T10:00:00Z"] {
             assert!(parse_time(text).is_err(), "{text}");
         }
-        for format in ["%y%m%d", "%d%m%y", "%m%d%y"] {
-            assert!(parse_time(&Utc::now().format(format).to_string()).is_err(), "{format}");
-        }
-        for (text, seconds) in [
-            ("0", 0),
-            ("now", 0),
-            ("1h30m", 5400),
-            ("900", 900),
-            ("2h ago", 7200),
-            ("604800", 604_800),
-            ("31536000", 31_536_000),
-            ("20270101s", 20_270_101),
-        ] {
+        for (text, seconds) in [("now", 0), ("1h30m", 5400), ("900s", 900), ("2h ago", 7200)] {
             let (before, time) = (Utc::now(), parse_time(text).unwrap() + chrono::Duration::seconds(seconds));
             assert!((before..=Utc::now()).contains(&time), "{text}");
         }

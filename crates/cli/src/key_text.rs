@@ -1,7 +1,8 @@
 //! Keys as people read and paste them: composite keys by their parts, and invisible characters escaped.
 
 use pushonce::__private::entity_key;
-use pushonce::{Consumer, Key, Store};
+use pushonce::Store;
+use pushonce::key::{Consumer, Key};
 use pushonce_core::key::{SEPARATOR, join, parse_parts, split};
 
 use crate::BoxError;

@@ -22,7 +22,7 @@ use crate::output::{line, time};
 use crate::rows::{Limit, print_many};
 use crate::store::StoreArgs;
 use crate::target::refuse_unknown_consumer;
-use crate::{BoxError, Output};
+use crate::{BoxError, Output, uncertain};
 
 /// Lists running and waiting events, and those that need attention
 ///
@@ -84,9 +84,12 @@ impl List {
     }
 }
 
-pub(crate) async fn list(args: &StoreArgs, filter: &Filter, limit: usize) -> Result<Output, BoxError> {
+async fn list(args: &StoreArgs, filter: &Filter, limit: usize) -> Result<Output, BoxError> {
     let store = args.open()?;
     let inbox = Inbox::new(&store);
+    if filter.details.scan.is_wanted() && filter.statuses.is_empty() {
+        uncertain::report(&store, filter.consumer.as_deref()).await?;
+    }
     if let Some(next) = next_waiting(&inbox, filter, limit).await? {
         return print_many(args.json, &EventRow::all(next), "");
     }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
-use pushonce::dead_letter::DeadLetterEntry;
-use pushonce::inbox::{EventState, Inbox, Unfinished};
+use pushonce::Store;
+use pushonce::inbox::{DeadLetterEntry, EventState, Inbox, Unfinished};
+use pushonce::key::{Consumer, Key, KeyInLogs};
 use pushonce::store::{Filter, Page, Stored};
-use pushonce::{Consumer, Key, KeyInLogs, Store};
 use pushonce_core::__private::{KeyHistory, event_name};
 use pushonce_core::key::split;
 

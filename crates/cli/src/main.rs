@@ -15,13 +15,13 @@ mod actions;
 mod change;
 mod check;
 mod check_report;
-mod compat;
 mod console;
 mod doctor;
 mod duration;
 mod event_row;
 mod failures;
 mod filter;
+mod google;
 mod headers;
 mod help;
 mod key_text;
@@ -51,6 +51,7 @@ mod target;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod uncertain;
 
 use std::error::Error;
 use std::io::{self, Write as _};
@@ -109,14 +110,6 @@ enum Command {
     Function(proxy::function::Function),
     #[command(hide = true)]
     Rehearse(proxy::rehearse::Rehearse),
-    #[command(hide = true)]
-    Keys(compat::keys::Keys),
-    #[command(hide = true)]
-    DeadLetters(compat::dead_letters::DeadLetters),
-    #[command(hide = true)]
-    Waiting(compat::waiting::Waiting),
-    #[command(hide = true)]
-    Uncertain(compat::uncertain::Uncertain),
 }
 
 /// The output of a subcommand, and whether its exit code is 1.
@@ -145,12 +138,9 @@ fn main() -> ExitCode {
         Command::Receive(receive) => store::run(receive.run()),
         Command::Redrive(redrive) => store::run(redrive.run()),
         Command::Purge(purge) => store::run(purge.run()),
-        Command::Waiting(waiting) => store::run(waiting.run()),
         Command::Signal(signal) => store::run(signal.run()),
         Command::Replay(replay) => store::run(replay.run()),
-        Command::Keys(keys) => store::run(keys.run()),
         Command::Tasks(tasks) => store::run(tasks.run()),
-        Command::DeadLetters(letters) => store::run(letters.run()),
         Command::Proxy(proxy) => proxy.run(),
         Command::Run(run) => return exit_code(run.run()),
         #[cfg(unix)]
@@ -162,7 +152,6 @@ fn main() -> ExitCode {
         Command::New(new) => new.run(),
         Command::Schema(schema) => store::run(async { schema.run() }),
         Command::Console(console) => store::run(console.run()),
-        Command::Uncertain(uncertain) => store::run(uncertain.run()),
     };
     let printed = result.and_then(|output| {
         let written = output::unless_closed(io::stdout().write_all(output.text.as_bytes()));

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use pushonce::Store;
 use pushonce::inbox::Inbox;
+use pushonce::key::Key;
 use pushonce::store::{Filter, Page};
-use pushonce::{Key, Store};
 use pushonce_core::__private::Mailbox;
 use pushonce_core::key::{join, split};
 

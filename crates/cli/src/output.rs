@@ -59,23 +59,12 @@ pub(crate) fn unless_closed(written: io::Result<()>) -> io::Result<ControlFlow<(
 }
 
 /// An error and its causes in one line.
-pub(crate) fn chain(error: &dyn Error) -> String {
-    let mut line = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        // Some drivers repeat the text of the error that they wrap. A gRPC status prints its fields as debug text, and the
-        // store's error above it already has its code and message.
-        if !line.contains(&cause_text) && !cause_text.starts_with("code: '") {
-            line = format!("{line}: {cause_text}");
-        }
-        source = cause.source();
-    }
-    escape(&line)
+pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
+    escape(&pushonce_core::chain::chain(error))
 }
 
 /// Prints an error and its causes to stderr. If that fails, there is nowhere to report it.
-pub(crate) fn print_error(error: &dyn Error) {
+pub(crate) fn print_error(error: &(dyn Error + 'static)) {
     let _ = writeln!(io::stderr(), "pushonce: {}", chain(error));
 }
 

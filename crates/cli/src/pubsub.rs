@@ -3,63 +3,50 @@
 use std::env;
 use std::time::Duration;
 
-use google_cloud_auth::credentials::{CacheableResource, Credentials, anonymous};
 use google_cloud_gax::error::rpc::{Code, Status};
 use google_cloud_gax::exponential_backoff::{ExponentialBackoff, ExponentialBackoffBuilder};
 use google_cloud_gax::retry_policy::{Aip194Strict, RetryPolicyExt as _};
 use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
+use http::StatusCode;
 use http::uri::Authority;
-use http::{Extensions, StatusCode};
+use pushonce_core::retry::retry;
 use serde_json::Value;
 
 use crate::BoxError;
+use crate::google::{CallError, Google};
 use crate::output::chain;
 
 pub(crate) const EMULATOR_HOST: &str = "PUBSUB_EMULATOR_HOST";
 const START_EMULATOR: &str = "gcloud beta emulators pubsub start --host-port=127.0.0.1:8085";
 const MAX_ATTEMPTS: u32 = 3;
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) struct PubSub {
-    /// Its `host:port`. `None` for Google Cloud.
-    emulator: Option<String>,
-    credentials: Credentials,
-    http: reqwest::Client,
-}
+pub(crate) struct PubSub(pub(crate) Google);
 
 impl PubSub {
+    /// `emulator` is its `host:port`, or `None` for Google Cloud.
     pub(crate) fn new(emulator: Option<String>) -> Result<Self, BoxError> {
-        // An error means that the process has already chosen a provider.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let credentials = match &emulator {
-            Some(host) if host.contains('@') || host.parse::<Authority>().is_err() => {
-                return Err(format!("{EMULATOR_HOST}: expected host:port").into());
-            }
-            Some(_) => anonymous::Builder::new().build(),
-            None => pushonce_core::google::credentials()?,
-        };
-        Ok(Self { emulator, credentials, http: reqwest::Client::builder().build()? })
-    }
-
-    pub(crate) fn credentials(&self) -> Credentials {
-        self.credentials.clone()
+        if emulator.as_ref().is_some_and(|host| host.contains('@') || host.parse::<Authority>().is_err()) {
+            return Err(format!("{EMULATOR_HOST}: expected host:port").into());
+        }
+        Google::new(emulator).map(Self)
     }
 
     pub(crate) async fn subscriptions(&self) -> Result<SubscriptionAdmin, BoxError> {
-        let builder = SubscriptionAdmin::builder().with_endpoint(self.endpoint());
+        let builder = SubscriptionAdmin::builder().with_endpoint(self.0.origin("pubsub"));
         let builder = builder
             .with_retry_policy(Aip194Strict.with_attempt_limit(MAX_ATTEMPTS))
             .with_backoff_policy(backoff());
-        Ok(builder.with_credentials(self.credentials()).build().await?)
+        Ok(builder.with_credentials(self.0.credentials.clone()).build().await?)
     }
 
     pub(crate) async fn topics(&self) -> Result<TopicAdmin, BoxError> {
-        let builder = TopicAdmin::builder().with_endpoint(self.endpoint());
+        let builder = TopicAdmin::builder().with_endpoint(self.0.origin("pubsub"));
         let builder = builder
             .with_retry_policy(Aip194Strict.with_attempt_limit(MAX_ATTEMPTS))
             .with_backoff_policy(backoff());
-        Ok(builder.with_credentials(self.credentials()).build().await?)
+        Ok(builder.with_credentials(self.0.credentials.clone()).build().await?)
     }
 
     /// Calls a method of a subscription, such as `pull`, for which Google's client has only streams. Every such method is
@@ -70,37 +57,18 @@ impl PubSub {
         method: &str,
         body: &Value,
     ) -> Result<Value, BoxError> {
-        // Pub/Sub's names may contain a percent sign.
-        let url = format!("{}/v1/{}:{method}", self.endpoint(), subscription.replace('%', "%25"));
-        let mut attempt = 1;
-        loop {
-            let mut request = self.http.post(&url).json(body).timeout(CALL_TIMEOUT);
-            if let CacheableResource::New { data, .. } = self.credentials.headers(Extensions::new()).await? {
-                request = request.headers(data);
-            }
-            let (why, is_transient) = match request.send().await {
-                Ok(response) if response.status().is_success() => return Ok(response.json().await?),
-                Ok(response) => {
-                    let (status, body) =
-                        (response.status(), response.json::<Value>().await.unwrap_or_default());
-                    let why = body["error"]["message"]
-                        .as_str()
-                        .map_or_else(|| format!("HTTP {status}"), str::to_owned);
-                    let why = if status == StatusCode::FORBIDDEN {
-                        with_role(&why, "roles/pubsub.subscriber")
-                    } else {
-                        why
-                    };
-                    (why, status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS)
-                }
-                Err(error) => (chain(&error), true),
-            };
-            if !is_transient || attempt == MAX_ATTEMPTS {
-                return Err(format!("`{method}` has failed on {subscription}: {why}").into());
-            }
-            tokio::time::sleep(RETRY_DELAY * attempt).await;
-            attempt += 1;
-        }
+        let path = format!("v1/{subscription}:{method}");
+        let call = || async {
+            let response = tokio::time::timeout(CALL_TIMEOUT, self.0.call("pubsub", &path, Some(body))).await;
+            response.unwrap_or_else(|_| {
+                Err(CallError::unanswered(format!("no response within {CALL_TIMEOUT:?}")))
+            })
+        };
+        retry(CallError::is_transient, call).await.map_err(|CallError { status, reason, .. }| {
+            let is_denied = status == Some(StatusCode::FORBIDDEN);
+            let why = if is_denied { with_role(&reason, "roles/pubsub.subscriber") } else { reason };
+            format!("`{method}` has failed on {subscription}: {why}").into()
+        })
     }
 
     /// Bounds a call. The outer error means that Pub/Sub has not responded, and the inner one is its response.
@@ -116,7 +84,7 @@ impl PubSub {
             },
             Err(_) => format!("no response within {CALL_TIMEOUT:?}"),
         };
-        Err(match &self.emulator {
+        Err(match &self.0.emulator {
             Some(host) => {
                 format!("the emulator at {host} doesn't respond ({why}). `{START_EMULATOR}` starts one")
             }
@@ -124,16 +92,10 @@ impl PubSub {
         }
         .into())
     }
-
-    fn endpoint(&self) -> String {
-        self.emulator
-            .as_ref()
-            .map_or_else(|| "https://pubsub.googleapis.com".to_owned(), |host| format!("http://{host}"))
-    }
 }
 
 fn backoff() -> ExponentialBackoff {
-    ExponentialBackoffBuilder::new().with_initial_delay(RETRY_DELAY / 4).clamp()
+    ExponentialBackoffBuilder::new().with_initial_delay(RETRY_DELAY).clamp()
 }
 
 /// Google's reason for an error, and the roles that the call needs if it was denied.

@@ -27,31 +27,28 @@ pub(crate) struct Purge {
 
 impl Purge {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
-        purge(&self.store, &self.limit).await
-    }
-}
-
-pub(crate) async fn purge(args: &StoreArgs, limit: &Limit) -> Result<Output, BoxError> {
-    let store = args.open()?;
-    // A listing deletes the requests that are done.
-    Inbox::new(&store).failures().await?;
-    let limit = limit.get();
-    let mut purged = 0;
-    let progress = progress::start(None, "deleted");
-    while purged < limit {
-        let left = limit - purged;
-        let deleted = if args.bills_reads() {
-            // One call, because each begins at the first record again. It has no time limit.
-            store.purge_expired(left).await?
-        } else {
-            retry(async || store.purge_expired(left.min(BATCH)).await).await?
-        };
-        purged += deleted;
-        progress.inc(deleted as u64);
-        if deleted == 0 || args.bills_reads() {
-            break;
+        let Self { store: args, limit } = self;
+        let store = args.open()?;
+        // A listing deletes the requests that are done.
+        Inbox::new(&store).failures().await?;
+        let limit = limit.get();
+        let mut purged = 0;
+        let progress = progress::start(None, "deleted");
+        while purged < limit {
+            let left = limit - purged;
+            let deleted = if args.bills_reads() {
+                // One call, because each begins at the first record again. It has no time limit.
+                store.purge_expired(left).await?
+            } else {
+                retry(async || store.purge_expired(left.min(BATCH)).await).await?
+            };
+            purged += deleted;
+            progress.inc(deleted as u64);
+            if deleted == 0 || args.bills_reads() {
+                break;
+            }
         }
+        drop(progress);
+        render(args.json, &json!({ "purged": purged }), || format!("Deleted: {purged}.\n"), false)
     }
-    drop(progress);
-    render(args.json, &json!({ "purged": purged }), || format!("Deleted: {purged}.\n"), false)
 }

@@ -66,7 +66,7 @@ impl<R> Listed<R> {
 pub(crate) async fn list<R: Row>(
     json: bool,
     limit: &Limit,
-    mut pages: impl AsyncFnMut(&Page) -> Result<Listed<R>, StoreError>,
+    pages: impl AsyncFn(&Page) -> Result<Listed<R>, StoreError>,
 ) -> Result<Output, BoxError> {
     let mut left = limit.get();
     let mut page = Page { after: None, limit: left.clamp(MIN_PAGE_SIZE, MAX_PAGE_SIZE) };

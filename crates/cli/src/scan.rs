@@ -3,8 +3,9 @@
 use std::io::{self, Write as _};
 
 use clap::Args;
+use pushonce::Store;
+use pushonce::key::{Consumer, Key};
 use pushonce::store::{Filter, Page, Stored};
-use pushonce::{Consumer, Key, Store};
 use serde_json::json;
 
 use crate::output::{chain, print_error};

@@ -1,9 +1,9 @@
 //! `pushonce signal`.
 
 use clap::Args;
-use pushonce::Key;
-use pushonce::inbox::{Depth, EventStatus, Inbox};
-use pushonce::signal::{DELAYED, Signalled};
+use pushonce::__private::DELAYED;
+use pushonce::inbox::{Depth, EventStatus, Inbox, Signalled};
+use pushonce::key::Key;
 use serde_json::json;
 use serde_json::value::RawValue;
 

@@ -23,8 +23,6 @@ pub(crate) const FUNCTION_STORE: &str = "sqlite://.pushonce.db";
 const NAMING_PARAMETERS: [&str; 7] = ["collection", "host", "kind", "namespace", "prefix", "schema", "table"];
 
 /// How many times to try a call that fails transiently, and the first pause between tries.
-const MAX_ATTEMPTS: u32 = 3;
-const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// How long one call may take. Most stores have shorter limits.
 const STORE_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -230,18 +228,12 @@ impl StoreArgs {
 }
 
 /// Calls a store, and tries again after a transient error.
-pub(crate) async fn retry<T>(mut call: impl AsyncFnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
-    let mut tries = 1;
-    loop {
+pub(crate) async fn retry<T>(call: impl AsyncFn() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    let bounded = || async {
         let result = tokio::time::timeout(STORE_CALL_TIMEOUT, call()).await;
-        match result.unwrap_or_else(|_| Err(StoreError::unavailable("no response within a minute"))) {
-            Err(error) if error.is_transient() && tries < MAX_ATTEMPTS => {
-                tokio::time::sleep(RETRY_DELAY * tries).await;
-                tries += 1;
-            }
-            result => return result,
-        }
-    }
+        result.unwrap_or_else(|_| Err(StoreError::unavailable("no response within a minute")))
+    };
+    pushonce_core::retry::retry(StoreError::is_transient, bounded).await
 }
 
 /// Runs a subcommand that uses a store. Its runtime has its own threads, which keep connections alive while a slow

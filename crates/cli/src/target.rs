@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use pushonce::Store;
 use pushonce::inbox::{Inbox, Summary};
+use pushonce::key::Key;
 use pushonce::store::{self, Page};
-use pushonce::{Key, Store};
 use pushonce_core::__private::MAX_CONSUMERS;
 
 use crate::actions::{Action, Case};
@@ -189,8 +190,8 @@ pub(crate) fn is_request_id(text: &str) -> bool {
     text.trim().strip_prefix("dl-").is_some_and(|digits| digits.len() == 32)
 }
 
-/// `None` if the store knows the consumer. Its directory has those of a running service, and its first records those of
-/// an older release.
+/// `None` if the store knows the consumer. Its directory has those of a running service, and its first records those
+/// that have no entry there.
 pub(crate) async fn describe_unknown_consumer(
     store: &Store,
     consumer: &str,

@@ -20,7 +20,14 @@ pub fn chain(error: &(dyn Error + 'static)) -> String {
         let (mut text, mut source) = (error.to_string(), error.source());
         for _ in 1..MAX_SOURCES {
             let Some(error) = source.filter(|error| !error.is::<DeadLetterMarker>()) else { break };
-            text = format!("{text}: {error}");
+            let cause = error.to_string();
+            // Some drivers repeat the text of the error that they wrap. A gRPC status prints its fields as debug text, and
+            // the store's error above it already has its code and message.
+            let is_repeated =
+                [format!(": {cause}"), format!("({cause})")].iter().any(|end| text.ends_with(end));
+            if !is_repeated && text != cause && !cause.starts_with("code: '") {
+                text = format!("{text}: {cause}");
+            }
             source = error.source();
         }
         text
@@ -32,7 +39,6 @@ pub fn chain(error: &(dyn Error + 'static)) -> String {
 
 /// Implements `Debug` for an error that ends a program's start, as its text. A `main` that returns an error prints its
 /// `Debug`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! debug_as_text {
     ($error:ty) => {

@@ -58,7 +58,6 @@ pub fn cloud_run() -> Option<&'static str> {
 }
 
 /// Fails on Cloud Run. Call it for a test variable that is set.
-#[doc(hidden)]
 pub fn reject_on_cloud_run(variable: &'static str) -> Result<(), Misplaced> {
     cloud_run().map_or(Ok(()), |cloud_run| Err(Misplaced::Production { variable, cloud_run }))
 }

@@ -2,22 +2,17 @@
 //!
 //! [`Env::from_lookup`] is the table of variables, against which a test checks `docs/configuration.md`. Each field has
 //! its own `Result`, so an invalid variable fails only the component that needs it.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 #![expect(clippy::disallowed_methods, reason = "the one place that reads the environment")]
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU32;
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
 
-pub const PREFIX: &str = "PUSHONCE_";
+const PREFIX: &str = "PUSHONCE_";
 /// The variables that Cloud Run sets in services, jobs and worker pools.
 const CLOUD_RUN: [&str; 3] = ["K_SERVICE", "CLOUD_RUN_JOB", "CLOUD_RUN_WORKER_POOL"];
-const LOG_TARGET: &str = "pushonce_core::disabled";
-
-/// Warnings about unprefixed names, and whether each has been logged.
-static WARNINGS: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
 
 /// A snapshot of the environment. It isn't cached, because a program may load a `.env` file after the first read.
 #[expect(missing_debug_implementations, reason = "URLs may contain passwords")]
@@ -30,11 +25,13 @@ pub struct Env {
     pub bind: Result<IpAddr, String>,
     pub port: Result<u16, String>,
     /// In the order of the fields of `pushonce::sizing::Sizing`.
-    pub sizing: [Aliased<Result<Option<NonZeroU32>, String>>; 8],
+    pub sizing: [Result<Option<NonZeroU32>, String>; 8],
     /// Whether a service may start with timeouts that don't fit its subscription.
     pub sizing_only_warns: bool,
     /// The mode, the audiences, the service accounts and the JWKS URL. Empty if not set.
-    pub push_auth: [Aliased<Result<String, NotUnicode>>; 4],
+    pub push_auth: [Result<String, NotUnicode>; 4],
+    /// Whether the mode is set only under a name that lacks our prefix. Ignoring that would turn authentication off.
+    pub has_misnamed_push_auth: bool,
     /// The queue of Cloud Tasks, the service's URL and the service account of the tasks. Empty if not set.
     pub timer: [String; 3],
     /// The consumers that have a queue of their own, and that queue.
@@ -49,6 +46,10 @@ pub struct Env {
     /// libpq's TLS mode, root certificate and client key.
     pub postgres_tls: [Option<String>; 3],
 }
+
+/// Why a service with [`Env::has_misnamed_push_auth`] doesn't start.
+pub const MISNAMED_PUSH_AUTH: &str = "\"PUSH_AUTH\" is set, but pushonce reads only variables that begin with `PUSHONCE_`: set \
+    `PUSHONCE_PUSH_AUTH`, and rename the audience, the service account and the times in the same way";
 
 /// The name of a variable whose value is not UTF-8.
 #[derive(Debug)]
@@ -86,7 +87,7 @@ impl Env {
                 "PUSHONCE_MAX_DELIVERY_ATTEMPTS",
                 "PUSHONCE_RETENTION_SECONDS",
             ]
-            .map(|name| Aliased::read(name, lossy, number)),
+            .map(number),
             sizing_only_warns: lossy("PUSHONCE_SIZING").trim().eq_ignore_ascii_case("warn"),
             push_auth: [
                 "PUSHONCE_PUSH_AUTH",
@@ -94,7 +95,9 @@ impl Env {
                 "PUSHONCE_PUSH_SERVICE_ACCOUNT",
                 "PUSHONCE_PUSH_KEYS_URL",
             ]
-            .map(|name| Aliased::read(name, lossy, cleaned)),
+            .map(cleaned),
+            has_misnamed_push_auth: clean(&lossy("PUSHONCE_PUSH_AUTH")).is_empty()
+                && !clean(&lossy("PUSH_AUTH")).is_empty(),
             timer: ["PUSHONCE_TIMER_QUEUE", "PUSHONCE_SERVICE_URL", "PUSHONCE_TIMER_SERVICE_ACCOUNT"]
                 .map(|name| clean(&lossy(name)).to_owned()),
             timer_queues: parse_queues(&lossy("PUSHONCE_ROUTE_QUEUES")),
@@ -106,54 +109,6 @@ impl Env {
             universe_domain: optional("GOOGLE_CLOUD_UNIVERSE_DOMAIN"),
             postgres_tls: ["PGSSLMODE", "PGSSLROOTCERT", "PGSSLKEY"]
                 .map(|name| optional(name).filter(|value| !value.is_empty())),
-        }
-    }
-}
-
-/// A variable that falls back to its name without [`PREFIX`] if it is blank or not set.
-#[expect(missing_debug_implementations, reason = "URLs may contain passwords")]
-pub struct Aliased<T> {
-    /// The name that supplied the value.
-    pub name: &'static str,
-    pub value: T,
-    warning: Option<String>,
-}
-
-impl<T> Aliased<T> {
-    fn read(
-        new: &'static str,
-        raw: impl Fn(&'static str) -> String,
-        parse: impl Fn(&'static str) -> T,
-    ) -> Self {
-        let old = new.trim_start_matches(PREFIX);
-        let (name, warning) = match (clean(&raw(new)), clean(&raw(old))) {
-            (_, "") => (new, None),
-            ("", _) => (old, Some(format!("`{old}` configures pushonce: set `{new}`, which overrides it"))),
-            // An application may have its own `TTL_SECONDS`, but an ignored change to authentication is a mistake.
-            (used, ignored) if used != ignored && old.starts_with("PUSH_") => {
-                (new, Some(format!("`{old}` is ignored, because `{new}` has a different value")))
-            }
-            _ => (new, None),
-        };
-        Self { name, value: parse(name), warning }
-    }
-
-    /// Returns the value. Warns once per process if it came from the unprefixed name.
-    pub fn use_value(self) -> T {
-        if let Some(warning) = self.warning {
-            WARNINGS.lock().unwrap_or_else(PoisonError::into_inner).entry(warning).or_default();
-            flush_warnings();
-        }
-        self.value
-    }
-}
-
-/// Logs pending warnings. They wait for a subscriber, because a router is often built before logging starts.
-pub fn flush_warnings() {
-    for (warning, is_logged) in &mut *WARNINGS.lock().unwrap_or_else(PoisonError::into_inner) {
-        if !*is_logged && tracing::event_enabled!(target: LOG_TARGET, tracing::Level::WARN) {
-            *is_logged = true;
-            tracing::warn!(target: LOG_TARGET, "{warning}");
         }
     }
 }

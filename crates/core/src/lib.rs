@@ -1,6 +1,7 @@
 //! The core of pushonce runs work once for each key, over any store that can compare and swap.
 //!
 //! A service depends on [`pushonce`](https://docs.rs/pushonce) instead. To write a store, implement [`store::Backend`].
+//! Apart from that trait and the types of its methods, this crate is internal, and may change in any release.
 //!
 //! | module | what it has |
 //! |---|---|
@@ -31,13 +32,11 @@
 
 mod background;
 pub mod chain;
-mod compat;
 pub mod disabled;
-#[doc(hidden)]
 pub mod env;
 #[cfg(feature = "google")]
 pub mod google;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod history;
 pub mod key;
 pub mod lease;
@@ -46,6 +45,7 @@ pub mod meter;
 mod operator;
 pub mod outcome;
 pub mod random;
+pub mod retry;
 pub mod store;
 mod sync;
 pub mod task;
@@ -69,7 +69,6 @@ pub mod __private {
     pub use crate::operator::reopen::{dismissed, reopened};
     pub use crate::store::activity::Activity;
     pub use crate::timeouts::heartbeat_period;
-    pub use crate::verbs::legacy::LegacyOptions;
     pub use crate::verbs::{Acquired, NotAcquired, acquire};
     pub use crate::{env, store::startup};
 }

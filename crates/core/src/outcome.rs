@@ -182,7 +182,7 @@ impl Verdict {
 /// isn't found here.
 ///
 /// ```
-/// use pushonce::{Outcome, guard::{RunError, Skip}, outcome_of};
+/// use pushonce::{Outcome, error::outcome_of, guard::{RunError, Skip}};
 /// use std::time::Duration;
 ///
 /// let error = RunError::Skipped(Skip::InProgress { left: Duration::from_secs(9) });

@@ -28,7 +28,12 @@ impl Source {
         match self {
             Self::System { pool, left } => {
                 if *left == 0 {
-                    *left = if getrandom::fill(pool).is_ok() { POOL } else { return fallback() };
+                    #[expect(
+                        clippy::expect_used,
+                        reason = "without random ids, two runs could take each other's claim"
+                    )]
+                    getrandom::fill(pool).expect("the system has a random generator");
+                    *left = POOL;
                 }
                 *left -= 16;
                 let mut bits = [0; 16];
@@ -41,16 +46,8 @@ impl Source {
     }
 }
 
-/// For a platform without a random generator. The standard library's hasher keys still differ.
-fn fallback() -> u128 {
-    use std::hash::{BuildHasher, RandomState};
-    let half = |salt: u8| u128::from(RandomState::new().hash_one(salt));
-    (half(0) << 64) | half(1)
-}
-
 /// Makes the ids and jitter of this thread follow from `seed`, so that a simulation can be replayed.
 #[cfg(feature = "testing")]
-#[doc(hidden)]
 pub fn seed(seed: u64) {
     SOURCE.with_borrow_mut(|source| *source = Source::Seeded(seed));
 }

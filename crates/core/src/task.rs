@@ -93,7 +93,6 @@ where
 }
 
 /// Like `Box::pin`, but allocates first, so that the compiler can build a large future there instead of copying it.
-#[doc(hidden)]
 #[inline]
 pub fn box_in_place<F>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::into_pin(Box::write(Box::new_uninit(), create()))

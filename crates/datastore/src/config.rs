@@ -51,18 +51,6 @@ impl DatastoreBuilder {
         Self { clock, ..self }
     }
 
-    /// Uses the test server at this URL instead of Google Cloud, without credentials.
-    #[doc(hidden)]
-    pub fn endpoint(self, url: impl Into<String>) -> Self {
-        Self { test_server: Some(Server::Test(url.into())), ..self }
-    }
-
-    /// Uses the test server at this URL instead of Google Cloud, with Google's credentials.
-    #[doc(hidden)]
-    pub fn google_at(self, url: impl Into<String>) -> Self {
-        Self { test_server: Some(Server::Google(url.into())), ..self }
-    }
-
     /// Returns the store. It doesn't connect yet.
     ///
     /// Reads `DATASTORE_EMULATOR_HOST` unless [`emulator`](Self::emulator) was called. On Cloud Run it rejects that
@@ -86,6 +74,19 @@ impl DatastoreBuilder {
         let database = if database == DEFAULT_DATABASE { String::new() } else { database };
         let client = Client { connector: Connector::new(server, target, request_timeout) };
         Ok(Datastore { space: Space { project, database, namespace, kind }, client, emulator_clock })
+    }
+}
+
+#[doc(hidden)]
+impl DatastoreBuilder {
+    /// Uses the test server at this URL instead of Google Cloud, without credentials.
+    pub fn endpoint(self, url: impl Into<String>) -> Self {
+        Self { test_server: Some(Server::Test(url.into())), ..self }
+    }
+
+    /// Uses the test server at this URL instead of Google Cloud, with Google's credentials.
+    pub fn google_at(self, url: impl Into<String>) -> Self {
+        Self { test_server: Some(Server::Google(url.into())), ..self }
     }
 }
 

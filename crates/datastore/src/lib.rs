@@ -21,7 +21,6 @@
 #![warn(clippy::disallowed_methods)]
 
 mod client;
-mod compat;
 mod config;
 mod connection;
 mod entity;
@@ -46,7 +45,7 @@ use gcloud_sdk::tonic::Code;
 use self::client::{Client, Write};
 pub use self::config::{DatastoreBuilder, InvalidDatastore};
 use self::entity::Space;
-pub use self::transaction::{CommitExt, TryCommitExt};
+pub use self::transaction::CommitExt;
 use pushonce_core::key::Key;
 use pushonce_core::random;
 use pushonce_core::store::{

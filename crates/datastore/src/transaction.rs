@@ -1,6 +1,5 @@
 //! Completes a key in the handler's own transaction.
 
-use futures_util::TryFutureExt as _;
 use gcloud_sdk::google::datastore::v1::commit_request::Mode;
 use gcloud_sdk::google::datastore::v1::mutation::Operation;
 use serde::Serialize;
@@ -10,7 +9,7 @@ use super::client::on_version;
 use super::{Datastore, entity, pb};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{CommitError, Lease, StepError, WorkError};
-use pushonce_core::store::{BoxError, BoxFuture, Commits, Completes, Record, StoreError, Version};
+use pushonce_core::store::{BoxFuture, Commits, Completes, Record, StoreError, Version};
 
 /// Adds a mutation to the handler's commit request, which completes the record. If the lease has lost the key, the
 /// whole commit fails.

@@ -8,12 +8,14 @@ use super::server::read_info;
 use pushonce_core::store::StoreError;
 
 /// What one primary reports about its memory and persistence.
-#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ServerSettings {
+    /// Whether it has an append-only file.
     pub append_only: bool,
+    /// Whether it evicts keys when it is full.
     pub evicts: bool,
+    /// In bytes.
     pub used_memory: u64,
     /// Zero without a limit.
     pub max_memory: u64,

@@ -21,7 +21,6 @@
 //! - A full server rejects most claims (503) but still recognizes duplicates.
 #![warn(clippy::disallowed_methods)]
 
-mod compat;
 mod config;
 mod connection;
 mod diagnostics;
@@ -39,8 +38,6 @@ use std::sync::Arc;
 
 pub use self::config::RedisBuilder;
 use self::connection::Client;
-#[doc(hidden)]
-pub use self::diagnostics::ServerSettings;
 pub use self::error::InvalidRedis;
 use self::script::Entry;
 use self::timers::TimerIndex;

@@ -1,6 +1,6 @@
 //! The index of in-process timers: a sorted set of their names, so that a poll reads only the next ones.
 //!
-//! The script of a write keeps it up to date. Release 0.1.2 doesn't, so a listing removes the names of missing records,
+//! The script of a write keeps it up to date. Stored timers may predate it, so a listing removes the names of missing records,
 //! and a rare scan adds those that the index lacks. Without the permissions for a sorted set, each listing scans.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,7 @@ impl TimerIndex {
     }
 }
 
-/// The index that has this name, if it is a timer's. No scan for records matches it, since release 0.1.2 would fail on it.
+/// The index that has this name, if it is a timer's. No scan for records matches it, since it is no record.
 pub(super) fn index_of(name: &str) -> Option<String> {
     let (prefix, rest) = name.split_at(name.find('{')?);
     rest.starts_with(TAG).then(|| format!("{prefix}timers:{TAG}"))

@@ -6,7 +6,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pushonce::{Key, Lease};
+use pushonce::Lease;
+use pushonce::key::Key;
 use pushonce_core::__private::{Point, Probe};
 use pushonce_core::store::BoxError;
 use tokio::runtime::{Handle, RuntimeFlavor};

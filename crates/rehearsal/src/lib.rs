@@ -20,7 +20,7 @@ use axum::extract::Request;
 
 pub use self::fault::{Fault, Faults, lock};
 pub use self::language::Language;
-pub use self::plan::{Noted, Passed, Rehearsal, check_reset};
+pub use self::plan::{Passed, Rehearsal, check_reset};
 pub use self::reply::{Reply, is_clock_paused};
 pub use self::together::{Checked, History, Moment, Pair, Together};
 

@@ -41,14 +41,7 @@ pub struct Passed {
     pub effects_without_signals: Vec<String>,
     pub histories: usize,
     pub is_sampled: bool,
-}
-
-/// A rehearsal that has passed, with a note for the kit to print.
-#[derive(Debug, Serialize)]
-#[non_exhaustive]
-pub struct Noted {
-    #[serde(flatten)]
-    pub passed: Passed,
+    /// For the kit to print.
     pub note: Option<&'static str>,
 }
 
@@ -67,10 +60,6 @@ pub fn check_reset(first: &[String], now: &[String]) -> Result<(), Failed> {
 
 impl<S: Stage> Rehearsal<S> {
     pub async fn run(&self) -> Result<Passed, Failed> {
-        Ok(self.run_with_note().await?.passed)
-    }
-
-    pub async fn run_with_note(&self) -> Result<Noted, Failed> {
         let (branches, mut passed, mut failures) =
             (self.play_branches().await?, Passed::default(), Vec::new());
         for (branch, clean) in &branches {
@@ -96,7 +85,7 @@ impl<S: Stage> Rehearsal<S> {
         passed.steps.retain(|name| seen.insert(name.clone()));
         let first = branches.into_iter().next();
         passed.effects = first.map(|(_, clean)| clean.observed.effects).unwrap_or_default();
-        Ok(Noted { passed, note })
+        Ok(Passed { note, ..passed })
     }
 
     async fn play(&self, history: &History, clean: Option<&Played>) -> Result<Played, Failed> {

@@ -40,7 +40,7 @@ impl Reply {
         Outcome::from_name(headers.get(HEADER)?.to_str().ok()?)
     }
 
-    pub(crate) fn is_acked(&self) -> bool {
+    pub fn is_acked(&self) -> bool {
         matches!(self.status.as_u16(), 102 | 200 | 201 | 202 | 204)
     }
 }

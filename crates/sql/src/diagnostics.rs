@@ -18,11 +18,12 @@ impl<DB: Dialect> Sql<DB> {
 
 /// Settings of a PostgreSQL server and of the store's table.
 #[cfg(feature = "postgres")]
-#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct PostgresSettings {
+    /// Whether a crash empties the table.
     pub unlogged: bool,
+    /// The setting of that name.
     pub full_page_writes: bool,
     /// On for both the server and the table.
     pub autovacuum: bool,

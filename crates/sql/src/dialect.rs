@@ -292,18 +292,6 @@ where
     Ok(Some(arguments))
 }
 
-/// A string as hex digits, which can't inject SQL. It avoids `fmt`, because whole batches pass through it.
-#[cfg(any(feature = "postgres", feature = "mysql"))]
-pub(super) fn hex(text: &str) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut hex = vec![0; text.len() * 2];
-    for (at, &byte) in text.as_bytes().iter().enumerate() {
-        hex[2 * at] = DIGITS[(byte >> 4) as usize];
-        hex[2 * at + 1] = DIGITS[(byte & 15) as usize];
-    }
-    String::from_utf8(hex).expect("hex digits are ASCII")
-}
-
 /// Replaces each placeholder by what `write` writes for its index, counted from 0.
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 pub(super) fn fill(statement: &str, mut write: impl FnMut(&mut String, usize)) -> String {

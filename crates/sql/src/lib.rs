@@ -29,7 +29,6 @@
 
 mod address;
 mod batch;
-mod compat;
 mod config;
 mod connection;
 mod diagnostics;
@@ -68,15 +67,12 @@ use tokio_util::task::AbortOnDropHandle;
 #[cfg(feature = "postgres")]
 pub use self::config::Pooler;
 pub use self::config::SqlBuilder;
-#[cfg(feature = "postgres")]
-#[doc(hidden)]
-pub use self::diagnostics::PostgresSettings;
 pub use self::dialect::Dialect;
 pub use self::error::InvalidSql;
 pub use self::schema::schema;
 use self::session::{Call, Session};
 use self::table::Table;
-pub use self::transaction::{CommitExt, TryCommitExt};
+pub use self::transaction::CommitExt;
 use pushonce_core::key::Key;
 use pushonce_core::store::shared::{self, Done, Put};
 use pushonce_core::store::{

@@ -1,6 +1,5 @@
 //! Completes a key in the handler's own transaction.
 
-use futures_util::TryFutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::Transaction;
@@ -11,7 +10,7 @@ use super::row;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{CommitError, Lease, StepError, WorkError};
 use pushonce_core::store::shared::Put;
-use pushonce_core::store::{BoxError, BoxFuture, Commits, Completes, Record, StoreError, Version};
+use pushonce_core::store::{BoxFuture, Commits, Completes, Record, StoreError, Version};
 
 impl<DB: Dialect> Completes<Transaction<'static, DB>> for Sql<DB> {
     fn swap_in<'a>(

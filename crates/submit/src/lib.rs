@@ -20,7 +20,6 @@
 //! ```
 #![warn(clippy::disallowed_methods)]
 
-mod compat;
 pub mod dead_letter;
 mod digest;
 mod engine;
@@ -41,7 +40,7 @@ mod tasks;
 mod validate;
 
 use pushonce::__private::document;
-pub use pushonce::dead_letter::Listed;
+pub use pushonce::inbox::Listed;
 
 pub use self::error::SubmitError;
 pub use self::routes::{Denied, NewTask, Routes, routes};

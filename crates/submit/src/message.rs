@@ -4,8 +4,8 @@ use super::scope::encoded;
 use super::submission::Submission;
 use super::{InvalidSubmission, SubmitError, Task};
 use crate::publish::violated_limit;
+use pushonce::__private::TENANT;
 use pushonce::publish::{Message, PublishError};
-use pushonce::pubsub::TENANT;
 use pushonce_core::key::spaces::hash;
 use pushonce_core::time::{NoAnswer, answer_within};
 

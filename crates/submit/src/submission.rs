@@ -9,7 +9,8 @@ use bytes::Bytes;
 
 use super::settings::{MAX_DURATION, Settings};
 use super::{InvalidSubmission, Scope, Task, validate};
-use pushonce::pubsub::{CONTINUED_KEY, TENANT, Trace};
+use pushonce::__private::{CONTINUED_KEY, TENANT};
+use pushonce::pubsub::Trace;
 
 /// A task to submit. [`send`](Self::send) submits it. `Debug` hides the input and the attributes' values.
 #[derive(Clone)]

@@ -20,7 +20,7 @@ pub(super) fn entry(store: &Store, id: TaskId) -> Result<Entry, StoreError> {
     entry_in(Space::Tasks, id.to_string(), store)
 }
 
-/// Whether `data` is the task's input. Records from older releases have no digest, and match any data.
+/// Whether `data` is the task's input. A record without a digest matches any data.
 pub(super) fn is_input(record: &Record, data: &[u8]) -> bool {
     let Some(digest) = record.digest else { return true };
     let json = || std::str::from_utf8(data).ok().and_then(|text| digest::json(text).ok());

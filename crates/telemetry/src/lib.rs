@@ -15,7 +15,6 @@
 #![warn(clippy::disallowed_methods)]
 
 mod cloud_logging;
-mod compat;
 mod entry;
 mod logs;
 #[cfg(feature = "prometheus")]
@@ -23,8 +22,6 @@ mod prometheus;
 mod value;
 
 pub use self::cloud_logging::CloudLogging;
-#[expect(deprecated, reason = "its former path")]
-pub use self::compat::InvalidLogs;
 pub use self::logs::{Format, InvalidTelemetry, Logs, init};
 #[cfg(feature = "prometheus")]
 pub use self::prometheus::{NoPrometheus, Prometheus, prometheus};

@@ -22,7 +22,7 @@ const START_TIME: Duration = Duration::from_secs(1_767_225_600);
 /// use pushonce::{Store, guard::lock, store::Memory};
 /// use pushonce_testing::ManualClock;
 ///
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), pushonce::RunError> {
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), pushonce::guard::RunError> {
 /// let clock = ManualClock::new();
 /// let store = Store::new(Memory::with_clock(Arc::new(clock.clone())));
 /// let remind = || lock("po-1", &store).ttl(Duration::from_secs(60)).run(async { Ok(()) });

@@ -109,7 +109,7 @@ impl KeyServer {
     /// Like [`token`](Self::token), but with `SIGNATURE_REMOVED_BY_GOOGLE` in place of the signature.
     ///
     /// Google documents this form for `X-Serverless-Authorization` and for the tokens of users, not for pushes. Test a
-    /// push with [`token`](Self::token), even under `PUSH_AUTH=platform`.
+    /// push with [`token`](Self::token), even under `PUSHONCE_PUSH_AUTH=platform`.
     pub fn stripped(&self, claims: &Claims) -> String {
         let token = self.token(claims);
         let message = token.rsplit_once('.').map_or("", |(message, _)| message);

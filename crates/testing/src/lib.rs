@@ -30,7 +30,6 @@
 //! - `KeyServer` (feature `oidc`) signs push tokens.
 
 mod clock;
-mod compat;
 mod crash;
 #[cfg(feature = "oidc")]
 mod key_server;
@@ -53,8 +52,6 @@ pub use pushonce_core::store::chaos::{self, Chaos};
 pub use pushonce_rehearsal::{History, Moment};
 
 pub use self::clock::{ManualClock, TokioClock};
-#[expect(deprecated, reason = "its former path")]
-pub use self::compat::contract;
 pub use self::crash::{CrashReport, crash_window};
 #[cfg(feature = "oidc")]
 pub use self::key_server::KeyServer;
@@ -66,8 +63,6 @@ pub use self::response::Answer;
 pub use self::signing::Claims;
 pub use self::simulator::{Attempt, DeadLetter, Ending, PushFault, PushSimulator, Retries, SimulationReport};
 pub use self::spelling::Spelling;
-#[doc(hidden)]
-pub use self::support as own;
 pub use self::timer::ManualTimer;
 
 /// Fails the test because it uses this crate in an invalid way.

@@ -3,8 +3,6 @@
 //! `PUSHONCE_STORE` says where the keys are kept, and `SUPPLIER_URL` where the orders go. `docs/configuration.md` has
 //! the other variables.
 
-mod healthcheck;
-
 use axum::{Router, extract::State, routing::post};
 use pushonce::key::{attribute, json_pointer};
 use pushonce::{Ack, Delivery, IdempotentLayer, Lease};
@@ -12,9 +10,6 @@ use reqwest::{Client, Url};
 
 #[tokio::main]
 async fn main() -> pushonce::Result<()> {
-    if std::env::args_os().nth(1).is_some_and(|argument| argument == "healthcheck") {
-        return healthcheck::run().await;
-    }
     pushonce::telemetry::init()?;
     let supplier = match std::env::var("SUPPLIER_URL").unwrap_or_default().trim() {
         "" => None,

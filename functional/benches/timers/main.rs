@@ -15,8 +15,9 @@ use axum::routing::post;
 use functional::process::{Process, plain};
 use functional::site::Site;
 use futures_util::{StreamExt as _, stream};
+use pushonce::key::Key;
 use pushonce::store::{Backend, BoxFuture, Filter, Listing, Page, Record, StoreError, Stored, Swap, Version};
-use pushonce::{Ack, IdempotentLayer, Key, Lease, Outcome, PubSub, Store};
+use pushonce::{Ack, IdempotentLayer, Lease, Outcome, PubSub, Store};
 use pushonce_testing::{ManualTimer, Push};
 use tokio::sync::mpsc;
 

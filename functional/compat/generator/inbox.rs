@@ -1,17 +1,14 @@
 //! The events that stay in the inbox, wait for a timer or have a version, and their later copies.
 
-use pushonce::dead_letter::Discarded;
-use pushonce::inbox::{Inbox, ReplayOutcome};
-use pushonce::signal::Signalled::{Late, Sent};
-use pushonce::{IntoKey as _, Key};
-use serde_json::json;
+use pushonce::inbox::{Discarded, Inbox, ReplayOutcome};
+use pushonce::inbox::Signalled::{Late, Sent};
+use pushonce::key::{IntoKey as _, Key};
+use serde_json::{json};
 
-use crate::recording::Handler::{
-    self, FailInStep, IgnoreFailedStep, Publish, Reject, RenameStep, RetryLater, RunSteps, Succeed,
-};
-use crate::recording::Request;
+use crate::recording::Handler::{self, FailInStep, IgnoreFailedStep, Publish, Reject, RenameStep, RetryLater, RunSteps, Succeed};
+use crate::recording::{Request};
 use crate::requests::{Script, event};
-use crate::shop::Shop;
+use crate::shop::{Shop};
 
 /// An event is named `CONSUMER:KEY:NUMBER`. That is also its message id, and its payload has the number as a version.
 fn request(name: &str, handler: Handler) -> Request {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use pushonce::inbox::Inbox;
 use pushonce::publish::Publisher;
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::payload::Push;
 use serde_json::{Value, json};
 
 use crate::inbox::request_id;

@@ -5,8 +5,8 @@ use std::path::Path;
 use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use pushonce_core::key::hex;
-use pushonce_testing::own::hmac::{signature, signed};
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::hmac::{signature, signed};
+use pushonce_testing::support::payload::Push;
 use serde_json::{Value, json};
 
 use crate::proxied::{self, Proxied, SECRET};

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use pushonce::publish::Message;
-use pushonce_testing::own::payload::{Push, folder};
+use pushonce_testing::support::payload::{Push, folder};
 use serde_json::{Value, json};
 
 use crate::recording::{Exchange, Handler, Request, to_latin1};

@@ -36,7 +36,7 @@ class Guide:
     def skip_wait(self):
         """Ends the only wait there is."""
         wait_until(lambda: len(self.cli("list", "--status", "waiting", "--json").splitlines()) == 1)
-        self.cli("replay", json.loads(self.cli("waiting", "--json"))["display"], "--now")
+        self.cli("replay", json.loads(self.cli("list", "--status", "waiting", "--json"))["display"], "--now")
 
     def query(self, statement):
         with closing(sqlite3.connect(self.folder / "shop.db")) as db:

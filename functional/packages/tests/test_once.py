@@ -46,7 +46,7 @@ def app(request, tmp_path_factory):
 
 
 def failures(app):
-    command = [app.cli, "keys", "list", "--state", "failed", "--json", "--store", f"sqlite://{app.folder}/keys.db"]
+    command = [app.cli, "list", "--json", "--store", f"sqlite://{app.folder}/keys.db"]
     lines = subprocess.run(command, capture_output=True, check=True).stdout.splitlines()
     return {failure["display"]: failure for failure in map(json.loads, lines)}
 
@@ -63,20 +63,20 @@ def test_an_order_is_charged_once_and_mailed_once(app):
 
     if "function" in app.name or app.name in ("express", "fastapi"):
         assert [push("refused"), push("rejected")] == [500, 200]
-        assert failures(app)["orders:rejected"]["kind"] == "dead-lettered"
+        assert failures(app)["orders:rejected"]["event_status"] == "dead-lettered"
     if app.name in ("express", "fastify", "fastapi"):
         assert [push("shared-name"), push("shared-name")] == [500, 500]
         assert push("bare-rejection") == 200
-        assert failures(app)["orders:bare-rejection"]["kind"] == "dead-lettered"
+        assert failures(app)["orders:bare-rejection"]["event_status"] == "dead-lettered"
     if app.name == "fastapi":
         assert push("fan-out") == 500
     if app.name == "express":
         assert push("rejection-as-json") == 200
-        assert failures(app)["orders:rejection-as-json"]["kind"] == "dead-lettered"
+        assert failures(app)["orders:rejection-as-json"]["event_status"] == "dead-lettered"
         assert push("missing-file") == 500
     if app.name in ("express", "fastify"):
         assert [push("callback"), push("late-status"), push("thrown-rejection")] == [500, 500, 200]
-        assert failures(app)["orders:thrown-rejection"]["kind"] == "dead-lettered"
+        assert failures(app)["orders:thrown-rejection"]["event_status"] == "dead-lettered"
         assert [push("returned-error"), push("passed-on")] == [500, 500]
         assert [push("early") for _ in range(3)] == [500, 200, 204]
         assert app.events("early") == ["charge", "down", "mail"]

@@ -14,7 +14,7 @@ use functional::site::Site;
 use http::{Request, StatusCode};
 use pushonce::sender::IdempotencyKey;
 use pushonce::{IdempotentLayer, Lease, Store};
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;

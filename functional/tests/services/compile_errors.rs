@@ -89,14 +89,6 @@ fn an_app_error_inside_a_step_names_the_trait_which_fixes_it() {
 }
 
 #[test]
-fn the_former_step_method_in_an_anyhow_function_names_its_successor() {
-    let code = "async fn charge(lease: Lease) -> anyhow::Result<()> {
-        Ok(lease.step(\"charge\", async |_| anyhow::Ok(())).await?)
-    }";
-    assert_says(code, "use `run_step`");
-}
-
-#[test]
 fn a_wrong_key_sender_or_topic_says_what_is_expected() {
     assert_says(
         "fn f(store: Store) { let _ = pushonce::guard::lock(7.5, store); }",

@@ -17,7 +17,7 @@ use pushonce::publish::{Publisher, Topic};
 use pushonce::{Ack, IdempotentLayer, Lease, Outcome, Store};
 use pushonce_sql::{CommitExt as _, Sql};
 use pushonce_submit::publish::CloudPubSub;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::{AssertSqlSafe, PgPool, Postgres};
 

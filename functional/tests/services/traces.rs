@@ -11,7 +11,7 @@ use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 use pushonce::publish::Topic;
 use pushonce::{Ack, IdempotentLayer, Lease, Store};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{ManualTimer, Push};
 use tracing::Instrument as _;
 use tracing::subscriber::DefaultGuard;

@@ -15,10 +15,8 @@ use functional::on_both_emulators;
 use futures_util::future::join_all;
 use gcloud_sdk::google::datastore::v1::value::ValueType;
 use proxy::{Proxy, Speech};
-use pushonce::Clock;
-use pushonce::store::Backend;
 use pushonce::store::record::Id;
-use pushonce::store::{Standing, StoreError, Swap};
+use pushonce::store::{Backend, Clock, Standing, StoreError, Swap};
 use pushonce_datastore::Datastore;
 
 use crate::support::{SetClock, assert_round_trips, awkward_keys, existing, written};

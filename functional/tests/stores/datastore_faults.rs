@@ -15,10 +15,9 @@ use gcloud_sdk::google::datastore::v1::mutation::{
 use gcloud_sdk::google::datastore::v1::value::ValueType;
 use gcloud_sdk::prost_types::Timestamp;
 use gcloud_sdk::tonic::Code;
-use pushonce::IntoKey;
-use pushonce::store::Backend;
+use pushonce::key::IntoKey;
 use pushonce::store::record::Record;
-use pushonce::store::{Standing, StoreError, Swap, Version};
+use pushonce::store::{Backend, Standing, StoreError, Swap, Version};
 use pushonce_datastore::Datastore;
 
 const NATIVE: &str =

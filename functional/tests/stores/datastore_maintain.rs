@@ -7,11 +7,9 @@ use std::collections::BTreeSet;
 use emulator::{Emulator, record};
 use functional::on_both_emulators;
 use futures_util::{StreamExt as _, stream};
-use pushonce::store::Backend as _;
-use pushonce::store::StoreError;
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::record::Record;
-use pushonce::store::{Filter, Page};
-use pushonce::{IntoKey as _, Key};
+use pushonce::store::{Backend as _, Filter, Page, StoreError};
 use pushonce_datastore::Datastore;
 
 use crate::support::list_keys;

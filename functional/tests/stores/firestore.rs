@@ -6,7 +6,7 @@ use functional::emulator::{Emulator, key, record};
 use functional::firestore::Native;
 use functional::refusing::Refusing;
 use gcloud_sdk::tonic::Code;
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce::store::{Backend as _, Filter, Page, StoreError, Swap};
 use pushonce_datastore::firestore::v1;
 use pushonce_datastore::firestore::v1::value::ValueType;

@@ -3,9 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use pushonce::guard::{RunError, Skip};
+use pushonce::key::{IntoKey, Key};
 use pushonce::publish::Message;
-use pushonce::store::{Backend, Filter, Found, Page, Record, Stored};
-use pushonce::{Clock, IntoKey, Key, RunError, Skip, Store, lock};
+use pushonce::store::{Backend, Clock, Filter, Found, Page, Record, Stored};
+use pushonce::{Store, lock};
 use pushonce_testing::Push;
 use pushonce_testing::support::deadline::Deadline;
 

@@ -6,9 +6,9 @@ import type { AppResponse } from "./app.js";
 import { findBinary } from "./child.js";
 import type { Sent } from "./effects.js";
 import { summarize } from "./failure.js";
-import { RUN_ENDED } from "./fake.js";
 import { fakeRuns, REHEARSED_SIGNALS, type Reply, type Transport } from "./transport.js";
 
+const RUN_ENDED = { status: 410, body: "this run has ended, so it has no more steps" };
 /** A crashed run may catch the error and try again without limit, under one name or under new ones. */
 const [MAX_TRIES_AFTER_CRASH, MAX_CALLS_AFTER_CRASH] = [10, 1000];
 

@@ -16,7 +16,7 @@ export class PermanentFailure extends Error {
   override name = "PermanentFailure";
   /**
    * The name of the class of the work's error, which is the same in every run. Test it instead of `cause`, which in a retry
-   * is a plain `Error` with this name and the message. Undefined if an older release recorded the failure.
+   * is a plain `Error` with this name and the message. Undefined if the failure was recorded without it.
    */
   declare type?: string | undefined;
 }

@@ -1,7 +1,5 @@
 /** What a message has beside its data. */
 
-import { StepFailed } from "./errors.js";
-
 export interface Message {
   /** The id of the Pub/Sub message or the CloudEvent. */
   readonly id: string | undefined;
@@ -21,8 +19,7 @@ export interface SentMessage {
 /** An unwrapped push has its attributes as headers, so their names are in lower case. */
 const findName = (attributes: object, name: string | symbol) => (typeof name === "symbol" || name in attributes ? name : name.toLowerCase());
 
-export function readMessage(sent: SentMessage | null | undefined): Message {
-  if (sent === undefined) throw new StepFailed("this proxy doesn't send a message's id and attributes: upgrade the proxy");
+export function readMessage(sent: SentMessage | null): Message {
   const attributes = new Proxy(sent?.attributes ?? {}, {
     get: (target, name) => Reflect.get(target, findName(target, name)),
     has: (target, name) => findName(target, name) in target,

@@ -10,10 +10,11 @@ import { keepUntilSettled } from "./order.js";
 import { validate, type Schema } from "./schema.js";
 import { reportFailure, trackedSteps, type Steps } from "./steps.js";
 import { findTransport, isFake, type Transport } from "./transport.js";
+import { TOO_EARLY } from "./wait.js";
 
 const DEAD_LETTER = "pushonce-dead-letter";
 
-type Handler<Data, Arguments extends unknown[]> = (context: MessageContext<Data>, ...rest: Arguments) => unknown;
+type Handler<Data, Arguments extends unknown[]> = (context: Context<Data>, ...rest: Arguments) => unknown;
 
 /** Fails the run with an error that the handler has passed to its framework. */
 type Fail = (error: unknown) => void;
@@ -24,11 +25,7 @@ export interface Context<Data> {
   /** The same before it is parsed. */
   readonly raw: Uint8Array;
   readonly step: Steps;
-}
-
-/** What `once` passes. `Context` lacks `message`, so that a test can build one without it. */
-export interface MessageContext<Data> extends Context<Data> {
-  /** The message's id, publish time and attributes. Reading it throws if the proxy is too old to send them. */
+  /** The message's id, publish time and attributes. */
   readonly message: Message;
 }
 
@@ -67,14 +64,14 @@ interface FastifyReply {
 // eslint-disable-next-line @typescript-eslint/no-explicit-any
 export function once<Data = any, Event = any>(
   route: RouteOptions,
-  handler: (context: MessageContext<Data>, event: Event) => unknown,
+  handler: (context: Context<Data>, event: Event) => unknown,
 ): (event: Event) => Promise<void>;
 /** The same with a Standard Schema. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any
 export function once<Data, Event = any>(
   route: RouteOptions,
   schema: Schema<Data>,
-  handler: (context: MessageContext<Data>, event: Event) => unknown,
+  handler: (context: Context<Data>, event: Event) => unknown,
 ): (event: Event) => Promise<void>;
 /**
  * Wraps a handler of Next.js, Hono, Express, Fastify or functions-framework, including a CloudEvent function.
@@ -87,14 +84,14 @@ export function once<Data, Event = any>(
  */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- each framework has its own types for these
 export function once<Data = any, Arguments extends unknown[] = any[]>(
-  handler: (context: MessageContext<Data>, ...rest: Arguments) => unknown,
+  handler: (context: Context<Data>, ...rest: Arguments) => unknown,
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
 ): (...rest: Arguments) => Promise<any>;
 /** The same with a Standard Schema, such as zod's. Data that doesn't match fails the run before the handler is called. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any
 export function once<Data, Arguments extends unknown[] = any[]>(
   schema: Schema<Data>,
-  handler: (context: MessageContext<Data>, ...rest: Arguments) => unknown,
+  handler: (context: Context<Data>, ...rest: Arguments) => unknown,
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
 ): (...rest: Arguments) => Promise<any>;
 export function once<Data, Arguments extends unknown[]>(...given: unknown[]): (...rest: Arguments) => Promise<unknown> {
@@ -111,7 +108,7 @@ export function once<Data, Arguments extends unknown[]>(...given: unknown[]): (.
   return async (...rest) => {
     const [incoming, outgoing, next] = rest as unknown as [Incoming, Partial<NodeResponse & FastifyReply>?, unknown?];
     const headers = headersOf(incoming);
-    const run = (call: (context: MessageContext<Data>, fail: Fail) => unknown, ignoresValue: () => boolean, status?: () => number) =>
+    const run = (call: (context: Context<Data>, fail: Fail) => unknown, ignoresValue: () => boolean, status?: () => number) =>
       runHandler(headers, schema, call, ignoresValue, status);
     if (incoming.specversion) {
       // The framework acks a CloudEvent whatever its function returns.
@@ -119,12 +116,12 @@ export function once<Data, Arguments extends unknown[]>(...given: unknown[]): (.
     }
     if (outgoing?.raw && outgoing.send) {
       const reply = outgoing as FastifyReply;
-      const call = (context: MessageContext<Data>, fail: Fail) => callFastify(handler, context, rest, fail);
+      const call = (context: Context<Data>, fail: Fail) => callFastify(handler, context, rest, fail);
       return sendReply(reply, await run(call, () => reply.sent || reply.raw.headersSent, () => reply.statusCode));
     }
     if (outgoing?.setHeader) {
       const response = outgoing as NodeResponse;
-      const call = (context: MessageContext<Data>, fail: Fail) => callExpress(handler, context, rest, fail);
+      const call = (context: Context<Data>, fail: Fail) => callExpress(handler, context, rest, fail);
       return sendResponse(response, run(call, () => response.headersSent, () => response.statusCode), next);
     }
     const isHono = incoming.req?.raw && incoming.json;
@@ -146,7 +143,7 @@ function headersOf(incoming: Incoming): RequestHeaders {
 /** Calls a handler of Express, which may pass its error to `next`, or respond from a callback. */
 async function callExpress<Data, Arguments extends unknown[]>(
   handler: Handler<Data, Arguments>,
-  context: MessageContext<Data>,
+  context: Context<Data>,
   [request, response, next, ...others]: Arguments,
   fail: Fail,
 ): Promise<unknown> {
@@ -173,7 +170,7 @@ async function callExpress<Data, Arguments extends unknown[]>(
 /** Calls a handler of Fastify, which may send its error, or respond from a callback. */
 async function callFastify<Data, Arguments extends unknown[]>(
   handler: Handler<Data, Arguments>,
-  context: MessageContext<Data>,
+  context: Context<Data>,
   rest: Arguments,
   fail: Fail,
 ): Promise<unknown> {
@@ -210,7 +207,7 @@ async function reportResponse(transport: Transport, value: unknown, isIgnored: b
 async function runHandler<Data>(
   headers: RequestHeaders,
   schema: Schema<Data> | undefined,
-  handler: (context: MessageContext<Data>, fail: Fail) => unknown,
+  handler: (context: Context<Data>, fail: Fail) => unknown,
   ignoresValue: () => boolean,
   readStatus = () => 200,
   corrected?: ReturnType<typeof correctData>,
@@ -228,12 +225,8 @@ async function runHandler<Data>(
       get data() {
         return (parsed ??= { data: (form as Data | undefined) ?? parseData(raw) }).data;
       },
-      get message() {
-        return readMessage(message);
-      },
+      message: readMessage(message),
     };
-    // With an older proxy, a handler can still spread its context.
-    Object.defineProperty(context, "message", { enumerable: message !== undefined });
     const passedOn: unknown[] = [];
     const call = async () => handler(context, (error) => void passedOn.push(error));
     const returned = await call().catch((thrown) => (DEAD_LETTER in Object(thrown) ? thrown : Promise.reject(thrown)));
@@ -265,8 +258,9 @@ async function finishSteps(open: Set<Promise<unknown>>): Promise<unknown[]> {
 }
 
 /** The proxy has already taken the data out of its envelope. It now waits for the handler, which may respond early. */
-async function readData(transport: Transport): Promise<{ raw: Buffer; form?: object; message?: SentMessage | null }> {
+async function readData(transport: Transport): Promise<{ raw: Buffer; form?: object; message: SentMessage | null }> {
   const { status, body } = await transport("GET", "", "hold", "");
+  if (status === TOO_EARLY) throw new Waiting("the handler is not due");
   if (status !== 200) throw new StepFailed(`the proxy has no data for this run: ${body.trim() || status}`);
   const { data, form, message } = JSON.parse(body);
   return { raw: Buffer.from(data, "base64"), form, message };

@@ -43,15 +43,6 @@ export interface Step {
   <T>(name: string, work: Work<T>, options?: StepOptions): Promise<Stored<T> | null>;
 }
 
-export interface EachOptions<Item> {
-  /** Returns an item's own id, never its position. */
-  key: (item: Item) => string | number | bigint;
-  /** How many steps run at a time. The default is 1. */
-  concurrency?: number;
-  /** Skips the check for a transaction around the steps. */
-  allowTransaction?: boolean;
-}
-
 export interface Steps extends Step {
   readonly run: Run;
   /**
@@ -67,17 +58,6 @@ export interface Steps extends Step {
     work: (item: Item, id: string) => T | PromiseLike<T>,
     options: BatchOptions<Item, Id>,
   ): Promise<ItemResult<Id, Stored<T>>[]>;
-  /**
-   * Runs the step `name/ID` for each item, and returns their values in order. After a failure that is neither accepted
-   * nor permanent no further step begins, and the running ones finish. A retry does only the rest, even if the list has
-   * changed. To continue after a failure, use `batch`.
-   */
-  each<Item, T>(
-    name: string,
-    items: Iterable<Item>,
-    work: (item: Item, id: string) => T | PromiseLike<T>,
-    options: EachOptions<Item>,
-  ): Promise<Stored<T>[]>;
   /**
    * A step that publishes `event` as JSON, and returns the message's id. A crash can make it publish twice, under an id by
    * which the next pushonce handler drops the repeat.
@@ -121,7 +101,7 @@ export interface Steps extends Step {
   retryAfter(wait: Wait): Promise<never>;
   /**
    * Declares that the run may succeed although this step fails. The handler still has to catch the step's error. The
-   * name of a fan-out covers its items. To run the other items after a failure, use `batch`.
+   * name of a batch covers its items.
    */
   acceptFailure(name: string): Promise<void>;
   /**
@@ -165,20 +145,15 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
   };
   const step = (name: string, work: Work<unknown>, options: StepOptions = {}) =>
     outsideTransaction(name, options, () => runStep(transport, name, work, options));
-  const accepted = new AcceptedFailures(transport);
-  const each: Steps["each"] = (name, items, work, options) => {
-    // It may begin later, behind a sleep.
-    const listed: typeof items = Array.isArray(items) ? items.slice() : items;
-    return outsideTransaction(name, options, () => runEach(transport, accepted, name, listed, work, options));
-  };
   const batch: Steps["batch"] = (name, items, work, options) => {
+    // It may begin later, behind a sleep.
     const listed: typeof items = Array.isArray(items) ? items.slice() : items;
     const failRun = (error: unknown) => reportFailure(transport, error);
     return outsideTransaction(name, options, async () => {
       try {
         checkArguments(name, work, options?.permanent);
         checkFanOut(name, options);
-        if (Array.isArray(items) || items instanceof Set || items instanceof Map) nameItems(name, listed as Iterable<never>, { key: options.key });
+        if (Array.isArray(items) || items instanceof Set || items instanceof Map) checkItems(name, listed as Iterable<never>, options.key);
         if ("atMostOnce" in options) throw new TypeError(`${name}: \`batch\` has no \`atMostOnce\``);
       } catch (error) {
         await failRun(error);
@@ -189,7 +164,7 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
   };
   const publishStep: Steps["publish"] = (name, topic, event, options) =>
     step(name, (id) => publish(transport, id, topic, event, options), { allowTransaction: true });
-  const acceptFailure = (name: string) => track(accepted.add(name));
+  const acceptFailure = (name: string) => track(transport("POST", "", "", JSON.stringify({ step: name, accepted: true })).then(() => {}));
   const allowSkip = (name: string) => track(transport("POST", "", "", JSON.stringify({ step: name, may_skip: true })).then(() => {}));
   const waits: Pick<Steps, "sleep" | "sleepUntil" | "waitFor" | "interimWait" | "retryAfter" | "signal" | "cancel"> = {
     sleep: (name, duration) => asWait(() => runSleep(transport, name, () => duration)),
@@ -200,7 +175,7 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
     signal: (consumer, key, name, value) => inOrder(() => runSend<Signalled>(transport, "signal", () => describeSignal(consumer, key, name, value))),
     cancel: (consumer, key) => inOrder(() => runSend<Cancelled>(transport, "cancel", () => describeTarget(consumer, key))),
   };
-  return Object.assign(step, { run: requireGuard(headers), batch, each, publish: publishStep, acceptFailure, allowSkip, ...waits });
+  return Object.assign(step, { run: requireGuard(headers), batch, publish: publishStep, acceptFailure, allowSkip, ...waits });
 }
 
 /** Sends a request with its outer step. If its arguments are invalid, the step `name` has failed. */
@@ -229,78 +204,16 @@ function runSend<Result>(transport: Transport, kind: "signal" | "cancel", descri
   return ask(transport, kind, describeRequest, (request) => sendToKey<Result>(transport, kind, request));
 }
 
-/** Accepting an item's failure doesn't make up for the items that it has kept from running. */
-class AcceptedFailures {
-  /** The fan-outs with items that never began, by the step whose failure stopped them. */
-  readonly stopped = new Map<string, string>();
-  private readonly names: string[] = [];
-  private readonly transport: Transport;
-
-  constructor(transport: Transport) {
-    this.transport = transport;
-  }
-
-  async add(name: string): Promise<void> {
-    this.names.push(name);
-    await this.transport("POST", "", "", JSON.stringify({ step: name, accepted: true }));
-    const why = new StepFailed("some of its items never began: to continue after a failure, use `step.batch`");
-    for (const [step, fanOut] of this.stopped) {
-      if (this.covers(step)) await reportFailure(this.transport, why, `${fanOut} (the rest)`);
-    }
-  }
-
-  covers(step: string): boolean {
-    return this.names.some((name) => step === name || step.startsWith(`${name}/`));
-  }
-}
-
 /** Tells the proxy that the run has failed, or a step outside of its work. */
 export async function reportFailure(transport: Transport, error: unknown, step?: string): Promise<void> {
   await transport("POST", "", "", JSON.stringify({ step, error: summarize(error) })).catch(() => {});
 }
 
-async function runEach<Item>(
-  transport: Transport,
-  accepted: AcceptedFailures,
-  name: string,
-  items: Iterable<Item>,
-  work: (item: Item, id: string) => unknown,
-  options: EachOptions<Item>,
-) {
-  let named;
-  try {
-    named = nameItems(name, items, options);
-  } catch (error) {
-    await reportFailure(transport, error, truncate(`${String(name)} (the rest)`));
-    throw error;
-  }
-  const values = new Array(named.length);
-  const errors = new Map<string, unknown>();
-  // All workers take from this one iterator.
-  const waiting = named.entries();
-  async function runWaiting() {
-    for (const [index, [step, item]] of waiting) {
-      // No retry gets past a permanent failure, so the other items must run now.
-      const [failed] = [...errors].find(([failed, error]) => !accepted.covers(failed) && !(error instanceof PermanentFailure)) ?? [];
-      if (failed !== undefined) return void accepted.stopped.set(failed, name);
-      values[index] = await runStep(transport, step, (id) => work(item, id), {}).catch((error) => errors.set(step, error));
-    }
-  }
-  await Promise.all(named.slice(0, options.concurrency ?? 1).map(runWaiting));
-  if (errors.size) throw errors.values().next().value;
-  return values;
-}
-
 /** Checks all ids before the first step runs. */
-function nameItems<Item>(name: string, items: Iterable<Item>, options?: EachOptions<Item>): [string, Item][] {
-  checkFanOut(name, options);
-  if ("permanent" in options || "atMostOnce" in options) {
-    throw new TypeError(`${name}: \`each\` has no options of a single step: for \`permanent\`, use \`step.batch\``);
-  }
+function checkItems<Item>(name: string, items: Iterable<Item>, key: (item: Item) => ItemId): void {
   const named = new Map<string, Item>();
-  for (const item of items) named.set(nameItem(name, options.key(item), named), item);
+  for (const item of items) named.set(nameItem(name, key(item), named), item);
   if (named.size > MAX_STEPS) throw new StepFailed(`${name}: it has ${named.size} items, but a key is limited to ${MAX_STEPS} steps: group them`);
-  return [...named];
 }
 
 async function runStep(transport: Transport, name: string, work: Work<unknown>, { atMostOnce, permanent }: StepOptions) {

@@ -103,8 +103,6 @@ test("a later retry stops the batch and outranks an error", async () => {
   assert.deepEqual([fake.outcome, fake.ran], ["waiting", ["bill/0", "bill/1"]]);
 });
 
-test("`each` leaves `permanent` to `batch`", () => assert.rejects(steps(new FakeProxy().deliver()).each("bill", [], String, OPTIONS), /step\.batch/));
-
 test("a nightly billing passes the rehearsal", async () => {
   const calls = new Map();
   function bill(customer, id) {

@@ -70,7 +70,7 @@ test("the fake follows its route", async () => {
     [() => deadLetter("no"), ["dead-lettered", "dead-lettered"]],
     [({ step }) => step("mail", assert.fail).catch(() => {}), ["ran", "failed"]],
     [({ step }) => step.sleep("trial", { seconds: 3 }), ["failed", "waiting"]],
-    [({ step }) => step.retryAfter({ seconds: 3 }), ["failed", "waiting"]],
+    [({ step }) => step.retryAfter({ seconds: 3 }), ["misuse", "waiting"]],
     [({ step }) => step.publish("announce", "sales", 1), ["failed", "ran"]],
   ]) {
     const fakes = ["/orders", "/hooks/acme/"].map((route) => new FakeProxy({ route, routes }));

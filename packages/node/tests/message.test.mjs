@@ -8,19 +8,12 @@ const call = (handler, headers) => once(handler)(new Request("http://localhost",
 
 test("each delivery has the same message", async () => {
   const [fake, seen] = [new FakeProxy({ data: {}, attributes: { eventtype: "lower", Id: "exact", id: "other" } }), []];
-  for (let turn = 0; turn < 2; turn++) await call((context) => void seen.push({ ...context }.message), fake.deliver());
+  for (let turn = 0; turn < 2; turn++) await call((context) => (seen.push({ ...context }.message), new Response(null, { status: 500 })), fake.deliver());
   const [{ id, publishTime, attributes }] = seen;
   assert.deepEqual(seen[0], seen[1]);
   assert.ok(/^\d+$/.test(id) && publishTime.getTime() > 0);
   assert.deepEqual([attributes.eventType, attributes.Id, attributes.Other, "eventType" in attributes], ["lower", "exact", undefined, true]);
-  assert.deepEqual(Object.keys(attributes), ["eventtype", "Id", "id"]);
-});
-
-test("only a handler that reads the message needs a proxy that sends it", async () => {
-  const headers = new FakeProxy().deliver();
-  globalThis[Symbol.for("pushonce.fakeRuns")].set(headers["pushonce-steps"], async () => ({ status: 200, body: '{"data":"Nw=="}' }));
-  assert.equal(await (await call((context) => ({ ...context }).data, headers)).json(), 7);
-  await assert.rejects(call(({ message }) => message, headers), /upgrade the proxy/);
+  assert.deepEqual(Object.keys(attributes).sort(), ["Id", "eventtype", "id"]);
 });
 
 test("a calendar key has an example period", () => {

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import axios from "axios";
 import { Hono } from "hono";
-import { deadLetter, NotGuarded, once, PermanentFailure, StepFailed, steps } from "pushonce";
+import { deadLetter, NotGuarded, once, StepFailed, steps } from "pushonce";
 import { FakeProxy } from "pushonce/testing";
 import { of } from "rxjs";
 
@@ -43,37 +43,6 @@ test("the response waits for chains of steps that nobody awaits", async () => {
   assert.equal(Object.keys(fake.values).length, 4);
 });
 
-test("a retry of `each` does only the rest of a list that has changed", async () => {
-  const [fake, sent, users] = [new FakeProxy(), [], [...Array(60).keys()]];
-  let [running, most, broken] = [0, 0, 10];
-  async function mail(user) {
-    most = Math.max(most, ++running);
-    await setTimeout(user % 3);
-    running--;
-    if (user === broken) throw new Error("bounced");
-    sent.push(user);
-    return user;
-  }
-  const each = (items) => steps(fake.deliver()).each("mail", items, mail, { key: (user) => user, concurrency: 4 });
-  await assert.rejects(each(users), /bounced/);
-  assert.ok(running === 0 && sent.length < 59);
-  broken = undefined;
-  const rest = users.slice(3).reverse();
-  assert.deepEqual(await each(rest), rest);
-  assert.deepEqual([sent.sort((a, b) => a - b), most], [users, 4]);
-  await assert.rejects(each([70, 70]), StepFailed);
-  await assert.rejects(each([70, undefined]), TypeError);
-  assert.equal(sent.length, 60);
-});
-
-test("an accepted failure doesn't stop the other items", async () => {
-  const [step, sent] = [steps(new FakeProxy().deliver()), []];
-  await step.acceptFailure("mail");
-  const mail = (user) => (user === 1 ? Promise.reject(new Error("bounced")) : sent.push(user));
-  await assert.rejects(step.each("mail", [0, 1, 2, 3], mail, { key: (user) => user }), /bounced/);
-  assert.deepEqual(sent, [0, 2, 3]);
-});
-
 test("HTTP responses are stored as their status", async (context) => {
   const server = createServer((request, response) => response.writeHead(Number(request.url.slice(1))).end('{"a":1}'));
   await event(server.listen(0, "127.0.0.1"), "listening");
@@ -93,13 +62,6 @@ test("the fake survives a reset of the modules", async () => {
   const [fake, require] = [new FakeProxy(), createRequire(import.meta.url)];
   for (const name of Object.keys(require.cache)) delete require.cache[name];
   assert.equal(await require("pushonce").steps(fake.deliver())("a", () => 1), 1);
-});
-
-test("a permanent failure doesn't stop the other items", async () => {
-  const [step, sent] = [steps(new FakeProxy().deliver()), []];
-  const mail = (user) => (user === 1 ? Promise.reject(new PermanentFailure("bounced")) : sent.push(user));
-  await assert.rejects(step.each("mail", [0, 1, 2, 3], mail, { key: (user) => user }), PermanentFailure);
-  assert.deepEqual(sent, [0, 2, 3]);
 });
 
 test("a value that stands for a failure fails a strict step, and is logged otherwise", async (context) => {

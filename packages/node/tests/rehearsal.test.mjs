@@ -170,7 +170,7 @@ test("each call of mayFail throws once in one history", async () => {
 
 test("the calls of mayFail are sampled", async () => {
   const parcels = [...Array(20).keys()];
-  assert.equal((await play((step) => step.each("ship", parcels, (_, id) => callCarrier(id), { key: String }))).histories, 15);
+  assert.equal((await play((step) => step.batch("ship", parcels, (_, id) => callCarrier(id), { key: String }))).histories, 15);
   assert.equal((await play((step) => step("ship", (id) => Promise.all(parcels.map(() => callCarrier(id)))))).histories, 11);
 });
 
@@ -317,7 +317,7 @@ test("an alert passes with allowSkip", () =>
 
 test("a large fan-out is sampled", async () => {
   const users = [...Array(30).keys()];
-  const bill = (work) => play((step) => step.each("bill", users, work, { key: String }));
+  const bill = (work) => play((step) => step.batch("bill", users, work, { key: String }));
   const result = await bill((user, id) => call(user, id));
   assert.deepEqual([result.effects, result.steps.length, result.histories, result.isSampled], [users, 30, 12, true]);
   await failsWith(bill((user) => call(user)), /failed in 3 of 12 histories.*during `bill\/0`/s);
@@ -518,7 +518,7 @@ const REFUSED = {
   "a large signal": ["", (step) => step.signal("trials", 1, "paid", "x".repeat(33_000)), /32768 bytes/],
   "a signal to a blank key": ["", (step) => step.signal("trials", " ", "paid"), /signal: .*key/],
   "a signal to a mistyped consumer": ["", (step) => step.signal("order", 1, "paid"), /no route has the consumer name `order`/],
-  "18 MB of values": ["max-failures = 1", (step) => step.each("page", [...Array(18).keys()], () => "x".repeat(1e6), { key: String }), /page\/16/],
+  "18 MB of values": ["max-failures = 1", (step) => step.batch("page", [...Array(18).keys()], () => "x".repeat(1e6), { key: String }), /page\/16/],
   "more later retries than max-failures": ["timers = true\nmax-failures = 3", poll, /limit of failed runs/],
 };
 

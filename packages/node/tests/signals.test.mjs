@@ -13,7 +13,7 @@ test("the newest fake gets a signal from outside a run", async () => {
   const [older, fake] = [new FakeProxy(), new FakeProxy()];
   await assert.rejects(steps(fake.deliver()).waitFor("paid", { days: 3 }), Waiting);
   const results = [await signal("c", 1, "paid", 7), await signal("c", 1, "paid", 8), await signal("c", 2, "paid", 9)];
-  assert.deepEqual(results, ["sent", "already-sent", "sent"]);
+  assert.deepEqual(results, ["sent", "already-sent", "already-sent"]);
   assert.deepEqual(fake.signalled, [{ consumer: "c", key: ["1"], name: "paid", value: 7 }, { consumer: "c", key: ["2"], name: "paid", value: 9 }]);
   assert.deepEqual([await steps(fake.deliver()).waitFor("paid", { days: 3 }), older.signalled], [7, []]);
 });
@@ -27,14 +27,14 @@ describe("a fake of a hook", () => {
 
 test("a fake without a delivery gets no signal of a later test", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));
 
-test("the fake counts attempts from the last sleep", async () => {
+test("the fake counts no sleep as an attempt", async () => {
   const [fake, runs] = [new FakeProxy(), []];
   for (const hasError of [true, false, true, false]) {
     const step = steps(fake.deliver());
     runs.push(`${step.run.attempt} ${step.run.history}`);
     if (!hasError) await step.sleep("rest", { days: 1 }).catch(() => {});
   }
-  assert.deepEqual(runs, ["1 fresh", "2 failed", "1 fresh", "2 failed"]);
+  assert.deepEqual(runs, ["1 fresh", "2 failed", "2 failed", "3 failed"]);
 });
 
 test("only the last wait makes a signal late", async () => {

@@ -7,12 +7,11 @@ from concurrent.futures import Future
 from functools import partial, wraps
 from typing import Any, Literal, NoReturn, TypeVar, cast, overload
 
-from ._batch import Batch, Id, ItemResult
+from ._batch import Batch, Id, Item, ItemResult
 from ._django import reject_open_transaction_async
-from ._each import AcceptedFailures, Item, ItemId, name_items
 from ._headers import Headers, read_header, require_guard
 from ._pending import TURNS_TO_BEGIN, Awaited, Calls
-from ._protocol import OWN_TYPE, ExceptionTypes, StepCall, allow_skip, report_failure, reporting_failure
+from ._protocol import ExceptionTypes, StepCall, accept_failure, allow_skip, reporting_failure
 from ._publish import publish
 from ._result import wait_for_awaitables
 from ._signal import Cancelled, Key, Signalled, cancel_in_run, signal_in_run
@@ -66,7 +65,6 @@ class AsyncSteps:
     def __init__(self, headers: Headers) -> None:
         self.run = require_guard(headers)
         self._transport = find_transport(read_header(headers, "pushonce-steps"))
-        self._accepted = AcceptedFailures(self._transport)
         self._calls = Calls(self._transport)
         watch_sessions()
 
@@ -196,69 +194,18 @@ class AsyncSteps:
         allow_transaction: bool = False,
     ) -> Any:
         """As `Steps.do`. `work` is called on the event loop, and its result is awaited if it is awaitable."""
-        return await self._step(name, work, at_most_once, OWN_TYPE, permanent, allow_transaction)
-
-    @overload
-    async def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: Literal[False] = False,
-        *,
-        returns: type[T],
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> T: ...
-
-    @overload
-    async def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: bool,
-        *,
-        returns: type[T],
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> T | None: ...
-
-    @overload
-    async def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: bool = False,
-        *,
-        returns: object = ...,
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> Any: ...
-
-    @_in_order
-    async def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: bool = False,
-        *,
-        returns: object = Any,
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> Any:
-        """As `do`, but the value is plain JSON data, or the type that `returns` names."""
-        return await self._step(name, work, at_most_once, returns, permanent, allow_transaction)
+        return await self._step(name, work, at_most_once, permanent, allow_transaction)
 
     async def _step(
         self,
         name: str,
         work: Callable[[str], object],
         at_most_once: bool = False,
-        returns: object = Any,
         permanent: ExceptionTypes = (),
         allow_transaction: bool = False,
     ) -> Any:
         with reporting_failure(self._transport, name):
-            call = StepCall(self._transport, name, work, returns, permanent)
+            call = StepCall(self._transport, name, work, permanent)
             if not allow_transaction:
                 await reject_open_transaction_async(name)
         run_inner_steps = partial(self._calls.catch_up, name)
@@ -296,7 +243,7 @@ class AsyncSteps:
     ) -> list[ItemResult[Id, Any]]:
         """As `Steps.batch`, without threads. If it is cancelled, the running items finish, and the run fails."""
         batch, ended = Batch(self._transport, name, key, concurrency), asyncio.Future[None]()
-        do = partial(self._step, returns=OWN_TYPE, permanent=permanent, allow_transaction=allow_transaction)
+        do = partial(self._step, permanent=permanent, allow_transaction=allow_transaction)
         # Between two items no step is open, but the handler must not end.
         _OPEN_STEPS[ended] = self
         ended.add_done_callback(_OPEN_STEPS.pop)
@@ -306,77 +253,10 @@ class AsyncSteps:
         ended.set_result(None)
         return batch.finish()
 
-    @overload
-    async def each(
-        self,
-        name: str,
-        items: Iterable[Item],
-        work: Callable[[Item, str], object],
-        *,
-        key: Callable[[Item], ItemId],
-        concurrency: int = 1,
-        returns: type[T],
-        allow_transaction: bool = False,
-    ) -> list[T]: ...
-
-    @overload
-    async def each(
-        self,
-        name: str,
-        items: Iterable[Item],
-        work: Callable[[Item, str], object],
-        *,
-        key: Callable[[Item], ItemId],
-        concurrency: int = 1,
-        returns: object = ...,
-        allow_transaction: bool = False,
-    ) -> list[Any]: ...
-
-    @_in_order
-    async def each(
-        self,
-        name: str,
-        items: Iterable[Item],
-        work: Callable[[Item, str], object],
-        *,
-        key: Callable[[Item], ItemId],
-        concurrency: int = 1,
-        returns: object = Any,
-        allow_transaction: bool = False,
-    ) -> list[Any]:
-        """As `Steps.each`, without threads."""
-        with reporting_failure(self._transport, f"{name} (the rest)"):
-            named = name_items(name, items, key, concurrency)
-        waiting = iter(named)
-        values: dict[str, Any] = {}
-        errors: dict[str, Exception] = {}
-
-        async def run_waiting() -> None:
-            while not self._accepted.stops(errors) and (pair := next(waiting, None)):
-                try:
-                    values[pair[0]] = await self._step(
-                        pair[0], partial(work, pair[1]), returns=returns, allow_transaction=allow_transaction
-                    )
-                except Exception as error:
-                    errors[pair[0]] = error
-
-        try:
-            await asyncio.gather(*(run_waiting() for _ in named[:concurrency]))
-        except asyncio.CancelledError as error:
-            # The running items finish, so nothing else would show that the others never began.
-            if next(waiting, None):
-                report_failure(self._transport, error, name)
-            raise
-        if next(waiting, None):
-            self._accepted.note_stopped(name, errors)
-        if errors:
-            raise next(iter(errors.values()))
-        return [values[step] for step, _ in named]
-
     @_in_order
     async def publish(self, name: str, topic: str, event: object, *, ordering_key: str | None = None) -> str:
         """As `Steps.publish`."""
-        return cast(str, await self._step(name, lambda id: self._send(publish(topic, event, ordering_key, id)), returns=str))
+        return cast(str, await self._step(name, lambda id: self._send(publish(topic, event, ordering_key, id))))
 
     @_in_order
     async def sleep(self, name: str, duration: Wait) -> None:
@@ -427,7 +307,7 @@ class AsyncSteps:
     @_in_order
     async def accept_failure(self, name: str) -> None:
         """As `Steps.accept_failure`."""
-        await self._send(self._accepted.add(name))
+        await self._send(accept_failure(name))
 
     @_in_order
     async def allow_skip(self, name: str) -> None:

@@ -1,23 +1,28 @@
 """`step.batch`: takes items as it needs them, continues after a failure, and keeps only their results."""
 
+import sys
 from collections import abc
-from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Container, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import aclosing, contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Generic, TypeVar
+from uuid import UUID
 
-from ._each import ItemId, name_item, name_items, run_worker
-from ._errors import OpenTransaction, PermanentFailure, build_permanent_failure, is_fatal
+from ._django import close_connections
+from ._errors import OpenTransaction, PermanentFailure, StepFailed, build_permanent_failure, is_fatal
 from ._protocol import ExceptionTypes, check_arguments, report_failure
 from ._result import NeedsAsync
 from ._sqlalchemy import collecting_sessions
 from ._transport import Transport
 
+Item = TypeVar("Item")
+ItemId = str | int | UUID
 Id = TypeVar("Id", bound=ItemId)
 T = TypeVar("T")
+_MAX_STEPS = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +49,7 @@ class Batch:
     def check(self, items: object, work: object, permanent: ExceptionTypes) -> None:
         """A query set has a length too, but only by loading its rows."""
         listed = items if isinstance(items, abc.Sequence | abc.Set | abc.Mapping | abc.ValuesView) else ()
-        name_items(self._name, listed, self._key, self._concurrency)
+        _check_items(self._name, listed, self._key, self._concurrency)
         check_arguments(self._name, work, permanent)
 
     def run(self, items: Iterable[Any], do: Callable[[str, Any], object]) -> None:
@@ -73,7 +78,7 @@ class Batch:
 
         def work() -> None:
             with self.stopping_on_error():
-                run_worker(take)
+                _run_worker(take)
             idle.release()
 
         with collecting_sessions(), ThreadPoolExecutor(self._concurrency, thread_name_prefix="pushonce") as pool:
@@ -121,7 +126,7 @@ class Batch:
 
     def _add(self, item: object) -> str:
         item_id = self._key(item)
-        step = name_item(self._name, item_id, self._results)
+        step = _name_item(self._name, item_id, self._results)
         self._results[step] = ItemResult(item_id)
         return step
 
@@ -160,3 +165,41 @@ async def _iterate(items: Iterable[T] | AsyncIterable[T]) -> AsyncGenerator[T, N
     else:
         for item in items:
             yield item
+
+
+def _check_items(name: str, items: Iterable[Item], key: Callable[[Item], ItemId], concurrency: int) -> None:
+    """Checks all ids before the first step runs."""
+    if concurrency < 1:
+        raise ValueError(f"{name}: `concurrency` must be at least 1")
+    steps: set[str] = set()
+    for item in items:
+        steps.add(_name_item(name, key(item), steps))
+    if len(steps) > _MAX_STEPS:
+        raise StepFailed(f"{name}: it has {len(steps)} items, but a key is limited to {_MAX_STEPS} steps: group them")
+
+
+def _name_item(name: str, item_id: object, earlier: Container[str]) -> str:
+    # The text of another object may differ in each run.
+    if not isinstance(item_id, str | int | UUID) or item_id == "":
+        raise TypeError(f"{name}: the id of an item must be a string that is not empty, an integer or a UUID")
+    if (step := f"{name}/{item_id}") in earlier:
+        raise StepFailed(f"{step}: two items have this id, so one would be skipped")
+    return step
+
+
+def _run_worker(next_work: Callable[[], Callable[[], None] | None]) -> None:
+    """The life of one thread of a fan-out."""
+    try:
+        while work := next_work():
+            copy_context().run(_run_apart, work)
+    finally:
+        close_connections()
+
+
+def _run_apart(work: Callable[[], Any]) -> Any:
+    """Flask-SQLAlchemy has one session for each app context, which threads must not share."""
+    flask = sys.modules.get("flask")
+    if not flask or not flask.has_app_context():
+        return work()
+    with flask.current_app.app_context():
+        return work()

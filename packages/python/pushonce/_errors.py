@@ -36,7 +36,7 @@ class PermanentFailure(Exception):
     """
 
     type: str | None = None
-    """The name of the original error's class, in every run. None if an older release has recorded the failure."""
+    """The name of the original error's class, in every run. None if the failure was recorded without it."""
 
 
 class Waiting(BaseException):

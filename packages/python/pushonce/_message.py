@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from ._errors import StepFailed
 from ._wait import parse_time
 
 
@@ -35,8 +34,6 @@ class Attributes(dict[str, str]):
 
 
 def read_message(reply: dict[str, Any]) -> Message:
-    if "message" not in reply:
-        raise StepFailed("this proxy doesn't send a message's id and attributes: upgrade the proxy")
     sent = reply["message"] or {}
     time = parse_time(sent.get("publish_time") or "")
     return Message(id=sent.get("id"), publish_time=time, attributes=Attributes(sent.get("attributes", {})))

@@ -16,7 +16,7 @@ from ._event import correct_data, is_event
 from ._fastapi import BACKGROUND_TASKS, InvalidBody, RequestEnd, find_background_tasks
 from ._function import Function, RouteOptions
 from ._headers import Headers, read_header, select_headers
-from ._protocol import report_failure
+from ._protocol import TOO_EARLY, report_failure
 from ._response import build_retry_error, read_status, respond
 from ._sqlalchemy import watch_handler
 from ._steps import Steps
@@ -46,7 +46,7 @@ def once(handler: Callable[..., Any] | None = None, **route: object) -> Callable
     """Wraps a view of Flask, Django, FastAPI or functions-framework. Put it below the framework's decorator.
 
     The handler may have the parameters `data` and `step` beside those of its framework. `data` is the message's data
-    as its annotation says: a type that `returns` takes, `bytes`, `str`, or plain JSON without one. `step` is `Steps`,
+    as its annotation says: a dataclass, a Pydantic model, `bytes`, `str`, or plain JSON without one. `step` is `Steps`,
     or `AsyncSteps` for an async handler. A parameter annotated `Message` gets the id, publish time and attributes.
     A handler that returns None succeeds with 204.
 
@@ -160,6 +160,8 @@ class _Run:
     def read_data(self) -> Exchange[dict[str, Any]]:
         """The proxy has already taken the data out of its envelope."""
         status, body = yield "GET", "", "hold" if self._end.is_held else "", b""
+        if status == TOO_EARLY:
+            raise Waiting("the handler is not due")
         if status != 200:
             raise StepFailed(f"the proxy has no data for this run: {body.decode(errors='replace').strip() or status}")
         self._reply: dict[str, Any] = json.loads(body)

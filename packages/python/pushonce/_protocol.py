@@ -7,8 +7,8 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any
 
-from ._decode import build_decoder, describe_mismatch
-from ._encode import Unserializable, encode, read_http_status
+from ._decode import describe_mismatch
+from ._encode import Unserializable
 from ._errors import (
     OpenTransaction,
     PermanentFailure,
@@ -26,15 +26,13 @@ from ._http import Reply
 from ._result import NeedsAsync, has_failed_part, raise_if_not_done
 from ._sqlalchemy import Writes, watch_step
 from ._transport import Exchange, Transport, is_fake, raise_planned_error
-from ._typed import MissingClass, decode_typed, encode_typed, find_change, strip_tags
+from ._typed import MissingClass, decode_typed, encode_typed
 
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
 
 TOO_EARLY = 425
 """The proxy's status for a step of a run that sleeps."""
 OUTER_STEP: ContextVar[str | None] = ContextVar("pushonce_outer_step", default=None)
-OWN_TYPE = object()
-"""Stands for `returns` in `step.do`."""
 
 _UNCOMMITTED = (
     "the step has returned with writes that are not committed, and after a rollback the retry would skip it. Commit "
@@ -46,8 +44,6 @@ _BACKGROUND_TASK = (
     "the step has only queued a background task, which runs after the ack and is lost if it fails: do that work inside "
     "the step"
 )
-_MAX_CHANGED_STEPS = 1000
-_CHANGED_STEPS: set[str] = set()
 _log = logging.getLogger("pushonce")
 
 
@@ -55,6 +51,10 @@ def report_failure(transport: Transport, error: BaseException, step: str | None 
     """Tells the proxy that the run has failed, or a step outside of its work."""
     with suppress(StepFailed):
         transport("POST", "", "", json.dumps({"step": step, "error": summarize(error)}).encode())
+
+
+def accept_failure(name: str) -> Exchange[None]:
+    yield "POST", "", "", json.dumps({"step": name, "accepted": True}).encode()
 
 
 def allow_skip(step: str) -> Exchange[None]:
@@ -85,15 +85,13 @@ def check_arguments(name: str, work: object, permanent: ExceptionTypes) -> tuple
 
 
 class StepCall:
-    def __init__(self, transport: Transport, name: str, work: object, returns: Any, permanent: ExceptionTypes) -> None:
+    def __init__(self, transport: Transport, name: str, work: object, permanent: ExceptionTypes) -> None:
         # Checked now, because an error after the side effect could repeat it.
         kinds = check_arguments(name, work, permanent)
         self._transport = transport
         self._name = name
         self._outer = OUTER_STEP.get()
         self._permanent: ExceptionTypes = (PermanentFailure, *kinds)
-        self._returns = returns
-        self._decode = None if returns is OWN_TYPE else build_decoder(returns, {})
         self._writes: Writes | None = None
         self._has_queued_tasks = False
         self._stored = b""
@@ -140,25 +138,7 @@ class StepCall:
             if is_refused:
                 return mistake
             _log.warning("%s: %s", self._name, mistake)
-        if self._decode is None:
-            return encode_typed(value)
-        try:
-            stored = encode(value)
-        except Unserializable as reason:
-            return reason
-        self._warn_of_change(value, stored)
-        return stored
-
-    def _warn_of_change(self, value: object, stored: bytes) -> None:
-        """Once for each step of the code, because a handler may well expect JSON."""
-        step = self._name.partition("/")[0]
-        if step in _CHANGED_STEPS or len(_CHANGED_STEPS) >= _MAX_CHANGED_STEPS or read_http_status(value) is not None:
-            return
-        with suppress(Exception):
-            if self._decode and (place := find_change(value, self._decode(json.loads(stored)))):
-                _CHANGED_STEPS.add(step)
-                remedy = "`step.do` keeps a value's type, and so does `returns`; neither keeps a secret"
-                _log.warning("%s: %s changes when it is stored: %s", self._name, place, remedy)
+        return encode_typed(value)
 
     def complete(self, value: "bytes | Unserializable | StepFailed") -> Exchange[None]:
         """The work has happened, so even a refusal is recorded. Otherwise every delivery would repeat the work."""
@@ -192,19 +172,11 @@ class StepCall:
         if not self._stored:
             return None
         try:
-            data = json.loads(self._stored)
-            if self._decode is None:
-                return decode_typed(self._name, data)
-            return self._decode(strip_tags(data) if b'"$pushonce"' in self._stored else data)
+            return decode_typed(self._name, json.loads(self._stored))
         except Exception as error:
             # A validation error would quote the value.
-            why = describe_mismatch(error, self._returns)
-            why = f"there is no class {error}" if isinstance(error, MissingClass) else why
-        if self._decode is None:
-            why = f"its class: {why}. Name its type with `step(name, work, returns=..)`"
-        else:
-            why = f"`returns`: {why}"
-        failed = self._build_error(f"the stored value doesn't match {why}")
+            why = f"there is no class {error}" if isinstance(error, MissingClass) else describe_mismatch(error, None)
+        failed = self._build_error(f"the stored value doesn't match its class: {why}. Keep the former class under its name")
         report_failure(self._transport, failed, self._name)
         raise failed
 

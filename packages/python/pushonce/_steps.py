@@ -1,22 +1,19 @@
 """Steps for sync handlers."""
 
 from collections.abc import Callable, Iterable
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextvars import copy_context
+from concurrent.futures import Future
 from functools import partial
 from inspect import iscoroutinefunction
-from threading import Lock
 from typing import Any, Literal, NoReturn, TypeVar, overload
 
-from ._batch import Batch, Id, ItemResult
+from ._batch import Batch, Id, Item, ItemResult
 from ._django import reject_open_transaction
-from ._each import AcceptedFailures, Item, ItemId, name_items, run_worker
 from ._headers import Headers, read_header, require_guard
-from ._protocol import OWN_TYPE, ExceptionTypes, StepCall, allow_skip, reporting_failure
+from ._protocol import ExceptionTypes, StepCall, accept_failure, allow_skip, reporting_failure
 from ._publish import publish
 from ._result import NeedsAsync, wait_for_futures
 from ._signal import Cancelled, Key, Signalled, cancel_in_run, signal_in_run
-from ._sqlalchemy import collecting_sessions, watch_sessions
+from ._sqlalchemy import watch_sessions
 from ._transport import Exchange, find_transport, run_blocking
 from ._wait import Time, Wait, retry_after, sleep, sleep_until, wait_for
 
@@ -29,7 +26,6 @@ class Steps:
     def __init__(self, headers: Headers) -> None:
         self.run = require_guard(headers)
         self._transport = find_transport(read_header(headers, "pushonce-steps"))
-        self._accepted = AcceptedFailures(self._transport)
         watch_sessions()
 
     @overload
@@ -101,57 +97,8 @@ class Steps:
             PermanentFailure: The work has failed for good, in this run or an earlier one.
             StepFailed: The step can't begin, or its value is not available.
         """
-        return self(name, work, at_most_once, returns=OWN_TYPE, permanent=permanent, allow_transaction=allow_transaction)
-
-    @overload
-    def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: Literal[False] = False,
-        *,
-        returns: type[T],
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> T: ...
-
-    @overload
-    def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: bool,
-        *,
-        returns: type[T],
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> T | None: ...
-
-    @overload
-    def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: bool = False,
-        *,
-        returns: object = ...,
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> Any: ...
-
-    def __call__(
-        self,
-        name: str,
-        work: Callable[[str], object],
-        at_most_once: bool = False,
-        *,
-        returns: object = Any,
-        permanent: ExceptionTypes = (),
-        allow_transaction: bool = False,
-    ) -> Any:
-        """As `do`, but the value is plain JSON data, or the type that `returns` names."""
         with reporting_failure(self._transport, name):
-            call = StepCall(self._transport, name, work, returns, permanent)
+            call = StepCall(self._transport, name, work, permanent)
             if iscoroutinefunction(work):
                 raise NeedsAsync(name)
             if not allow_transaction:
@@ -212,88 +159,6 @@ class Steps:
             batch.run(items, lambda step, item: do(step, partial(work, item)))
         return batch.finish()
 
-    @overload
-    def each(
-        self,
-        name: str,
-        items: Iterable[Item],
-        work: Callable[[Item, str], object],
-        *,
-        key: Callable[[Item], ItemId],
-        concurrency: int = 1,
-        returns: type[T],
-        allow_transaction: bool = False,
-    ) -> list[T]: ...
-
-    @overload
-    def each(
-        self,
-        name: str,
-        items: Iterable[Item],
-        work: Callable[[Item, str], object],
-        *,
-        key: Callable[[Item], ItemId],
-        concurrency: int = 1,
-        returns: object = ...,
-        allow_transaction: bool = False,
-    ) -> list[Any]: ...
-
-    def each(
-        self,
-        name: str,
-        items: Iterable[Item],
-        work: Callable[[Item, str], object],
-        *,
-        key: Callable[[Item], ItemId],
-        concurrency: int = 1,
-        returns: object = Any,
-        allow_transaction: bool = False,
-    ) -> list[Any]:
-        """Runs the step `name/ID` for each item, and returns their values in order.
-
-        After a failure that is neither accepted nor permanent no further step begins, and the running ones finish. A
-        retry does only the rest, even if the list has changed. To continue after a failure, use `batch`.
-
-        Args:
-            name: Unique among the message's steps.
-            items: What to work on.
-            work: Gets an item, and an id that is stable across retries.
-            key: Returns an item's own id, never its position.
-            concurrency: How many run at a time. Above 1 they run in threads, so each needs its own database session.
-            returns: The type of each value. By default it is plain JSON data.
-            allow_transaction: As for `do`.
-        """
-        with reporting_failure(self._transport, f"{name} (the rest)"):
-            named = name_items(name, items, key, concurrency)
-        errors: dict[str, BaseException] = {}
-        values: dict[str, Any] = {}
-
-        def run(step: str, item: Item) -> None:
-            if self._accepted.stops(errors) or not all(isinstance(error, Exception) for error in errors.copy().values()):
-                return self._accepted.note_stopped(name, errors.copy())
-            try:
-                values[step] = self(step, partial(work, item), returns=returns, allow_transaction=allow_transaction)
-            except BaseException as error:
-                errors[step] = error
-
-        waiting, lock = (partial(run, *pair) for pair in named), Lock()
-
-        def take() -> Callable[[], None] | None:
-            with lock:
-                return next(waiting, None)
-
-        if concurrency == 1:
-            for pair in named:
-                run(*pair)
-        else:
-            with collecting_sessions(), ThreadPoolExecutor(concurrency, thread_name_prefix="pushonce") as pool:
-                workers = [pool.submit(copy_context().run, run_worker, take) for _ in named[:concurrency]]
-            for worker in workers:
-                worker.result()
-        if errors:
-            raise next(iter(errors.values()))
-        return [values[step] for step, _ in named]
-
     def publish(self, name: str, topic: str, event: object, *, ordering_key: str | None = None) -> str:
         """A step that publishes `event` as JSON, and returns the message's id.
 
@@ -305,7 +170,7 @@ class Steps:
             event: Anything that can be a step's value.
             ordering_key: Pub/Sub's ordering key.
         """
-        return self(name, lambda id: self._send(publish(topic, event, ordering_key, id)), returns=str)
+        return self.do(name, lambda id: self._send(publish(topic, event, ordering_key, id)))
 
     def sleep(self, name: str, duration: Wait) -> None:
         """Waits for up to 366 days without holding the request. The route needs `timers`.
@@ -385,9 +250,9 @@ class Steps:
     def accept_failure(self, name: str) -> None:
         """Declares that the run may succeed although this step fails. The handler still has to catch the step's error.
 
-        The name of a fan-out covers its items. To run the other items after a failure, use `batch`.
+        The name of a batch covers its items.
         """
-        self._send(self._accepted.add(name))
+        self._send(accept_failure(name))
 
     def allow_skip(self, name: str) -> None:
         """Declares that this run may leave out a step that an earlier run has finished, or a signal of this name.

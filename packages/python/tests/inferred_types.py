@@ -34,8 +34,6 @@ def orders(data: stripe.Event, step: Steps) -> None:
     assert_type(value_3, int | None)
     value_4 = step.do("charge", lambda id: stripe.PaymentIntent.retrieve(data.id))
     assert_type(value_4, stripe.PaymentIntent)
-    value_5 = step.each("price", [1], lambda item, id: Decimal(item), key=str, returns=Decimal)
-    assert_type(value_5, list[Decimal])
     billed = step.batch("bill", ["a"], lambda item, id: Decimal(item), key=lambda item: len(item))
     assert_type(billed, list[ItemResult[int, Decimal]])
     announced = step.batch("tell", [1], lambda item, id: publish(id), key=str)

@@ -27,15 +27,15 @@ def setup_module():
 
 
 @pytest.mark.parametrize("database", DATABASES)
-@pytest.mark.parametrize("client", [Steps, lambda headers: async_to_sync(AsyncSteps(headers).__call__)])
+@pytest.mark.parametrize("client", [lambda run: Steps(run).do, lambda run: async_to_sync(AsyncSteps(run).do)])
 def test_a_step_inside_a_transaction_does_not_begin(database, client):
     fake = FakeProxy()
-    step = client(fake.deliver())
+    do = client(fake.deliver())
     with transaction.atomic(database):
         with pytest.raises(OpenTransaction, match=database):
-            step("save", str)
-        step("allowed", str, allow_transaction=True)
-        transaction.on_commit(lambda: step("committed", str), database)
+            do("save", str)
+        do("allowed", str, allow_transaction=True)
+        transaction.on_commit(lambda: do("committed", str), database)
     assert fake.ran == ["allowed", "committed"]
 
 
@@ -43,17 +43,17 @@ def test_a_manual_transaction_is_caught():
     transaction.set_autocommit(False)
     try:
         with pytest.raises(OpenTransaction):
-            Steps(FakeProxy().deliver())("save", pytest.fail)
+            Steps(FakeProxy().deliver()).do("save", pytest.fail)
     finally:
         transaction.set_autocommit(True)
 
 
-def test_each_can_allow_a_transaction():
+def test_a_batch_can_allow_a_transaction():
     with transaction.atomic():
-        assert Steps(FakeProxy().deliver()).each("mail", [1], lambda user, _: user, key=int, allow_transaction=True) == [1]
+        assert Steps(FakeProxy().deliver()).batch("mail", [1], lambda it, _: it, key=int, allow_transaction=True)[0].value
 
 
-def test_the_threads_of_each_close_their_connections(monkeypatch):
+def test_the_threads_of_a_batch_close_their_connections(monkeypatch):
     closed = set()
     # SQLite ignores `close` for a database in memory.
     monkeypatch.setattr(DatabaseWrapper, "close", lambda connection: closed.add(connection))
@@ -63,7 +63,7 @@ def test_the_threads_of_each_close_their_connections(monkeypatch):
         used.add(connections["default"])
         connections["default"].ensure_connection()
 
-    Steps(FakeProxy().deliver()).each("row", range(8), query, key=int, concurrency=4)
+    Steps(FakeProxy().deliver()).batch("row", range(8), query, key=int, concurrency=4)
     assert used and used <= closed
 
 
@@ -143,6 +143,6 @@ class TestInsideTestCase(test.TestCase):
 
     def test_only_the_apps_own_transaction_counts(self):
         step = Steps(FakeProxy().deliver())
-        assert step("outside", transaction.atomic(lambda _: 1)) == 1
+        assert step.do("outside", transaction.atomic(lambda _: 1)) == 1
         with transaction.atomic(), pytest.raises(OpenTransaction):
-            step("inside", pytest.fail)
+            step.do("inside", pytest.fail)

@@ -17,7 +17,7 @@ from pushonce.testing import FakeProxy
 from pydantic import BaseModel, Field, SecretStr
 from sqlalchemy import update
 from test_sqlalchemy import Order
-from test_values import RECEIPT, SECRET, VALUES, Receipt, Reference
+from test_values import SECRET, VALUES, Reference
 
 
 class Account(BaseModel):
@@ -49,15 +49,11 @@ def test_a_class_may_be_local_and_an_old_name_has_a_remedy():
 
     fake = FakeProxy()
     assert Steps(fake.deliver()).do("a", lambda _: Local(Decimal(1))) == Local(Decimal(1))
-    Local.__qualname__ = "Renamed"
-    with pytest.raises(StepFailed, match=r"there is no class .*returns="):
+    former, Local.__qualname__ = Local.__qualname__, "Renamed"
+    with pytest.raises(StepFailed, match=r"there is no class .*under its name"):
         Steps(fake.deliver()).do("a", pytest.fail)
-    assert Steps(fake.deliver())("a", pytest.fail, returns=Local) == Local(Decimal(1))
-
-
-def test_returns_reads_what_do_has_stored(message):
-    Steps(message.deliver()).do("charge", lambda _: RECEIPT)
-    assert Steps(message.deliver())("charge", pytest.fail, returns=Receipt) == RECEIPT
+    Local.__qualname__ = former
+    assert Steps(fake.deliver()).do("a", pytest.fail) == Local(Decimal(1))
 
 
 def test_an_object_of_stripe_keeps_its_class(message):
@@ -78,14 +74,6 @@ def test_a_value_that_cannot_come_back_fails_only_when_it_is_used(message, value
             with pytest.raises(StepFailed, match="login: the step has run") as raised:
                 use(returned)
             assert SECRET not in str(raised.value)
-
-
-def test_a_change_of_a_value_without_do_is_logged_by_its_field(caplog):
-    step = Steps(FakeProxy().deliver())
-    step("account", lambda _: Account(name="a", token=SECRET), returns=Account)
-    step("price", lambda _: Decimal("19.90"))
-    step("plain", lambda _: ({"a": 1},))
-    assert [message.split(" changes")[0] for message in caplog.messages] == ["account: `value.token`", "price: `value`"]
 
 
 @pytest.fixture(params=["sync", "async"])

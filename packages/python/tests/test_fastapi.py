@@ -165,7 +165,7 @@ def swallow(step):
         (lambda: dead_letter("no"), ["dead-lettered", "dead-lettered"]),
         (swallow, ["ran", "failed"]),
         (lambda step: step.sleep("trial", 3), ["failed", "waiting"]),
-        (lambda step: step.retry_after(3), ["failed", "waiting"]),
+        (lambda step: step.retry_after(3), ["misuse", "waiting"]),
         (lambda step: step.publish("announce", "sales", 1), ["failed", "ran"]),
     ],
 )
@@ -212,5 +212,6 @@ def test_a_decorator_may_run_an_async_handler_itself_but_not_drop_it():
     app.post("/runs", endpoint="runs")(once(wraps(orders)(lambda: asyncio.run(orders()))))
     app.post("/drops", endpoint="drops")(once(wraps(orders)(lambda: orders())))
     assert app.test_client().post("/runs", headers=fake.deliver()).text == "receipt"
+    fake = FakeProxy()
     assert app.test_client().post("/drops", headers=fake.deliver()).status_code == 500
     assert fake.outcome == "failed"

@@ -40,7 +40,7 @@ def test_without_the_proxy_no_step_begins():
         Steps({})
     with socket.socket() as closed, pytest.raises(StepFailed, match="does not respond"):
         closed.bind(("127.0.0.1", 0))
-        Steps({"pushonce-steps": f"http://127.0.0.1:{closed.getsockname()[1]}/runs/a"})("charge", pytest.fail)
+        Steps({"pushonce-steps": f"http://127.0.0.1:{closed.getsockname()[1]}/runs/a"}).do("charge", pytest.fail)
 
 
 def test_any_reason_is_a_valid_header():

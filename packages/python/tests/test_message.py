@@ -1,11 +1,9 @@
-import json
 from functools import wraps
 
 import flask
 import pytest
 from cloudevents.http import CloudEvent
-from pushonce import Message, StepFailed, once, require_guard
-from pushonce._transport import FAKE_RUNS
+from pushonce import Message, once, require_guard
 from pushonce.testing import FakeProxy, rehearse
 from test_fastapi import Sparse, post
 
@@ -21,10 +19,12 @@ def call(handler, headers):
 def test_each_delivery_has_the_same_message():
     def upload(about: Message | None):
         seen.append(about)
+        raise LookupError
 
     fake, seen = FakeProxy(attributes={"eventtype": "lower", "Id": "exact", "id": "other"}), []
     for _ in range(2):
-        call(upload, fake.deliver())
+        with pytest.raises(LookupError):
+            call(upload, fake.deliver())
     first, second = seen
     assert first == second and first.id.isdecimal() and first.publish_time.tzinfo
     attributes = first.attributes
@@ -58,17 +58,6 @@ def test_a_plain_parameter_gets_the_message_only_if_nothing_else_fills_it():
     shown = [app.test_client().post(path, headers=FakeProxy(attributes=UPLOAD).deliver()).text for path in paths]
     assert shown == [str(UPLOAD), "hello", "default", "wrapped"]
     assert call(lambda message: message["type"], FakeProxy().deliver()) == "upload"
-
-
-def test_only_a_handler_that_takes_the_message_needs_a_proxy_that_sends_it():
-    def upload(message: Message):
-        pytest.fail("it ran")
-
-    headers = FakeProxy().deliver()
-    FAKE_RUNS[headers["pushonce-steps"]] = lambda *_: (200, json.dumps({"data": "Nw=="}).encode())
-    assert call(lambda data, step: [data, step.run.period], headers) == [7, None]
-    with pytest.raises(StepFailed, match="upgrade the proxy"):
-        call(upload, headers)
 
 
 @pytest.mark.parametrize(

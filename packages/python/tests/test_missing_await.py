@@ -29,8 +29,8 @@ def test_dropped_steps_run_in_order():
         for user in "ab":
             step.do(user, lambda _, user=user: done.append(user))
         await step.do("c", lambda _: step.do("inner", lambda _: done.append("inner")) is None)
-        step("d", lambda _: done.append("d"))
-        _held = step.each("mail", "e", lambda user, _: done.append(user), key=str)
+        step.do("d", lambda _: done.append("d"))
+        _held = step.batch("mail", "e", lambda user, _: done.append(user), key=str)
 
     deliver(orders, fake)
     assert (done, fake.outcome) == (["a", "b", "inner", "d", "e"], "ran")

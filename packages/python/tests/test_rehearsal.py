@@ -304,7 +304,7 @@ def test_each_call_of_may_fail_raises_once_in_one_history(place):
 
 
 def test_the_calls_of_may_fail_are_sampled():
-    assert play(lambda step: step.each("ship", range(20), lambda _, id: call_carrier(id), key=int) and None).histories == 15
+    assert play(lambda step: step.batch("ship", range(20), lambda _, id: call_carrier(id), key=int) and None).histories == 15
     assert play(lambda step: step.do("ship", lambda id: [call_carrier(id) for _ in range(20)]) and None).histories == 11
 
 
@@ -462,7 +462,7 @@ def test_a_tolerated_effect_may_repeat_only_with_its_step(tolerate):
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_a_large_fan_out_is_sampled(concurrency):
     def bill(step):
-        step.each("bill", range(30), lambda user, id: shop.call(f"bill {user}", id), key=int, concurrency=concurrency)
+        step.batch("bill", range(30), lambda user, id: shop.call(f"bill {user}", id), key=int, concurrency=concurrency)
 
     result = play(bill)
     assert (len(result.steps), len(result.effects), result.histories, result.is_sampled) == (30, 30, 12, True)

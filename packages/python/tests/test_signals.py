@@ -112,14 +112,14 @@ def test_a_fake_gets_no_signal_of_a_later_test_of_unittest(monkeypatch):
     assert (result.testsRun, result.errors, result.failures) == (2, [], [])
 
 
-def test_the_fake_counts_attempts_from_the_last_sleep():
+def test_the_fake_counts_no_sleep_as_an_attempt():
     fake, runs = FakeProxy(), []
     for has_error in True, False, True, False:
         step = Steps(fake.deliver())
         runs.append((step.run.attempt, step.run.history))
         with suppress(Waiting):
             has_error or step.sleep("rest", 60)
-    assert runs == [(1, "fresh"), (2, "failed"), (1, "fresh"), (2, "failed")]
+    assert runs == [(1, "fresh"), (2, "failed"), (2, "failed"), (3, "failed")]
 
 
 def test_a_signal_that_has_counted_is_not_late_after_the_end(monkeypatch):
@@ -136,7 +136,7 @@ def test_the_signal_of_a_page_reaches_the_newest_fake(monkeypatch):
     with pytest.raises(Waiting):
         Steps(fake.deliver()).wait_for("paid", 60)
     results = [pushonce.signal("trials", key, "paid", cents) for key, cents in [("ada", 7), ("ada", 8), ("bob", 9)]]
-    assert results == ["sent", "already-sent", "sent"]
+    assert results == ["sent", "already-sent", "already-sent"]
     assert Steps(fake.deliver()).wait_for("paid", 60) == 7
     assert fake.signalled[0] == {"consumer": "trials", "key": ["ada"], "name": "paid", "value": 7}
     assert (len(fake.signalled), older.signalled) == (2, [])
@@ -195,3 +195,10 @@ def test_only_the_last_wait_makes_a_signal_late():
     assert step.wait_for("paid", 0) == 0
     assert [step.interim_wait("other", 0), step.wait_for("other", 0)] == [None, None]
     assert pushonce.signal("c", 1, "other") == "late"
+
+
+def test_a_message_that_is_done_skips_its_handler():
+    fake, calls = FakeProxy(), []
+    for outcome in "ran", "duplicate":
+        pushonce.once(lambda: calls.append(1))(SimpleNamespace(method="POST", headers=fake.deliver()))
+        assert (fake.outcome, calls) == (outcome, [1])

@@ -46,14 +46,14 @@ def run(request, file):
         step = Steps(fake.deliver())
         with Session(create_engine(f"sqlite:///{file}")) as session:
             order = session.get(Order, 1)
-            step("save", lambda _: bool(work(session, order)), **options)
+            step.do("save", lambda _: bool(work(session, order)), **options)
 
     async def run_async(fake, work, **options):
         step, engine = AsyncSteps(fake.deliver()), create_async_engine(f"sqlite+aiosqlite:///{file}")
         try:
             async with AsyncSession(engine) as session:
                 order = await session.get(Order, 1)
-                await step("save", lambda _: session.run_sync(lambda sync: bool(work(sync, order))), **options)
+                await step.do("save", lambda _: session.run_sync(lambda sync: bool(work(sync, order))), **options)
         finally:
             await engine.dispose()
 
@@ -94,12 +94,12 @@ def test_a_query_may_flush_what_was_added_before_the_step(file):
     step = Steps(FakeProxy(strict=True).deliver())
     with Session(create_engine(f"sqlite:///{file}")) as session:
         session.add(Order())
-        assert step("count", lambda _: len(session.scalars(select(Order)).all())) == 2
+        assert step.do("count", lambda _: len(session.scalars(select(Order)).all())) == 2
 
 
 def test_autocommit_is_fine(file):
     with create_engine(f"sqlite:///{file}", isolation_level="AUTOCOMMIT").connect() as connection:
-        Steps(FakeProxy(strict=True).deliver())("save", lambda _: connection.execute(text("DELETE FROM orders")).rowcount)
+        Steps(FakeProxy(strict=True).deliver()).do("save", lambda _: connection.execute(text("DELETE FROM orders")).rowcount)
 
 
 @pytest.mark.parametrize("is_new", [False, True])
@@ -109,9 +109,9 @@ def test_a_change_of_an_object_that_was_changed_before_the_step_is_noticed(file,
         order = Order() if is_new else session.get(Order, 1)
         session.add(order)
         order.state = "processing"
-        assert step("read", lambda _: order.state) == "processing"
+        assert step.do("read", lambda _: order.state) == "processing"
         with pytest.raises(OpenTransaction):
-            step("save", lambda _: setattr(order, "state", "paid"))
+            step.do("save", lambda _: setattr(order, "state", "paid"))
 
 
 @pytest.mark.parametrize("mode", ["create_savepoint", "conditional_savepoint"])
@@ -135,7 +135,7 @@ def test_the_threads_of_a_fan_out_return_their_connections(file):
 
     gc.disable()
     try:
-        Steps(FakeProxy().deliver()).each("read", range(8), read, key=int, concurrency=4)
+        Steps(FakeProxy().deliver()).batch("read", range(8), read, key=int, concurrency=4)
     finally:
         gc.enable()
     assert engine.pool.checkedout() == 0

@@ -11,9 +11,9 @@ from pushonce.testing import FakeProxy
 def deliver(request, message):
     def deliver_async():
         step = AsyncSteps(message.deliver())
-        return lambda name, work, *more, **options: asyncio.run(step(name, AsyncMock(side_effect=work), *more, **options))
+        return lambda name, work, *more, **options: asyncio.run(step.do(name, AsyncMock(side_effect=work), *more, **options))
 
-    return deliver_async if request.param == "async" else lambda: Steps(message.deliver())
+    return deliver_async if request.param == "async" else lambda: Steps(message.deliver()).do
 
 
 @pytest.mark.parametrize("name", ["charge", "a/b?failed#ü 100%", ".."])
@@ -29,8 +29,8 @@ def test_a_step_reruns_with_its_id_until_it_succeeds(deliver, name):
 def test_an_at_most_once_step_is_lost_not_repeated(deliver):
     work = Mock(side_effect=OSError)
     with pytest.raises(OSError):
-        deliver()("mail", work, True)
-    assert deliver()("mail", work, at_most_once=True, returns=int) is None
+        deliver()("mail", work, at_most_once=True)
+    assert deliver()("mail", work, at_most_once=True) is None
     with pytest.raises(StepFailed):
         deliver()("mail", work)
     assert work.call_count == 1
@@ -46,7 +46,7 @@ def test_a_permanent_failure_is_the_same_in_every_run(deliver, error, reason, at
     work = Mock(side_effect=error)
     for _ in range(2):
         with pytest.raises(PermanentFailure) as raised:
-            deliver()("ship", work, at_most_once, permanent=LookupError)
+            deliver()("ship", work, at_most_once=at_most_once, permanent=LookupError)
         assert str(raised.value) == reason
     assert work.call_count == 1
 
@@ -60,7 +60,7 @@ class SoldOut(PermanentFailure):
 def test_a_permanent_failure_has_its_original_type_in_every_run(deliver, error, at_most_once):
     for cause in error, None:
         with pytest.raises(PermanentFailure) as raised:
-            deliver()("ship", Mock(side_effect=error), at_most_once, permanent=LookupError)
+            deliver()("ship", Mock(side_effect=error), at_most_once=at_most_once, permanent=LookupError)
         assert (type(raised.value), raised.value.type) == (PermanentFailure, type(error).__name__)
         assert raised.value.__cause__ is cause
 
@@ -69,14 +69,14 @@ def test_a_nested_permanent_failure_keeps_its_original_type(message):
     for _ in range(2):
         step = Steps(message.deliver())
         with pytest.raises(PermanentFailure) as raised:
-            step("outer", lambda _, step=step: step("inner", lambda _: {}["sku"], permanent=KeyError))
+            step.do("outer", lambda _, step=step: step.do("inner", lambda _: {}["sku"], permanent=KeyError))
         assert (raised.value.type, str(raised.value)) == ("KeyError", "'sku'")
 
 
 def test_a_failure_of_an_older_release_has_no_type(monkeypatch):
     monkeypatch.setitem(FAKE_RUNS, "fake:spy", Mock(return_value=(422, b'{"message":"sold out"}')))
     with pytest.raises(PermanentFailure, match="sold out") as raised:
-        Steps({"pushonce-steps": "fake:spy"})("ship", pytest.fail)
+        Steps({"pushonce-steps": "fake:spy"}).do("ship", pytest.fail)
     assert raised.value.type is None
 
 
@@ -109,14 +109,14 @@ def test_a_step_after_its_run_does_not_begin(deliver):
 def test_a_running_step_does_not_begin_again(message):
     step = Steps(message.deliver())
     with pytest.raises(StepFailed):
-        step("mail", lambda _: step("mail", pytest.fail))
+        step.do("mail", lambda _: step.do("mail", pytest.fail))
 
 
-@pytest.mark.parametrize("wrong", [{"name": 1}, {"work": 1}, {"returns": Mock}, {"returns": "int"}, {"permanent": True}])
+@pytest.mark.parametrize("wrong", [{"name": 1}, {"work": 1}, {"permanent": True}])
 def test_a_wrong_argument_fails_before_the_work(wrong):
     fake = FakeProxy()
     with pytest.raises(TypeError):
-        Steps(fake.deliver())(**{"name": "charge", "work": str} | wrong)
+        Steps(fake.deliver()).do(**{"name": "charge", "work": str} | wrong)
     assert fake.ran == []
 
 
@@ -124,8 +124,8 @@ def test_async_work_in_a_sync_step_is_not_recorded(message):
     step = Steps(message.deliver())
     for work in asyncio.sleep, lambda _: asyncio.sleep(0):
         with pytest.raises(TypeError, match="AsyncSteps"):
-            step("charge", work, permanent=Exception)
-    assert step("charge", lambda _: 1) == 1
+            step.do("charge", work, permanent=Exception)
+    assert step.do("charge", lambda _: 1) == 1
 
 
 @pytest.mark.parametrize("waits", [False, True])
@@ -139,7 +139,7 @@ def test_a_step_outlives_its_cancelled_caller(message, waits):
         return 7
 
     async def handle(step):
-        caller = asyncio.create_task(step("charge", charge))
+        caller = asyncio.create_task(step.do("charge", charge))
         await begun.wait()
         caller.cancel()
         if waits:
@@ -148,19 +148,19 @@ def test_a_step_outlives_its_cancelled_caller(message, waits):
             assert finished
 
     asyncio.run(handle(AsyncSteps(message.deliver())))
-    assert Steps(message.deliver())("charge", pytest.fail) == 7
+    assert Steps(message.deliver()).do("charge", pytest.fail) == 7
 
 
 def test_a_timeout_inside_the_work_fails_the_step(message):
     with pytest.raises(asyncio.TimeoutError):
-        asyncio.run(AsyncSteps(message.deliver())("charge", lambda _: asyncio.wait_for(asyncio.sleep(60), 0.01)))
+        asyncio.run(AsyncSteps(message.deliver()).do("charge", lambda _: asyncio.wait_for(asyncio.sleep(60), 0.01)))
 
 
 def test_a_failure_is_reported_with_its_type(monkeypatch):
     transport = Mock(side_effect=[(201, b'{"id":"1"}'), StepFailed()])
     monkeypatch.setitem(FAKE_RUNS, "fake:spy", transport)
     with pytest.raises(OSError):
-        Steps({"pushonce-steps": "fake:spy"})("mail", Mock(side_effect=OSError("ü" * 999)))
+        Steps({"pushonce-steps": "fake:spy"}).do("mail", Mock(side_effect=OSError("ü" * 999)))
     transport.assert_called_with("DELETE", "mail", "", f"OSError: {'ü' * 495}".encode())
 
 
@@ -168,9 +168,9 @@ def test_the_fake_can_lose_a_checkpoint():
     fake = FakeProxy()
     fake.crash_during("charge")
     with pytest.raises(StepFailed):
-        Steps(fake.deliver())("charge", str)
+        Steps(fake.deliver()).do("charge", str)
     step = Steps(fake.deliver())
-    step("charge", str)
+    step.do("charge", str)
     assert (step.run.history, fake.ran, fake.values) == ("unknown", ["charge"] * 2, {"charge": fake.effect_id("charge")})
 
 

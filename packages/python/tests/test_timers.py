@@ -24,7 +24,7 @@ def shop(effects, wait):
     @app.post("/")
     @once
     def onboard(step):
-        step("welcome", lambda _: effects.append("welcome"))
+        step.do("welcome", lambda _: effects.append("welcome"))
         try:
             step.sleep("trial", wait)
         except Exception:
@@ -32,7 +32,7 @@ def shop(effects, wait):
         if "busy" not in effects:
             effects.append("busy")
             step.retry_after(wait)
-        step("remind", lambda _: effects.append("remind"))
+        step.do("remind", lambda _: effects.append("remind"))
 
     return app
 
@@ -77,7 +77,7 @@ def test_an_async_handler_sleeps_until_a_time():
     @once
     async def remind(step):
         await step.sleep_until("due", datetime.now(timezone.utc) + timedelta(hours=1))
-        await step("remind", lambda _: None)
+        await step.do("remind", lambda _: None)
 
     for ran in [[], ["remind"]]:
         TestClient(app).post("/", headers=fake.deliver())
@@ -90,7 +90,7 @@ def test_no_step_begins_after_a_swallowed_wait(wait):
     with pytest.raises(Waiting):
         wait(step)
     with pytest.raises(Waiting):
-        step("remind", lambda _: pytest.fail("it has run"))
+        step.do("remind", lambda _: pytest.fail("it has run"))
 
 
 @pytest.mark.parametrize("wait", ["60", None, True, float("nan")])
@@ -122,9 +122,9 @@ def test_a_step_that_swallows_its_retry_is_not_recorded_nor_is_the_one_around_it
         return run
 
     with pytest.raises(Waiting):
-        step("outer", swallowing(lambda: step("inner", swallowing(lambda: step.retry_after(3600)))))
+        step.do("outer", swallowing(lambda: step.do("inner", swallowing(lambda: step.retry_after(3600)))))
     step = Steps(message.deliver())
-    step("outer", lambda _: step("inner", ran.append))
+    step.do("outer", lambda _: step.do("inner", ran.append))
     assert len(ran) == 1
 
 
@@ -142,6 +142,6 @@ def test_an_async_retry_needs_no_await(message):
         step.retry_after(3600)
 
     with pytest.raises(Waiting):
-        asyncio.run(step("call", work))
-    Steps(message.deliver())("call", ran.append)
+        asyncio.run(step.do("call", work))
+    Steps(message.deliver()).do("call", ran.append)
     assert len(ran) == 1

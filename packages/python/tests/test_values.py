@@ -9,6 +9,7 @@ from uuid import UUID
 
 import pytest
 from pushonce import StepFailed, Steps
+from pushonce.testing import FakeProxy
 from pydantic import BaseModel, Field, computed_field, v1
 
 SECRET = "4242-4242"
@@ -67,43 +68,25 @@ VALUES = [
     (dict[UUID, tuple[bytes, ...]], {UUID(int=3): (b"\xff", b"")}),
     (tuple[datetime, timedelta], (datetime(2024, 1, 1, tzinfo=timezone.utc), timedelta(days=1, microseconds=1))),
 ]
-CIRCULAR = [SECRET]
-CIRCULAR.append(CIRCULAR)
-UNSERIALIZABLE = [[SECRET, float("nan")], object(), {(SECRET,): 1}, CIRCULAR, SECRET * 400_000]
 
 
-@pytest.mark.parametrize(("returns", "value"), VALUES, ids=range(len(VALUES)))
-def test_every_run_gets_the_same_value(message, returns, value):
+@pytest.mark.parametrize("value", [value for _, value in VALUES], ids=range(len(VALUES)))
+def test_every_run_gets_the_same_value(message, value):
     for work in lambda _: value, pytest.fail:
-        assert repr(Steps(message.deliver())("charge", work, returns=returns)) == repr(value)
+        assert repr(Steps(message.deliver()).do("charge", work)) == repr(value)
 
 
-def test_without_a_type_every_run_gets_json(message):
-    for work in lambda _: (PAYMENT,), pytest.fail:
-        assert Steps(message.deliver())("charge", work) == [{"amount": "19.90", "day": "2024-02-29"}]
+@pytest.mark.parametrize(("returns", "value"), VALUES[3:], ids=range(len(VALUES[3:])))
+def test_a_signal_is_read_as_the_type_that_its_wait_names(returns, value):
+    fake = FakeProxy()
+    fake.signal("paid", value)
+    assert repr(Steps(fake.deliver()).wait_for("paid", 1, returns=returns)) == repr(value)
 
 
-def test_an_sdk_object_is_stored_as_its_dict(message):
-    class PaymentIntent:
-        def to_dict(self):
-            return {"id": "pi_1", "amount": Decimal("19.90")}
-
-    for work in lambda _: PaymentIntent(), pytest.fail:
-        assert Steps(message.deliver())("charge", work) == {"id": "pi_1", "amount": "19.90"}
-
-
-@pytest.mark.parametrize("value", UNSERIALIZABLE, ids=range(len(UNSERIALIZABLE)))
-def test_an_unserializable_value_never_repeats_its_step(message, value):
-    work = Mock(return_value=value)
+def test_a_value_that_is_too_large_never_repeats_its_step(message):
+    work = Mock(return_value=SECRET * 400_000)
     for _ in range(2):
         with pytest.raises(StepFailed) as raised:
-            Steps(message.deliver())("charge", work)
+            str(Steps(message.deliver()).do("charge", work))
         assert SECRET not in "".join(format_exception(raised.value))
     assert work.call_count == 1
-
-
-def test_a_value_of_the_wrong_type_is_kept(message):
-    with pytest.raises(StepFailed, match="`returns`") as raised:
-        Steps(message.deliver())("charge", lambda _: SECRET, returns=Payment)
-    assert SECRET not in "".join(format_exception(raised.value))
-    assert Steps(message.deliver())("charge", pytest.fail, returns=str) == SECRET

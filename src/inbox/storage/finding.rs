@@ -1,6 +1,6 @@
 //! The findings of the audit. A key's findings share one marker, so a listing needs no further call to read them.
 //!
-//! That marker has no `key` at its top level, and its id is no dead letter's. So an older release ignores it.
+//! That marker has no `key` at its top level, and its id is no dead letter's. So readers of other markers ignore it.
 
 use chrono::{DateTime, Utc};
 

@@ -11,8 +11,7 @@ use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
 use pushonce_core::store::{Store, StoreError};
 
-/// The prefix of a grant for an event in `Space::Requests`. An instance on release 0.1.1 would replay such an event
-/// incorrectly. The prefix prevents that: the old instance can't parse the grant, and rejects the replay.
+/// The prefix of a grant for an event in `Space::Requests`. A grant without it is for `Space::Letters`.
 const REQUEST_PREFIX: &str = "inbox.";
 /// How long a grant is valid. The replay may have to wait for the service's cold start before the grant is checked.
 const GRANT_TTL: Duration = Duration::from_secs(5 * 60);

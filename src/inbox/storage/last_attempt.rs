@@ -26,7 +26,7 @@ const TTL: Duration = Duration::from_secs(32 * 24 * 60 * 60);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LastAttempt {
-    /// The id of the stored request, or an empty string. The receiver of release 0.1.4 requires this member.
+    /// The id of the stored request, or an empty string. The stored form always has this member.
     pub(crate) request: String,
     pub(crate) attempt: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -167,36 +167,35 @@ impl DeadLetterEntry {
         self.http.as_ref().map(|request| (&*request.method, &*request.path))
     }
 
-    /// Whether it has a route that a replay can reach.
-    #[doc(hidden)]
-    pub fn can_replay(&self) -> bool {
-        self.route().is_some_and(|(_, path)| !path.starts_with(super::http::FUNCTION_PATH))
-    }
-
     /// The fields that were not stored, which a replay lacks unless you supply them: `header:NAME`, `query:NAME` or
-    /// `path:NAME`. Empty for a request that release 0.1.1 stored, because that release didn't record the names.
+    /// `path:NAME`. Empty for a request that was stored without those names.
     pub fn omitted(&self) -> &[String] {
         self.http.as_ref().map_or(&[], |request| &request.omitted)
-    }
-
-    /// The stored request's headers. Values are decoded as Latin-1, so each byte becomes one character.
-    #[doc(hidden)]
-    pub fn headers(&self) -> &[(String, String)] {
-        self.http.as_ref().map_or(&[], |request| &request.headers)
-    }
-
-    #[doc(hidden)]
-    pub fn query(&self) -> Option<&str> {
-        self.http.as_ref()?.query.as_deref()
     }
 
     /// Whether the entry has the message's data, which a redrive needs.
     pub fn is_whole(&self) -> bool {
         self.data.is_some()
     }
+}
+
+#[doc(hidden)]
+impl DeadLetterEntry {
+    /// Whether it has a route that a replay can reach.
+    pub fn can_replay(&self) -> bool {
+        self.route().is_some_and(|(_, path)| !path.starts_with(super::http::FUNCTION_PATH))
+    }
+
+    /// The stored request's headers. Values are decoded as Latin-1, so each byte becomes one character.
+    pub fn headers(&self) -> &[(String, String)] {
+        self.http.as_ref().map_or(&[], |request| &request.headers)
+    }
+
+    pub fn query(&self) -> Option<&str> {
+        self.http.as_ref()?.query.as_deref()
+    }
 
     /// The key that the handler rejected, if the entry has a valid one.
-    #[doc(hidden)]
     pub fn named_key(&self) -> Option<Key> {
         Key::new(Consumer::new(self.consumer.as_ref()?).ok()?, self.key.as_ref()?).ok()
     }

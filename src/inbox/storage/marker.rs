@@ -2,6 +2,7 @@
 //! store can list the markers without scanning its other records.
 //!
 //! A marker is only a pointer. A listing checks the key or dead letter that it points to, so an outdated marker is harmless.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::time::Duration;
 
@@ -56,7 +57,6 @@ impl Document for Marker {
     const NAME: &str = "a failure's marker";
 }
 
-#[doc(hidden)]
 impl Marker {
     pub fn of_key(key: &Key) -> Self {
         Self { id: records::id_of_key(key), key: Some(key.in_full()), events: Vec::new(), findings: None }
@@ -130,7 +130,7 @@ impl Marker {
         if at.delete(&seen).await? { Ok(()) } else { self.delete(store).await }
     }
 
-    /// Deletes a key's marker. If release 0.1.1 left an open dead letter for the key, the marker stays so listings find it.
+    /// Deletes a key's marker. If an open dead letter has the marker's own id, the marker stays so listings find it.
     pub(crate) async fn delete_unless_kept(&self, store: &Store) -> Result<(), StoreError> {
         if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.is_open()) {
             self.delete(store).await

@@ -140,9 +140,11 @@ impl DeadLetterEntry {
         }
         self
     }
+}
 
+#[doc(hidden)]
+impl DeadLetterEntry {
     /// Whether the message's data is stored, either in the entry itself or in chunks that may not have been loaded.
-    #[doc(hidden)]
     pub fn has_data(&self) -> bool {
         self.data.is_some()
             || self.chunks.contains_key(&Part::Data)
@@ -150,7 +152,6 @@ impl DeadLetterEntry {
     }
 
     /// The entry without the message's data and the HTTP request.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_payload(self) -> Self {
         Self { data: None, http: None, chunks: Default::default(), ..self }

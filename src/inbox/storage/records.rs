@@ -1,7 +1,7 @@
 //! Reads, changes and deletes the records of stored requests.
 //!
 //! The records live in two namespaces. `Space::Requests` has the requests that routes store, and is listed directly.
-//! `Space::Letters` has dead letters from a topic or from release 0.1.1, which a listing finds through `marker.rs`.
+//! `Space::Letters` has dead letters from a topic or under a marker's id, which a listing finds through `marker.rs`.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ pub(crate) fn id_of(parts: &[String]) -> String {
     format!("{ID_PREFIX}{}", &hash(&join(parts))[..ID_DIGITS])
 }
 
-/// The id of a key's marker. Lookups of a dead letter try this id too, because release 0.1.1 stored dead letters under it.
+/// The id of a key's marker. Lookups of a dead letter try this id too, because one may be stored under it.
 pub(crate) fn id_of_key(key: &Key) -> String {
     id_of(&["key".to_owned(), key.in_full()])
 }

@@ -17,10 +17,10 @@ use pushonce_core::store::{Record, StoreError};
 pub(crate) struct StoredRequest {
     #[serde(flatten)]
     pub(crate) letter: DeadLetterEntry,
-    /// Empty in a dead letter that came from a topic, or that release 0.1.1 stored before this field existed.
+    /// Empty in a dead letter that came from a topic, or that is stored under its marker's id.
     #[serde(default, rename = "progress", skip_serializing_if = "is_default")]
     pub(crate) meta: Metadata,
-    /// This belongs in `meta`, but an instance of release 0.1.2 would drop it there when it rewrites the record.
+    /// It is stored beside `meta`, whose unknown members don't survive a rewrite.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) by_value: Option<ByValue>,
     /// A hash of the event's entity, if the route uses `serialize` and the event has waited for a timer.
@@ -371,7 +371,7 @@ impl StoredRequest {
         self.meta.flags.needs_own_payload
     }
 
-    /// Computes `by_value` if it is missing, as in a request that release 0.1.2 stored. Does nothing without the payload.
+    /// Computes `by_value` if the request was stored without it. Does nothing without the payload.
     pub(crate) fn with_value_digest(mut self) -> Self {
         if let (None, Some(http), Some(data)) = (&self.by_value, &self.http, &self.data) {
             // A Pub/Sub push has the content type of its envelope, which says nothing about the data inside.

@@ -27,7 +27,7 @@ struct StoredTimer {
     not_before_us: u64,
     #[serde(default)]
     nacks: u32,
-    /// `None` if an instance of release 0.1.2 wrote the record last, because that release drops this field.
+    /// `None` if the record's last write has left this field out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     place: Option<Place>,
 }

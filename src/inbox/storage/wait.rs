@@ -69,7 +69,7 @@ pub(crate) struct Wait {
 }
 
 /// What `Inbox::signal` needs to wake an event that waits for a signal. These fields are kept out of [`Wait`], which stores
-/// such a wait as a plain sleep so that instances of release 0.1.2 can read it.
+/// such a wait in the form of a plain sleep.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Awaited {
     pub(crate) name: String,

@@ -2,6 +2,7 @@
 
 use chrono::{DateTime, Utc};
 
+use crate::Delivery;
 use crate::document::read_key;
 use crate::inbox::close::read_work_key;
 use crate::inbox::error::NotKept;
@@ -12,7 +13,6 @@ use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records::{self, RequestRecord, Space};
 use crate::inbox::storage::request::StoredRequest;
 use crate::inbox::storage::upsert::{Merge, Upserted, renew, upsert};
-use crate::pubsub::Delivery;
 use crate::pubsub::dead_letter::{
     CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
     SUBSCRIPTION_PROJECT, is_of_dead_letter,
@@ -86,7 +86,7 @@ pub async fn receive(
     let at = at.ok_or_else(|| StoreError::refused("the id of a dead letter is invalid"))?;
     let written = upsert(at, event, |found| {
         let redriven = found.redriven.as_ref().map(|redriven| redriven.at);
-        // Release 0.1.0 stored large messages without their data, so replace such an entry with this complete one.
+        // A large message may be stored without its data, so replace such an entry with this complete one.
         let is_outdated = (found.is_open() && !found.has_data())
             || redriven.zip(published).is_some_and(|(redriven, published)| published > redriven);
         if is_outdated { Merge::Replace } else { Merge::Leave }

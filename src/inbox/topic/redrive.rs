@@ -89,18 +89,6 @@ impl Redrive {
         self
     }
 
-    /// Gives the full names of the topic's subscriptions. If the dead letter's is among them, the others skip the copy.
-    #[doc(hidden)]
-    pub fn among(self, subscriptions: Arc<[String]>) -> Self {
-        Self { subscriptions, ..self }
-    }
-
-    /// Refuses a dead letter whose copy is likely to repeat work.
-    #[doc(hidden)]
-    pub fn hold_back_hazards(self, stored: Arc<StoredMessages>) -> Self {
-        Self { holds_back: Some(stored), ..self }
-    }
-
     /// Reports what would happen, without changing anything.
     pub fn dry_run(mut self) -> Self {
         self.dry_run = true;
@@ -113,30 +101,6 @@ impl Redrive {
     /// [`RedriveError`]. Each variant says whether the message was published, and what to do.
     pub async fn to(self, publisher: &Arc<dyn Publisher>, topic: &str) -> Result<Redriven, RedriveError> {
         self.predict_and_publish(publisher, topic).await.1
-    }
-
-    /// Like [`to`](Self::to), and also says what the route will do with the copy.
-    #[doc(hidden)]
-    pub async fn predict_and_publish(
-        self,
-        publisher: &Arc<dyn Publisher>,
-        topic: &str,
-    ) -> (Prediction, Result<Redriven, RedriveError>) {
-        let (store, id, dry_run) = (self.store.clone(), self.id.clone(), self.dry_run);
-        if Space::Letters.entry(&store, &id).is_none() {
-            return (Prediction::default(), Err(RedriveError::Unknown { id }));
-        }
-        let (publisher, topic) = (publisher.clone(), topic.to_owned());
-        let work = Box::pin(async move {
-            let mut prediction = Prediction::default();
-            let result = self.run(publisher, topic, &mut prediction).await;
-            (prediction, result)
-        });
-        // A dry run must not write, so it takes no lock.
-        if dry_run {
-            return work.await;
-        }
-        with_lock(&store, &id, work).await.unwrap_or_else(|error| (Prediction::default(), Err(error.into())))
     }
 
     async fn run(
@@ -269,6 +233,42 @@ impl Redrive {
             Ok(_) => Ok(Redriven::Published(republished)),
             Err(source) => Err(RedriveError::NotMarked { message_id, source }),
         }
+    }
+}
+
+#[doc(hidden)]
+impl Redrive {
+    /// Gives the full names of the topic's subscriptions. If the dead letter's is among them, the others skip the copy.
+    pub fn among(self, subscriptions: Arc<[String]>) -> Self {
+        Self { subscriptions, ..self }
+    }
+
+    /// Refuses a dead letter whose copy is likely to repeat work.
+    pub fn hold_back_hazards(self, stored: Arc<StoredMessages>) -> Self {
+        Self { holds_back: Some(stored), ..self }
+    }
+
+    /// Like [`to`](Self::to), and also says what the route will do with the copy.
+    pub async fn predict_and_publish(
+        self,
+        publisher: &Arc<dyn Publisher>,
+        topic: &str,
+    ) -> (Prediction, Result<Redriven, RedriveError>) {
+        let (store, id, dry_run) = (self.store.clone(), self.id.clone(), self.dry_run);
+        if Space::Letters.entry(&store, &id).is_none() {
+            return (Prediction::default(), Err(RedriveError::Unknown { id }));
+        }
+        let (publisher, topic) = (publisher.clone(), topic.to_owned());
+        let work = Box::pin(async move {
+            let mut prediction = Prediction::default();
+            let result = Box::pin(self.run(publisher, topic, &mut prediction)).await;
+            (prediction, result)
+        });
+        // A dry run must not write, so it takes no lock.
+        if dry_run {
+            return work.await;
+        }
+        with_lock(&store, &id, work).await.unwrap_or_else(|error| (Prediction::default(), Err(error.into())))
     }
 }
 

@@ -121,7 +121,7 @@ pub(super) async fn claim(
 
 /// Tells `writer` which marker and requests to delete after a success. Warns if the run inherits another event's steps.
 pub(super) fn inspect(acquired: &Acquired, writer: &mut RequestWriter, event: &Event) {
-    if acquired.record().unknown.is_empty() {
+    if acquired.record().members.is_empty() {
         return;
     }
     writer.note_claim(acquired.record());

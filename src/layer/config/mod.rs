@@ -9,7 +9,7 @@ use http::{Extensions, Method, StatusCode};
 
 pub use self::validate::InvalidLayer;
 use super::options::{Options, PayloadCheck};
-use crate::PushAuth;
+use crate::__private::PushAuth;
 use crate::delivery::Field;
 use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::KeyRule;
@@ -202,7 +202,7 @@ impl Config {
     pub(super) fn warn_about_attempts(&self) {
         // Without its own variable, the number of attempts is only a default. A deferred message is acked before it runs.
         let [.., attempts, _retention] = Env::read().sizing;
-        let applies = matches!(attempts.value, Ok(Some(_))) && self.sender.is_none() && !self.is_deferred;
+        let applies = matches!(attempts, Ok(Some(_))) && self.sender.is_none() && !self.is_deferred;
         let Some(subscription) = self.subscription.clone().ok().flatten().filter(|_| applies) else { return };
         let Settings { lease, time_limit, .. } = self.settings;
         if let Some(warning) = (Sizing { lease, time_limit, ..subscription }).backoff_warning() {

@@ -1,14 +1,14 @@
 //! Checks a layer's options at startup.
 
 use super::{Config, Mode};
-use crate::PushAuth;
+use crate::__private::PushAuth;
 use crate::body::Limits;
 use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::{KeyRule, KeyRuleError};
 use crate::layer::options::Options;
 use crate::publish::InvalidTopic;
 use crate::sizing::{Finding, InvalidSizing, Sizing};
-use pushonce_core::__private::env::{Env, PREFIX};
+use pushonce_core::__private::env::Env;
 use pushonce_core::disabled::{Misplaced, disabled};
 use pushonce_core::key::{Consumer, InvalidKey};
 use pushonce_core::outcome::Outcome;
@@ -119,14 +119,6 @@ impl Config {
         if self.has_keys_per_route && self.shares_consumer {
             return Err(InvalidLayer::KeysPerRoute);
         }
-        if let Some(wait) = self.serialize_wait {
-            Settings { wait, ..self.settings }.checked().map_err(InvalidLayer::Setting)?;
-        }
-        if self.response_limit.is_some() && self.mode == Mode::Api {
-            return Err(InvalidLayer::Sender(
-                "this sender needs the whole response: remove `response_limit`",
-            ));
-        }
         if !self.is_deferred && self.sender.as_ref().is_some_and(|sender| sender.defers_commands()) {
             return Err(InvalidLayer::Sender("commands can be deferred only on a route with `deferred`"));
         }
@@ -189,14 +181,7 @@ fn check_sizing(options: &Options) -> Result<Vec<Finding>, InvalidSizing> {
         return Ok(findings);
     }
     let errors = errors.join(" | ");
-    let unprefixed =
-        Env::read().sizing.map(|variable| variable.name).into_iter().filter(|name| !name.starts_with(PREFIX));
-    let sources: String = unprefixed
-        .map(|name| format!(". `{name}` configures pushonce: if it is your app's, set `{PREFIX}{name}` too"))
-        .collect();
-    Err(InvalidSizing(format!(
-        "the push subscription doesn't fit the handler (docs/cloud-run.md): {errors}{sources}"
-    )))
+    Err(InvalidSizing(format!("the push subscription doesn't fit the handler (docs/cloud-run.md): {errors}")))
 }
 
 /// The settings of a layer are invalid. Correct what the message names, then start the service.

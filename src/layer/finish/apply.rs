@@ -105,7 +105,7 @@ impl Executor {
     async fn run(mut self, writes: Vec<Write>) {
         let mut writes = VecDeque::from(writes);
         while let Some(write) = writes.pop_front() {
-            match self.write(write).await {
+            match Box::pin(self.write(write)).await {
                 Ok(Next::Continue) => {}
                 Ok(Next::Stop) => return,
                 Ok(Next::PlanAgain(request)) => {
@@ -169,7 +169,7 @@ impl Executor {
                 }
             }
             (Write::FindAndDeleteMarker, Some(key), _) => {
-                // Release 0.1.1 stored dead letters under the marker's id. If one exists, `sweep` deletes it and the marker.
+                // A dead letter may be stored under the marker's id. If so, `sweep` deletes it and the marker.
                 let marker = Marker::of_key(key);
                 match Space::Letters.read(store, &marker.id).await? {
                     Some(older) if older.state != DeadLetterState::Discarded => drop(sweep(&older).await?),

@@ -11,7 +11,6 @@ use crate::layer::config::{Config, InvalidLayer};
 use crate::layer::warnings::Warnings;
 use crate::sender::Sender;
 use crate::sizing::Sizing;
-use pushonce_core::__private::LegacyOptions;
 use pushonce_core::key::KeyInLogs;
 use pushonce_core::store::Store;
 use pushonce_core::store::record::Verb;
@@ -41,7 +40,7 @@ impl IdempotentLayer {
     }
 
     /// Sets the rule that finds a message's key. Pass a pointer into the JSON data, such as `"/order/id"`, or a [`KeyRule`],
-    /// such as [`attribute`](crate::attribute). The default is [`message_id`](crate::message_id), so a message that is
+    /// such as [`attribute`](crate::key::attribute). The default is [`message_id`](crate::key::message_id), so a message that is
     /// published twice gets two keys.
     ///
     /// `["/shop", "/id"]` joins two values, and `path_param("tenant").and("/id")` keeps tenants apart: see
@@ -129,9 +128,6 @@ impl IdempotentLayer {
             concurrency: None,
             is_deferred: false,
             stores_errors: true,
-            legacy: LegacyOptions::default(),
-            serialize_wait: None,
-            response_limit: None,
         };
         Self { options }
     }

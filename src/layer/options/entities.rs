@@ -27,7 +27,7 @@ impl IdempotentLayer {
     /// [`allow_replay`](Self::allow_replay).
     ///
     /// `version` is a rule that finds a number or an RFC 3339 time, such as `"/created"` or
-    /// [`event_time`](crate::event_time). An event gets 422 if it has no version, or if its time is more than a day ahead.
+    /// [`event_time`](crate::key::event_time). An event gets 422 if it has no version, or if its time is more than a day ahead.
     /// Events with equal versions all run: see [`Lease::is_tie`](crate::Lease::is_tie). If a stale event has already
     /// finished some steps, it becomes a dead letter, unless the route has [`supersede`](Self::supersede).
     ///

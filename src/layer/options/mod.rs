@@ -17,7 +17,6 @@ mod records;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{Method, StatusCode};
 
@@ -31,7 +30,6 @@ use crate::publish::Publisher;
 use crate::sender::Sender;
 use crate::sizing::{InvalidSizing, Sizing};
 use crate::timer::route::RouteTimers;
-use pushonce_core::__private::LegacyOptions;
 use pushonce_core::key::KeyInLogs;
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::Store;
@@ -113,10 +111,6 @@ pub(crate) struct Options {
     pub(in crate::layer) is_deferred: bool,
     /// False after `.omit_errors()`: the record of a failed run then leaves out the error message.
     pub(in crate::layer) stores_errors: bool,
-    // Only deprecated setters change the three fields below.
-    pub(crate) legacy: LegacyOptions,
-    pub(crate) serialize_wait: Option<Duration>,
-    pub(crate) response_limit: Option<usize>,
 }
 
 impl Options {

@@ -46,8 +46,8 @@ pub(super) async fn isolate(
     let is_unique = rule.uses_message_id(delivery, task) || task == Some(key.text());
     match (delivery.origin(), tenant(delivery).as_deref()) {
         (Some(Origin::Client { caller, former_id }), _) => {
-            // `former` is the key that earlier releases gave this request. If it has a record, running under the new key
-            // could repeat the work. Those releases didn't guard the `guard_methods`, so ignore `former_id` for them.
+            // `former` is another key under which this request may be stored. If it has a record, running under the new key
+            // could repeat the work. Requests with the `guard_methods` have no such records.
             let is_added = |parts: Vec<&str>| config.methods.iter().any(|method| method == parts[0]);
             let former_text = match former_id {
                 Some(id) if !split(key.text()).is_some_and(is_added) => {
@@ -60,7 +60,7 @@ pub(super) async fn isolate(
                 Some(caller) if !is_unique => with_prefix(config, caller, &key)?,
                 _ => key,
             };
-            // Earlier releases never used the `OWNED` prefix. If `former` has it, the caller chose an id that imitates
+            // No former key has the `OWNED` prefix. If `former` has it, the caller chose an id that imitates
             // another caller's key. Skip the lookup then, so that the response doesn't reveal whether that key exists.
             let is_owned = split(former.text()).is_some_and(|parts| parts[0] == OWNED);
             if own != former

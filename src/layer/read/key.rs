@@ -297,8 +297,7 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     };
     let key = entity_key(scope, &text).map_err(RunError::Key)?;
     let wait = if config.settings.wait.is_zero() { Duration::ZERO } else { SERIALIZE_WAIT };
-    let settings =
-        Settings { verb: Verb::Mutex, wait: config.serialize_wait.unwrap_or(wait), ..config.settings };
+    let settings = Settings { verb: Verb::Mutex, wait, ..config.settings };
     Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
 }
 

@@ -214,7 +214,7 @@ pub(super) fn ids(request: &StoredRequest) -> [String; 2] {
     [request.id.clone(), second_id(&request.id, request, fingerprint)]
 }
 
-/// The ids that release 0.1.2 would have given this event's request. That release always hashed the payload's exact bytes.
+/// The ids from the payload's exact bytes, under which this event's request may be stored too.
 pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredRequest) -> Vec<String> {
     if id_value(arrived).is_none() {
         return Vec::new();
@@ -225,7 +225,7 @@ pub(super) fn bytewise_ids(delivery: &Delivery, head: &Head, arrived: &StoredReq
     first.into_iter().chain([second]).collect()
 }
 
-/// Whether release 0.1.2 may have stored this event's request under an id other than `own_id`.
+/// Whether this event's request may be stored under a bytewise id other than `own_id`.
 pub(in crate::layer) fn may_have_bytewise_id(arrived: &StoredRequest, own_id: &str) -> bool {
     id_value(arrived).is_some() && (arrived.source_message_id.is_none() || own_id != arrived.id)
 }
@@ -266,7 +266,7 @@ fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
 pub(super) fn is_same(found: &StoredRequest, arrived: &StoredRequest, ttl: Duration) -> bool {
     let (theirs, own) = (&found.meta, &arrived.meta);
     if theirs.fingerprint.is_none() {
-        // Only requests from release 0.1.1 lack a fingerprint. Their id depends on the key alone, so compare the message
+        // Only requests under a marker's id lack a fingerprint. Their id depends on the key alone, so compare the message
         // ids, or the payloads if the sender gives no id.
         let digest = |event: &StoredRequest| event.http.as_ref().map(|http| http.digest.clone());
         return found.source_message_id == arrived.source_message_id

@@ -35,7 +35,7 @@ impl RequestWriter {
             return Ok(Earlier::Current);
         }
         let (arrived, named) = (self.arrived(event), key.and_then(named_requests));
-        // Older releases stored requests under different ids. To save reads, skip those that the key's record doesn't list.
+        // A request may be stored under one of its former ids. To save reads, skip those that the key's record doesn't list.
         let is_named = |id: &String| named.as_ref().is_none_or(|named| named.contains(id));
         let may_be_bytewise = identity::may_have_bytewise_id(arrived, &self.id(event));
         let older = self.bytewise_ids(event).into_iter().filter(|id| may_be_bytewise || is_named(id));

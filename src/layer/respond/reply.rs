@@ -101,7 +101,8 @@ impl Reply {
         Ran { result, uncertain, .. }: Ran<()>,
         RunNotes { end, handler_status, .. }: RunNotes,
     ) -> Self {
-        let completed = || Some(End::Completed(lease.and_then(Lease::result)));
+        let result_of = |lease: &Lease| lease.holder().reported(|report| report.result.clone());
+        let completed = || Some(End::Completed(lease.and_then(result_of)));
         let succeeded = |body| Self { end: completed(), ..Self::succeeded(config, event, body, uncertain) };
         let reply = match (result, end) {
             (Err(RunError::Work(_)), Some(RunEnd::Incomplete { .. })) if event.delivery.is_replay() => {

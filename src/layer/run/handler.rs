@@ -22,7 +22,7 @@ use crate::layer::span;
 use crate::layer::stored_response::{self, Retryable};
 use pushonce_core::__private::{FailedStep, Intent, Probe};
 use pushonce_core::chain::chain;
-use pushonce_core::lease::{Cause, Continued, DeadLetter, Lease, RetryAfter, StepError};
+use pushonce_core::lease::{Cause, Continued, Lease, RetryAfter, StepError};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
@@ -83,7 +83,7 @@ pub(super) async fn call<B>(
     let (parts, body) = response.into_parts();
     let replays_responses = config.mode == Mode::Api;
     // With `Idempotency-Key`, no limit applies: the work is already done, and the client needs the whole response.
-    let limit = if replays_responses { usize::MAX } else { config.response_limit.unwrap_or(RESPONSE_LIMIT) };
+    let limit = if replays_responses { usize::MAX } else { RESPONSE_LIMIT };
     let body = read_to_end(body, limit)
         .await
         .map_err(|error| Unsuccessful::Error(format!("the handler's response: {}", chain(&*error)).into()))?;
@@ -105,7 +105,6 @@ pub(super) async fn call<B>(
     // The status alone isn't enough: a `Failure` has the status 204 if a `lock` inside the handler has found a duplicate.
     let is_retryable = response.extensions().get::<Verdict>().is_some()
         || response.extensions().get::<Retryable>().is_some()
-        || (!status.is_success() && rejection(lease.as_ref()).is_some())
         || (status.is_server_error()
             && lease.as_ref().and_then(|lease| lease.holder().steps()).is_some_and(|steps| steps.has_failed));
     if !is_retryable && (status.is_success() || (replays_responses && status.is_redirection())) {
@@ -147,18 +146,12 @@ fn find_hidden_cause(
     created: Option<Box<Intent>>,
     is_opaque: bool,
 ) -> Option<Failure> {
-    match (rejection(lease), created.map(|intent| *intent)) {
-        (Some(letter), _) => Some(letter.into()),
+    match created.map(|intent| *intent) {
         _ if !is_opaque => None,
-        (_, Some(Intent::Reject(letter))) => Some(letter.into()),
-        (_, Some(Intent::Retry(wait))) => Some(RetryAfter::new(wait).into()),
-        (_, None) => lease?.holder().steps()?.rejection.map(Failure::from),
+        Some(Intent::Reject(letter)) => Some(letter.into()),
+        Some(Intent::Retry(wait)) => Some(RetryAfter::new(wait).into()),
+        None => lease?.holder().steps()?.rejection.map(Failure::from),
     }
-}
-
-/// What the deprecated `Lease::dead_letter` has returned.
-fn rejection(lease: Option<&Lease>) -> Option<DeadLetter> {
-    lease?.holder().reported(|report| report.rejection.clone()).map(|reason| DeadLetter { reason })
 }
 
 /// Reads a body to its end. `None` if it is longer than `limit`.

@@ -159,7 +159,7 @@ async fn park(
     next: NextWake,
     error: Option<String>,
 ) -> Result<WaitsUntil, String> {
-    lease.prove().await.map_err(|why| match why {
+    lease.holder().prove().await.map_err(|why| match why {
         NotOurs::Committed => "it can't wait, because it has committed its key".to_owned(),
         NotOurs::Unknown(why) => format!("it can't wait, because {why}"),
     })?;

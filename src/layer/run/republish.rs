@@ -17,7 +17,7 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn prove(lease: Option<&Lease>) -> Result<Duration, NotOurs> {
     match lease {
         None => Ok(PUBLISH_TIMEOUT),
-        Some(lease) => Ok(lease.prove().await?.min(PUBLISH_TIMEOUT)),
+        Some(lease) => Ok(lease.holder().prove().await?.min(PUBLISH_TIMEOUT)),
     }
 }
 

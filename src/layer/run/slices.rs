@@ -22,7 +22,7 @@ pub(super) async fn until_next_slice(
     tokio::select! {
         biased;
         result = handler => result,
-        () = lease.rested() => Err(Unsuccessful::SliceEnded),
+        () = lease.holder().rested() => Err(Unsuccessful::SliceEnded),
     }
 }
 

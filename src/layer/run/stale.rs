@@ -49,7 +49,7 @@ pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxE
         checked = lease.holder().is_overtaken().await;
     }
     match checked {
-        Ok(true) if !matches!(lease.prove().await, Err(NotOurs::Committed)) => {}
+        Ok(true) if !matches!(lease.holder().prove().await, Err(NotOurs::Committed)) => {}
         Ok(_) => return None,
         Err(error) => {
             tracing::error!(%key, error = chain_about(key, &error),

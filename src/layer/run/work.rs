@@ -119,7 +119,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
     };
     match (acquired, &event.job) {
         (Some(acquired), Some(job)) => {
-            acquired.run(job, config.legacy.wrap(Box::new(|lease| box_in_place(|| work(Some(lease)))))).await
+            acquired.run(job, Box::new(|lease| box_in_place(|| work(Some(lease))))).await
         }
         // The event has no key. Box this rare case, because otherwise it would make every delivery's future larger.
         (entity, _) => {

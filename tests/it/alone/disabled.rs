@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use pushonce::{History, Lease, Misuse, Panicked, RunError, TimedOut, mutex};
+use pushonce::error::{Misuse, Panicked, TimedOut};
+use pushonce::guard::{RunError, mutex};
+use pushonce::{History, Lease};
 use pushonce_testing::chaos::Trips;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use tracing::Level;
 
 use crate::alone::alone::alone;

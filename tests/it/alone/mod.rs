@@ -1,6 +1,6 @@
 //! Tests that change the whole process. Each runs in a process of its own.
 
-use pushonce_testing::own::alone;
+use pushonce_testing::support::alone;
 
 mod disabled;
 #[cfg(feature = "serve")]

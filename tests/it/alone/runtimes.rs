@@ -8,7 +8,7 @@ use pushonce::store::Memory;
 use pushonce::{Ack, IdempotentLayer, Store};
 use pushonce_testing::Push;
 use pushonce_testing::chaos::{Chaos, Fault, On, Trips};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use pushonce::sizing::Sizing;
-use pushonce_core::__private::env::{Env, PREFIX};
+use pushonce_core::__private::env::Env;
 
 const PAGE: &str = include_str!("../../../docs/configuration.md");
 
@@ -48,13 +48,10 @@ fn the_page_lists_exactly_the_variables_that_are_read() {
     let literals = others.split('"').filter(|text| text.chars().all(|c| c.is_ascii_uppercase() || c == '_'));
     read.extend(
         literals
-            .filter(|name| name.starts_with(PREFIX) || name.ends_with("_EMULATOR_HOST"))
+            .filter(|name| name.starts_with("PUSHONCE_") || name.ends_with("_EMULATOR_HOST"))
             .map(str::to_owned),
     );
-    let mut listed = documented("Environment");
-    let aliased = rows("Environment").filter(|row| row[0].contains('†')).flat_map(|row| names(row[0]));
-    listed.extend(aliased.map(|name| name.replace(PREFIX, "")));
-    assert_eq!(listed, read);
+    assert_eq!(documented("Environment"), read);
 }
 
 #[test]

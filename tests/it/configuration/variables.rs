@@ -1,11 +1,9 @@
-//! Which name of a variable wins, what is logged about it, and what an invalid value fails.
+//! Which variables are read, and what an invalid value fails.
 
 use pushonce::sizing::Sizing;
 use pushonce::{IdempotentLayer, Store};
-use pushonce_core::__private::env::{Env, PREFIX};
-use pushonce_testing::own::alone::alone;
-use pushonce_testing::own::log::Log;
-use tower_layer::Layer as _;
+use pushonce_testing::support::alone::alone;
+use pushonce_testing::support::log::Log;
 
 use crate::fixture::{app, send};
 
@@ -18,49 +16,43 @@ fn messages(log: &Log) -> Vec<String> {
 }
 
 #[test]
-fn each_prefixed_name_wins_unless_it_is_blank() {
-    for (new, old, expected) in [("7", "9", 7), ("7", "invalid", 7), (" ", "9", 9), ("''", "9", 9)] {
-        let env = Env::from_lookup(|name| Some(if name.starts_with(PREFIX) { new } else { old }.into()));
-        assert_eq!(env.sizing.map(|variable| variable.value.unwrap().unwrap().get()), [expected; 8]);
-        for variable in env.push_auth {
-            assert_eq!(variable.value.unwrap(), expected.to_string());
-        }
-    }
-}
-
-#[test]
-fn an_invalid_prefixed_value_does_not_fall_back() {
-    let sizing =
-        Sizing::from_variables(|name| Some(if name == "PUSHONCE_TTL_SECONDS" { "7d" } else { "9" }.into()));
+fn an_invalid_value_names_its_variable() {
+    let sizing = Sizing::from_variables(|name| (name == "PUSHONCE_TTL_SECONDS").then(|| "7d".into()));
     assert!(sizing.unwrap_err().to_string().starts_with("`PUSHONCE_TTL_SECONDS` is \"7d\""));
 }
 
 #[test]
-fn an_unprefixed_name_is_logged_once_when_logging_has_started() {
-    let variables = [("TTL_SECONDS", "700000"), ("LEASE_SECONDS", "5"), ("PUSHONCE_LEASE_SECONDS", "45")];
-    with_variables("an_unprefixed_name_is_logged_once_when_logging_has_started", &variables, async {
-        let layer = IdempotentLayer::new("early", Store::memory());
-        let settings = format!("{layer:?}");
-        assert!(settings.contains("lease: 45s") && settings.contains("ttl: 700000s"), "{settings}");
-        let (log, _guard) = Log::capture();
-        let expected = ["`TTL_SECONDS` configures pushonce: set `PUSHONCE_TTL_SECONDS`, which overrides it"];
-        layer.layer(());
-        assert_eq!(messages(&log), expected);
-        IdempotentLayer::new("late", Store::memory()).layer(());
-        assert_eq!(messages(&log), expected);
+fn an_apps_own_variables_change_nothing() {
+    let variables = [("TTL_SECONDS", "300"), ("LEASE_SECONDS", "?"), ("PUSH_AUDIENCE", "mobile")];
+    with_variables("an_apps_own_variables_change_nothing", &variables, async {
+        let layer = IdempotentLayer::new("orders", Store::memory());
+        layer.check().unwrap();
+        assert!(format!("{layer:?}").contains("ttl: 604800s"), "{layer:?}");
     });
 }
 
 #[test]
-fn an_overridden_auth_variable_is_logged() {
+fn the_default_ttl_covers_the_retention() {
+    for (retention, ttl) in [("600", 604_800), ("2678400", 2_678_400)] {
+        let sizing =
+            Sizing::from_variables(|name| (name == "PUSHONCE_RETENTION_SECONDS").then(|| retention.into()));
+        assert_eq!(sizing.unwrap().ttl.as_secs(), ttl);
+    }
+}
+
+#[test]
+fn push_auth_without_the_prefix_fails_startup() {
+    with_variables("push_auth_without_the_prefix_fails_startup", &[("PUSH_AUTH", "verify")], async {
+        let error = IdempotentLayer::new("orders", Store::memory()).check().unwrap_err().to_string();
+        assert!(error.contains("`PUSHONCE_PUSH_AUTH`"), "{error}");
+    });
+}
+
+#[test]
+fn push_auth_is_ignored_beside_our_variable() {
     let variables = [("PUSHONCE_PUSH_AUTH", "none"), ("PUSH_AUTH", "verify")];
-    with_variables("an_overridden_auth_variable_is_logged", &variables, async {
-        let (log, _guard) = Log::capture();
+    with_variables("push_auth_is_ignored_beside_our_variable", &variables, async {
         IdempotentLayer::new("orders", Store::memory()).check().unwrap();
-        assert_eq!(
-            messages(&log),
-            ["`PUSH_AUTH` is ignored, because `PUSHONCE_PUSH_AUTH` has a different value"]
-        );
     });
 }
 
@@ -74,7 +66,8 @@ fn a_layer_ignores_invalid_variables_of_other_components() {
 
 #[test]
 fn without_env_reads_no_variable() {
-    let variables = ["TTL_SECONDS", "PUSHONCE_PUSH_AUTH", "PUSHONCE_DISABLED"].map(|name| (name, "?"));
+    let variables =
+        ["PUSHONCE_TTL_SECONDS", "PUSHONCE_PUSH_AUTH", "PUSHONCE_DISABLED"].map(|name| (name, "?"));
     with_variables("without_env_reads_no_variable", &variables, async {
         let (log, _guard) = Log::capture();
         let layer = IdempotentLayer::without_env("orders", Store::memory());
@@ -86,13 +79,5 @@ fn without_env_reads_no_variable() {
             assert_eq!(send(&app, request).await.result(), expected);
         }
         IdempotentLayer::new("orders", Store::memory()).check().unwrap_err();
-    });
-}
-
-#[test]
-fn a_rejected_sizing_names_the_unprefixed_variable() {
-    with_variables("a_rejected_sizing_names_the_unprefixed_variable", &[("LEASE_SECONDS", "86400")], async {
-        let error = IdempotentLayer::new("orders", Store::memory()).check().unwrap_err().to_string();
-        assert!(error.contains("`LEASE_SECONDS`") && error.contains("`PUSHONCE_LEASE_SECONDS`"), "{error}");
     });
 }

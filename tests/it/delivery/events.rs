@@ -2,7 +2,8 @@
 #![expect(clippy::needless_pass_by_value, reason = "the cases read better without references")]
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use pushonce::pubsub::{Refused, Shape, attribute, json_pointer, message_id};
+use pushonce::key::{attribute, json_pointer, message_id};
+use pushonce::pubsub::{Refused, Shape};
 use serde_json::{Value, json};
 
 use super::Push;

@@ -1,8 +1,7 @@
 //! Which deliveries have the same key, and which have none.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use pushonce::pubsub::{KeyRule, KeyRuleError, attribute, json_pointer, key_fn, message_id};
-use pushonce::{Consumer, Key};
+use pushonce::key::{Consumer, Key, KeyRule, KeyRuleError, attribute, json_pointer, key_fn, message_id};
 use serde_json::{Value, json};
 
 use super::Push;
@@ -196,7 +195,8 @@ fn debug_shows_the_parts_of_a_rule() {
 
 #[test]
 fn a_rule_reads_the_attributes_of_a_cloudevent_without_changing_a_key() {
-    use pushonce::{Delivery, attribute, event_time, json_pointer};
+    use pushonce::Delivery;
+    use pushonce::key::{attribute, event_time, json_pointer};
     let event = |kind: &str, body: &'static str| {
         let headers = [
             ("specversion", "1.0"),

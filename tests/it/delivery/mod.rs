@@ -6,4 +6,4 @@ mod payloads;
 mod unwrapped;
 mod wrapped;
 
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::payload::Push;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use pushonce::pubsub::{KeyRule, Shape, attribute, json_pointer, message_id};
+use pushonce::key::{KeyRule, attribute, json_pointer, message_id};
+use pushonce::pubsub::Shape;
 
 use super::Push;
 

@@ -1,6 +1,7 @@
 //! Unwrapped pushes, as real senders write them.
 
-use pushonce::pubsub::{Refused, Shape, attribute, json_pointer, message_id};
+use pushonce::key::{attribute, json_pointer, message_id};
+use pushonce::pubsub::{Refused, Shape};
 use serde_json::{Value, json};
 
 use super::Push;

@@ -2,7 +2,8 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use pushonce::pubsub::{BadData, Refused, Shape, attribute, message_id};
+use pushonce::key::{attribute, message_id};
+use pushonce::pubsub::{BadData, Refused, Shape};
 use serde_json::{Value, json};
 
 use super::Push;

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use axum::routing::post;
 use http::StatusCode;
+use pushonce::key::IntoKey as _;
 use pushonce::store::AttemptOutcome::{Crashed, Failed, Panicked, Succeeded, TimedOut};
 use pushonce::store::{BoxError, Status};
-use pushonce::{Ack, Failure, IntoKey as _, Lease};
+use pushonce::{Ack, Failure, Lease};
 use pushonce_testing::ManualClock;
 use pushonce_testing::chaos::Trips;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use serde_json::json;
 
 use super::Shop;
+use crate::fixture::members;
 use crate::fixture::{DAY, Runs, World, app, panics, push, send, wrapped};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -24,7 +26,7 @@ async fn a_first_success_stores_nothing_more() {
     let app = app(Runs::default().answering(&[200]), world.layer().max_failures(3));
     assert_eq!(push(&app, "m").await.result(), (200, "ran"));
     assert_eq!(world.chaos.take(), Trips { reads: 0, swaps: 2 });
-    assert!(world.record(("orders", "m")).await.unwrap().unknown.is_empty());
+    assert!(members(&world.record(("orders", "m")).await.unwrap()).is_empty());
     assert_eq!(world.live_records().await, 1);
 }
 
@@ -40,7 +42,7 @@ async fn an_attempt_has_its_time_step_error_and_trace() {
     let mut request = wrapped(&json!({ "messageId": "m" }));
     request.headers_mut().insert("traceparent", format!("00-{TRACE}-00f067aa0ba902b7-01").parse().unwrap());
     assert_eq!(send(&app(post(slow), world.layer()), request).await.result(), (500, "failed"));
-    let stored = &world.record(("orders", "m")).await.unwrap().unknown["attempts"]["last"];
+    let stored = &members(&world.record(("orders", "m")).await.unwrap())["attempts"]["last"];
     let expected = json!([{
         "run": 1, "at_us": 1_767_225_600_000_000_u64, "duration_ms": 1500, "outcome": "failed", "step": "mail",
         "error": "SMTP 535", "trace_id": TRACE,

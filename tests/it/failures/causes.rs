@@ -6,13 +6,14 @@ use axum::http::StatusCode;
 use axum::response::Redirect;
 use axum::routing::post;
 use axum::{Json, Router};
-use pushonce::dead_letter::DeadLetters;
+use pushonce::inbox::Inbox;
+use pushonce::key::{KeyRule, attribute, header};
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{IdempotencyKey, header as id_header};
 use pushonce::store::Page;
-use pushonce::{Ack, IdempotentLayer, KeyRule, Lease, PubSub, attribute, header};
+use pushonce::{Ack, IdempotentLayer, Lease, PubSub};
 use pushonce_testing::Push;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;
@@ -139,7 +140,7 @@ async fn send_second(
     for pause in [after_success, 20 * SECOND, SECOND] {
         if lists {
             inbox.failures().await.unwrap();
-            DeadLetters::new(&world.store).list(&Page { after: None, limit: 10 }).await.unwrap();
+            Inbox::new(&world.store).letters(&Page { after: None, limit: 10 }).await.unwrap();
         }
         sleep(pause).await;
     }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::Router;
 use pushonce::__private::letters::{Hazard, MAX_SKIPPING, Prediction, StoredMessages};
-use pushonce::dead_letter::RedriveError;
+use pushonce::inbox::RedriveError;
 use pushonce::publish::Message;
 use pushonce::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_TO};
 use pushonce_testing::Push;
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 use super::Shop;
 use super::topics::{TOPIC, forwarded, order, receive};

@@ -2,17 +2,16 @@
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::dead_letter::Source;
-use pushonce::inbox::{OpenFailure, ReplayOutcome};
+use pushonce::inbox::{OpenFailure, ReplayOutcome, Source};
+use pushonce::key::IntoKey as _;
 use pushonce::layer::PayloadCheck;
 use pushonce::store::Force;
-use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, IntoKey as _, sender};
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::log::Log;
+use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, sender};
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::log::Log;
 
 use super::Shop;
-use crate::fixture::TOPIC;
-use crate::fixture::{Runs, World, app, http, mentions, message, send, with_data};
+use crate::fixture::{Runs, TOPIC, World, app, http, mentions, message, send, with_data};
 
 const WRONG: &str = r#"{"order":"po-1","article":"none"}"#;
 const CORRECTED: &str = r#"{"order":"po-1","article":"tea"}"#;

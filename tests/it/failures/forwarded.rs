@@ -2,11 +2,10 @@
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::dead_letter::{RedriveError, Source};
-use pushonce::inbox::EventStatus;
+use pushonce::inbox::{EventStatus, RedriveError, Source};
 use pushonce::layer::PayloadCheck;
 use pushonce::{Ack, Failure, IdempotentLayer, Lease};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{ManualTimer, Push};
 
 use super::Shop;

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use axum::routing::{any, post};
-use pushonce::dead_letter::{DeadLetters, Source};
+use pushonce::Ack;
+use pushonce::guard::mutex;
+use pushonce::inbox::{Inbox, Source};
+use pushonce::key::IntoKey as _;
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::{BoxError, Force};
-use pushonce::{Ack, IntoKey as _, mutex};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 use super::Shop;
 use crate::fixture::{Runs, World, app, http, message, panics, posted, push, rejects, send, with_data};
@@ -61,7 +63,7 @@ async fn chunks_hold_a_large_message_until_it_is_discarded() {
     let mut large = with_data("m", &data);
     large["attributes"] = (0..100).map(|index| (format!("a{index}"), "x".repeat(1024))).collect();
     assert_eq!(message(&app(post(rejects), world.layer()), &large).await.result(), (200, "dead-lettered"));
-    let (letters, id) = (DeadLetters::new(&world.store), world.letter().await.id);
+    let (letters, id) = (Inbox::new(&world.store), world.letter().await.id);
     let shown = letters.show(&id).await.unwrap().unwrap();
     assert!(shown.data.as_deref() == Some(&data[..]));
     assert_eq!((shown.attributes.len(), shown.route()), (100, Some(("POST", "/"))));

@@ -1,16 +1,16 @@
 //! A handler that succeeds although a step has not finished, by default and with `strict`.
-#![expect(deprecated, reason = "it also covers the former step methods")]
 
 use std::sync::atomic::Ordering;
 
 use axum::response::Html;
 use axum::routing::{MethodRouter, post};
 use pushonce::inbox::{EventState, OpenFailure, ReplayOutcome};
+use pushonce::key::IntoKey as _;
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::Force;
-use pushonce::{Ack, IntoKey as _, Lease};
-use pushonce_testing::own::log::Log;
+use pushonce::{Ack, Lease};
 use pushonce_testing::replay_all;
+use pushonce_testing::support::log::Log;
 use tokio::time::{sleep, timeout};
 
 use super::Shop;
@@ -30,14 +30,14 @@ impl Shop {
     fn route_with(&self, mistake: Mistake) -> MethodRouter {
         let shop = self.clone();
         post(async move |lease: Lease| -> pushonce::Result {
-            lease.step("charge", async |_| Ok::<_, String>(shop.charges.add())).await?;
+            lease.run_step("charge", async |_| Ok::<_, String>(shop.charges.add())).await?;
             let (is_fixed, mails) = (shop.is_fixed.load(Ordering::SeqCst), shop.mails.clone());
             let mail = async move {
                 let work = async |_| {
                     sleep(5 * SECOND).await;
                     if is_fixed { Ok(mails.add()) } else { Err("no such template") }
                 };
-                lease.step("mail", work).await.is_ok()
+                lease.run_step("mail", work).await.is_ok()
             };
             match mistake {
                 Mistake::Drops if !is_fixed => drop(timeout(SECOND, mail).await),
@@ -135,11 +135,11 @@ async fn an_accepted_a_permanent_and_a_retried_failure_are_successes() {
     let handler = async |lease: Lease| -> pushonce::Result {
         let fail = async |_| Err::<(), _>("down");
         lease.accept_failure("before");
-        let _ = (lease.step("before", fail).await, lease.step("after", fail).await);
+        let _ = (lease.run_step("before", fail).await, lease.run_step("after", fail).await);
         lease.accept_failure("after");
         assert!(lease.fallible_step("ship", fail, |_| true).await?.is_err());
-        let _ = lease.step("flaky", fail).await;
-        lease.step("flaky", async |_| Ok::<_, String>(())).await?;
+        let _ = lease.run_step("flaky", fail).await;
+        lease.run_step("flaky", async |_| Ok::<_, String>(())).await?;
         Ok(Ack)
     };
     let world = World::new();
@@ -151,7 +151,7 @@ async fn an_accepted_a_permanent_and_a_retried_failure_are_successes() {
 async fn a_repeated_name_fails_a_strict_run_even_if_its_error_is_ignored() {
     for side_by_side in [false, true] {
         let handler = async move |lease: Lease| {
-            let ship = || lease.step("ship", async |_| timeout(2 * SECOND, sleep(SECOND)).await);
+            let ship = || lease.run_step("ship", async |_| timeout(2 * SECOND, sleep(SECOND)).await);
             if side_by_side { drop(tokio::join!(ship(), ship())) } else { drop((ship().await, ship().await)) }
         };
         let world = World::new();
@@ -166,7 +166,7 @@ async fn a_step_after_the_response_is_logged_with_its_key() {
     let handler = async move |lease: Lease| sender.send(lease).unwrap();
     push(&app(post(handler), World::new().layer()), "po-77").await;
     let lease = leases.recv().await.unwrap();
-    assert!(lease.step("mail", async |_| Ok::<_, String>(())).await.is_err());
+    assert!(lease.run_step("mail", async |_| Ok::<_, String>(())).await.is_err());
     let line = log.lines().pop().unwrap();
     assert_eq!(["event", "key", "step"].map(|name| line.field(name)), ["late-step", "orders:po-77", "mail"]);
 }
@@ -193,9 +193,11 @@ async fn an_operator_reruns_one_step_and_accepts_one_without_a_value() {
         let (world, shop) = (World::new(), Shop::default());
         let seen = shop.clone();
         let handler = async move |lease: Lease| -> pushonce::Result {
-            lease.step("charge", async |_| Ok::<_, String>((seen.charges.add(), "x".repeat(size)))).await?;
+            lease
+                .run_step("charge", async |_| Ok::<_, String>((seen.charges.add(), "x".repeat(size))))
+                .await?;
             let large = async |_| Ok::<_, String>(Some((seen.mails.add(), "x".repeat(2 << 20))));
-            lease.step("mail", large).await?;
+            lease.run_step("mail", large).await?;
             Ok(Ack)
         };
         let (app, key) = (app(post(handler), world.layer()), ("orders", "m").into_key().unwrap());
@@ -210,30 +212,13 @@ async fn an_operator_reruns_one_step_and_accepts_one_without_a_value() {
     }
 }
 
-#[tokio::test]
-async fn an_accepted_failure_never_stands_for_items_that_did_not_begin() {
-    for (is_accepted_first, expected) in [(true, (200, 5)), (false, (500, 1))] {
-        let (world, mails) = (World::new(), Runs::default());
-        let sent = mails.clone();
-        let route = post(async move |lease: Lease| {
-            if is_accepted_first {
-                lease.accept_failure("mail/2");
-            }
-            let mail = async |user, _| if user == 2 { Err("bounced") } else { Ok(sent.add()) };
-            lease.step_each("mail", 1..=6, |user| *user, 1, mail).await.unwrap_err();
-            lease.accept_failure("mail");
-        });
-        assert_eq!((push(&app(route, world.layer().strict()), "m").await.status, mails.count()), expected);
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_failed_run_records_the_steps_that_it_has_spawned() {
     let (world, mails) = (World::new(), Runs::default());
     let sent = mails.clone();
     let route = post(async move |lease: Lease| {
         let mail = async move |_| Ok::<_, String>((sleep(SECOND).await, sent.add()));
-        let _ = timeout(SECOND / 2, tokio::spawn(async move { lease.step("mail", mail).await })).await;
+        let _ = timeout(SECOND / 2, tokio::spawn(async move { lease.run_step("mail", mail).await })).await;
         ::http::StatusCode::BAD_GATEWAY
     });
     let app = app(route, world.layer());
@@ -249,8 +234,8 @@ async fn a_success_that_hides_a_failed_step_is_logged() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
     let nested = post(async |lease: Lease| {
         let mail =
-            async |_| Ok::<_, String>(lease.step("mail", async |_| Err::<(), _>("down")).await.is_ok());
-        lease.step("fulfil", mail).await.unwrap();
+            async |_| Ok::<_, String>(lease.run_step("mail", async |_| Err::<(), _>("down")).await.is_ok());
+        lease.run_step("fulfil", mail).await.unwrap();
     });
     let nested = app(nested, world.layer().strict());
     assert_eq!([push(&nested, "m").await.status, push(&nested, "m").await.status], [500, 200]);
@@ -259,7 +244,7 @@ async fn a_success_that_hides_a_failed_step_is_logged() {
 
     let looped = post(async |lease: Lease| {
         for result in [Err("bounced"), Ok(())] {
-            let _ = lease.step("mail", async |_| result).await;
+            let _ = lease.run_step("mail", async |_| result).await;
         }
     });
     assert_eq!(push(&app(looped, world.layer().strict()), "n").await.status, 200);
@@ -275,9 +260,9 @@ async fn a_retry_notices_a_name_that_inner_steps_share() {
             if lookups.count() == 2 {
                 return Err("the lookup is down".into());
             }
-            lease.step("label", async |_| Ok::<_, String>(())).await
+            Ok(lease.run_step("label", async |_| Ok::<_, String>(())).await?)
         };
-        lease.step_each("parcel", ["a", "b"], |parcel| *parcel, 1, label).await?;
+        lease.step_batch("parcel", ["a", "b"], |parcel| *parcel, 1, label, |_| false).await?;
         Ok(pushonce::Ack)
     });
     let app = app(route, world.layer().strict());
@@ -291,7 +276,7 @@ async fn an_accepted_failure_never_stands_for_a_list_with_a_repeated_id() {
     let route = post(async |lease: Lease| {
         lease.accept_failure("mail");
         let mail = async |_, _| Ok::<_, String>(());
-        lease.step_each("mail", [1, 2, 1], |user| *user, 1, mail).await.unwrap_err();
+        lease.step_batch("mail", [1, 2, 1], |user| *user, 1, mail, |_| false).await.unwrap_err();
     });
     assert_eq!(push(&app(route, World::new().layer().strict()), "m").await.status, 500);
 }

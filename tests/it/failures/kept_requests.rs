@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::dead_letter::{DeadLetters, Source};
-use pushonce::{DeadLetter, Failure, attribute};
+use pushonce::inbox::{Inbox, Source};
+use pushonce::key::attribute;
+use pushonce::{DeadLetter, Failure};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
 
 use super::Shop;
+use crate::fixture::members;
 use crate::fixture::{Gate, Runs, World, app, message, push, with_data};
 
 #[tokio::test]
@@ -29,7 +31,7 @@ async fn a_request_is_stored_before_its_run_and_deleted_after_its_success() {
                 (0, 0, 0)
             );
         }
-        assert!(world.record(("orders", "m")).await.unwrap().unknown.keys().eq(["windows"]));
+        assert!(members(&world.record(("orders", "m")).await.unwrap()).keys().eq(["windows"]));
     }
 }
 
@@ -127,7 +129,7 @@ async fn a_copy_that_stored_the_request_but_lost_the_claim_deletes_nothing() {
 async fn a_redelivery_after_a_discard_is_stored_before_its_run() {
     let world = World::new();
     push(&app(Shop::default().route(), world.layer().keep_requests()), "m").await;
-    let _ = DeadLetters::new(&world.store).discard(&world.letter().await.id).await.unwrap();
+    let _ = Inbox::new(&world.store).discard(&world.letter().await.id).await.unwrap();
     let seen = world.clone();
     let handler = async move || assert!(seen.letter().await.route().is_some());
     assert_eq!(push(&app(post(handler), world.layer().keep_requests()), "m").await.result(), (200, "ran"));
@@ -167,7 +169,7 @@ async fn a_large_message_is_stored_once() {
     let app = app(shop.route(), world.layer().keep_requests());
     message(&app, &with_data("m", &data)).await;
     assert!(world.stored_bytes().await < 810_000);
-    let shown = DeadLetters::new(&world.store).show(&world.letter().await.id).await.unwrap().unwrap();
+    let shown = Inbox::new(&world.store).show(&world.letter().await.id).await.unwrap().unwrap();
     assert!(shown.data.unwrap() == data);
     shop.fix();
     assert_eq!(world.replay(&app).await.status, 200);

@@ -2,8 +2,9 @@
 
 use axum::Router;
 use pushonce::__private::letters::GRANT_HEADER;
-use pushonce::{IdempotentLayer, IntoKey as _};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce::IdempotentLayer;
+use pushonce::key::IntoKey as _;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{ManualTimer, Push};
 use tower_layer::Layer as _;
 
@@ -46,7 +47,7 @@ async fn each_route_runs_each_message_once() {
 #[tokio::test]
 async fn the_path_is_the_first_part_of_the_key() {
     let world = World::new();
-    let layer = world.layer().keys_per_route().key(pushonce::json_pointer("/id").and("/id".into()));
+    let layer = world.layer().keys_per_route().key(pushonce::key::json_pointer("/id").and("/id".into()));
     let routes =
         Router::new().nest("/hooks", Router::new().route("/bill", Runs::default().answering(&[200])));
     // The key is the same inside the router and around it.

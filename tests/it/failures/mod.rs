@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex};
 use axum::Router;
 use axum::routing::{MethodRouter, any};
 use pushonce::__private::letters::{GRANT_HEADER, Marker, issue_grant};
-use pushonce::dead_letter::{DeadLetterEntry, DeadLetters};
+use pushonce::inbox::{DeadLetterEntry, Inbox};
 use pushonce::store::{Attempt, Backend as _, Filter, Page};
 use pushonce::{Ack, Delivery, Lease};
 
@@ -70,7 +70,7 @@ impl World {
 
     async fn letters(&self) -> Vec<DeadLetterEntry> {
         let page = Page { after: None, limit: 10_000 };
-        let listed = DeadLetters::new(self.memory.clone()).list(&page).await.unwrap();
+        let listed = Inbox::new(self.memory.clone()).letters(&page).await.unwrap();
         listed.found.into_iter().map(Result::unwrap).collect()
     }
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use axum::Router;
 use pushonce::__private::letters::{GRANT_HEADER, issue_grant};
+use pushonce::IdempotentLayer;
+use pushonce::key::{Consumer, Key, path_param};
 use pushonce::sender::{Stripe, header};
 use pushonce::store::Force;
-use pushonce::{Consumer, IdempotentLayer, Key, path_param};
 
 use super::Shop;
 use crate::fixture::{Answer, DAY, Runs, World, app, file, http, key, push, send};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use axum::routing::post;
-use pushonce::dead_letter::{DeadLetters, RedriveError};
+use pushonce::inbox::{Inbox, RedriveError};
 use pushonce::publish::Publisher;
 use pushonce::{Ack, Delivery, Failure, Lease};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
 use super::Shop;
@@ -130,7 +130,7 @@ async fn a_lost_event_stays_discarded_after_later_work() {
     pass(10).await;
     shop.fix();
     message(&app, &with_data("new", ORDER)).await;
-    let _ = DeadLetters::new(&world.store).discard(&world.letter().await.id).await.unwrap();
+    let _ = Inbox::new(&world.store).discard(&world.letter().await.id).await.unwrap();
     pass(10).await;
     assert_eq!((message(&app, &with_data("m", ORDER)).await.status, shop.runs()), (204, 2));
 }
@@ -152,14 +152,14 @@ async fn a_late_copy_of_an_event_that_ran_under_its_own_key_is_a_duplicate() {
 
 #[tokio::test]
 async fn a_late_redrive_resumes_under_a_business_key_and_under_a_message_id() {
-    for rule in [pushonce::json_pointer("/id"), pushonce::message_id()] {
+    for rule in [pushonce::key::json_pointer("/id"), pushonce::key::message_id()] {
         let ((world, pass), shop, outbox) = (ageing_world(), Shop::default(), FakeTopic::new());
         let app = app(shop.route(), world.layer().key(rule).max_failures(1));
         message(&app, &with_data("m", ORDER)).await;
         pass(29).await;
         shop.fix();
         let publisher: Arc<dyn Publisher> = outbox.clone();
-        DeadLetters::new(&world.store).redrive(world.letter().await.id).to(&publisher, TOPIC).await.unwrap();
+        Inbox::new(&world.store).redrive(world.letter().await.id).to(&publisher, TOPIC).await.unwrap();
         let copy = outbox.take().pop().unwrap();
         assert_eq!([copy.send(&app).await.status, copy.send(&app).await.status], [200, 204]);
         assert_eq!((shop.charges.count(), world.letters().await.len()), (1, 0));
@@ -209,7 +209,7 @@ async fn a_redrive_without_history_needs_from_start() {
     push(&app(Shop::default().route(), world.layer().max_failures(1)), "m").await;
     world.forget("m");
     let (publisher, id): (Arc<dyn Publisher>, _) = (outbox.clone(), world.letter().await.id);
-    let redrive = || DeadLetters::new(&world.store).redrive(&id);
+    let redrive = || Inbox::new(&world.store).redrive(&id);
     assert!(matches!(redrive().to(&publisher, TOPIC).await, Err(RedriveError::HistoryGone { .. })));
     assert_eq!(outbox.take().len(), 0);
     redrive().from_start().to(&publisher, TOPIC).await.unwrap();

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::routing::post;
 use pushonce::inbox::{Depth, EventStatus, Inbox, OpenFailure};
 use pushonce::{IdempotentLayer, Outcome, Store};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use pushonce_testing::{ManualTimer, Push, replay_all};
 use serde_json::json;
 
@@ -17,7 +17,7 @@ const KINDS: [(&str, Options); 5] = [
     ("replayable", IdempotentLayer::allow_replay),
     ("kept", IdempotentLayer::keep_requests),
     ("deferred", IdempotentLayer::deferred),
-    ("serialized", |layer| layer.serialize(pushonce::json_pointer("/id").scope("order"))),
+    ("serialized", |layer| layer.serialize(pushonce::key::json_pointer("/id").scope("order"))),
 ];
 
 /// Each call is a new process.

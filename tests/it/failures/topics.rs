@@ -1,11 +1,11 @@
 //! An event that is both stored by its route and sent to a dead-letter topic, or is redriven.
 
 use pushonce::__private::letters;
-use pushonce::dead_letter::Source;
+use pushonce::inbox::Source;
 use pushonce::publish::Message;
 use pushonce::{Delivery, Failure};
 use pushonce_testing::Push;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 use super::Shop;
 use crate::fixture::{World, app};

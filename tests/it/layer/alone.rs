@@ -6,10 +6,11 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::routing::{any, post};
 use http::{Method, Request};
+use pushonce::key::attribute;
 use pushonce::layer::InvalidLayer;
 use pushonce::sender::CloudTasks;
 use pushonce::store::record::{Ended, State};
-use pushonce::{Drained, Failure, Lease, attribute, drain};
+use pushonce::{Drained, Failure, Lease, drain};
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Fault, On, Trips};
 use serde_json::json;
@@ -17,7 +18,7 @@ use tracing::Level;
 
 use crate::fixture::{Gate, Runs, World, app, assert_outcome, posted, push, send, wrapped};
 use crate::layer::process;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 /// Runs a test of this module in a process of its own.
 fn alone(name: &str, variables: &[(&str, &str)], body: impl Future<Output = ()>) {
@@ -93,27 +94,22 @@ fn a_layer_cannot_be_disabled_on_cloud_run() {
 #[test]
 fn the_environment_describes_the_service_and_its_subscription() {
     let name = "the_environment_describes_the_service_and_its_subscription";
-    alone(name, &[("LEASE_SECONDS", "45"), ("MAX_DELIVERY_ATTEMPTS", "12")], async {
+    alone(name, &[("PUSHONCE_LEASE_SECONDS", "45"), ("PUSHONCE_RETENTION_SECONDS", "3600")], async {
         let layer = World::new().layer();
-        layer.check().unwrap();
         assert!(format!("{layer:?}").contains("lease: 45s"), "{layer:?}");
-        // Twelve attempts are too few for a handler that may run for an hour.
-        let refused = layer.clone().time_limit(Duration::from_secs(3600)).check().unwrap_err();
-        assert!(
-            refused.to_string().contains("max_delivery_attempts is 12: expected at least 20"),
-            "{refused}"
-        );
-        // Only Pub/Sub counts them.
-        layer.sender(CloudTasks).time_limit(Duration::from_secs(3600)).check().unwrap();
+        let refused = layer.check().unwrap_err();
+        assert!(refused.to_string().contains("retention is 3600s: expected more than"), "{refused}");
+        // Only Pub/Sub has a retention.
+        layer.sender(CloudTasks).check().unwrap();
     });
 }
 
 #[test]
 fn every_change_needs_a_token_if_the_environment_asks_for_it() {
     let auth = [
-        ("PUSH_AUTH", "platform"),
-        ("PUSH_AUDIENCE", "orders"),
-        ("PUSH_SERVICE_ACCOUNT", "pusher@p.iam.gserviceaccount.com"),
+        ("PUSHONCE_PUSH_AUTH", "platform"),
+        ("PUSHONCE_PUSH_AUDIENCE", "orders"),
+        ("PUSHONCE_PUSH_SERVICE_ACCOUNT", "pusher@p.iam.gserviceaccount.com"),
     ];
     let name = "every_change_needs_a_token_if_the_environment_asks_for_it";
     for disabled in ["0", "1"] {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::attribute;
+use pushonce::key::attribute;
 use pushonce::store::record::{Progress, State};
 use tracing::Level;
 
 use crate::fixture::{Runs, World, app, assert_outcome, panics, push};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 #[tokio::test]
 async fn a_failure_is_lost_and_never_runs_again() {

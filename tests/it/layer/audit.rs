@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use axum::Router;
 use axum::routing::post;
 use pushonce::inbox::EventStatus;
-use pushonce::store::{AttemptOutcome, Cached, Force};
-use pushonce::{Ack, IdempotentLayer, Lease, Outcome, Store};
+use pushonce::store::{AttemptOutcome, Force};
+use pushonce::{Ack, Lease, Outcome};
 use pushonce_core::__private::StepEnd;
-use pushonce_testing::chaos::Trips;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use pushonce_testing::{ManualTimer, Push};
 use tracing::Level;
 
+use crate::fixture::members;
 use crate::fixture::{DAY, Diary, Gate, HOUR, World, app, assert_outcome, key, push, two_steps};
 
 async fn succeed(_: String) -> Result<String, &'static str> {
@@ -69,7 +69,7 @@ async fn erasure_removes_the_findings_and_the_story() {
         record.story().unwrap().steps.into_iter().map(|step| (step.name, step.is_skipped)).collect();
     let expected = [("charge", true), ("pay", false), ("first", false), ("second", false), ("third", false)];
     assert_eq!(steps, expected.map(|(name, is_skipped)| (name.to_owned(), is_skipped)));
-    assert!(!format!("{record:?}").contains("secret") && !record.unknown.contains_key("trail"));
+    assert!(!format!("{record:?}").contains("secret") && !members(&record).contains_key("trail"));
     assert_eq!(world.inbox().findings_of(&key("m")).await.unwrap().len(), 1);
 
     world.inbox().erase(&[key("m")]).await.unwrap();
@@ -106,18 +106,7 @@ async fn a_story_costs_no_call_and_does_not_outlive_its_work() {
 
     let _ = world.inbox().reset(&key("m"), Force::No).await.unwrap();
     push(&app(post(async || ()), world.layer()), "m").await;
-    assert!(!world.record(key("m")).await.unwrap().unknown.contains_key("story"));
-}
-
-#[tokio::test]
-async fn a_key_with_a_story_is_cached() {
-    let world = World::new();
-    let store: Store = Arc::new(Cached::new(world.chaos.clone())).into();
-    let app = app(post(two_steps), IdempotentLayer::new("orders", store));
-    push(&app, "m").await;
-    world.chaos.take();
-    assert_eq!(push(&app, "m").await.outcome(), "duplicate");
-    assert_eq!(world.chaos.take(), Trips::default());
+    assert!(!members(&world.record(key("m")).await.unwrap()).contains_key("story"));
 }
 
 #[tokio::test]
@@ -127,7 +116,7 @@ async fn a_large_fan_out_leaves_a_small_story_with_its_failure_and_the_other_ste
         lease.run_step("load", succeed).await?;
         lease.accept_failure("bill");
         let bill = async |customer: u32, _| if customer == 150 { Err("it timed out") } else { Ok(()) };
-        let _ = lease.step_each("bill", 0..300, |customer| *customer, 1, bill).await;
+        let _ = lease.step_batch("bill", 0..300, |customer| *customer, 1, bill, |_| false).await;
         lease.run_step("summary".repeat(100), succeed).await?;
         Ok(Ack)
     };
@@ -138,7 +127,7 @@ async fn a_large_fan_out_leaves_a_small_story_with_its_failure_and_the_other_ste
 
     let record = world.record(key("m")).await.unwrap();
     let story = record.story().unwrap();
-    assert!(record.unknown["story"].to_string().len() < 2200);
+    assert!(members(&record)["story"].to_string().len() < 2200);
     assert_eq!(
         (story.batches[0].finished, story.batches[0].failures[0].ids.concat()),
         (299, "150".to_owned())

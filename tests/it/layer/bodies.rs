@@ -10,14 +10,15 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use pushonce::key::json_pointer;
 use pushonce::store::record::{Ended, State};
-use pushonce::{Delivery, PubSub, json_pointer};
+use pushonce::{Delivery, PubSub};
 use serde_json::{Value, json};
 use tracing::Level;
 
 use crate::fixture::{Runs, World, app, assert_outcome, file, message, posted, push, send, with_data};
 use crate::layer::process;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_answered_413() {
@@ -185,7 +186,7 @@ async fn a_streamed_answer_ends_before_its_key_is_recorded() {
     let (counted, store) = (runs.clone(), world.memory.clone());
     let handler = post(async move || {
         Body::from_stream(stream::once(async move {
-            let key = pushonce::IntoKey::into_key(("orders", "m")).unwrap();
+            let key = pushonce::key::IntoKey::into_key(("orders", "m")).unwrap();
             let stored = pushonce::store::Backend::read(&*store, &key).await.unwrap().unwrap();
             assert_eq!(stored.record.state, State::Claimed);
             counted.add();

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::routing::post;
-use pushonce::attribute;
+use pushonce::key::attribute;
 use pushonce::store::record::{Ended, State};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::fixture::{Gate, Runs, World, app, message, push};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 /// A service on a real socket. It stops when this is dropped.
 pub(crate) struct Served(std::net::SocketAddr, JoinHandle<()>);

@@ -12,15 +12,14 @@ use axum::routing::post;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::Request;
-use pushonce::layer::End;
-use pushonce::layer::InvalidLayer;
+use pushonce::guard::mutex;
+use pushonce::key::{IntoKey as _, attribute, key_fn};
+use pushonce::layer::{End, InvalidLayer};
 use pushonce::store::record::{Ended, Progress, State};
-use pushonce::store::{BoxError, Cached, Force, Reset};
-use pushonce::{
-    Ack, DeadLetter, Failure, History, IdempotentLayer, IntoKey as _, Lease, attribute, key_fn, lock, mutex,
-};
+use pushonce::store::{BoxError, Force, Reset};
+use pushonce::{Ack, DeadLetter, Failure, History, IdempotentLayer, Lease, lock};
 use pushonce_testing::chaos::{Fault, On, Trips};
-use pushonce_testing::own::fake_topic::{FakeTopic, PublishFault};
+use pushonce_testing::support::fake_topic::{FakeTopic, PublishFault};
 use serde_json::{Value, json};
 use tracing::Level;
 
@@ -30,7 +29,7 @@ use crate::fixture::{
 use crate::layer::callers::{hang_up_at, until};
 use crate::layer::follower::{self, Follower, calls_until, task};
 use crate::layer::process;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 const FAULTS: [PublishFault; 6] = {
     use PublishFault::*;
@@ -531,25 +530,6 @@ async fn a_rejected_message_is_published_after_a_hang_up() {
     gate.open();
     until(async || world.progress("m").await == Some(Progress::Rejected)).await;
     only_message(&topic);
-}
-
-#[tokio::test]
-async fn a_rejected_message_is_never_cached() {
-    let (world, runs) = (World::new(), Runs::default());
-    let topic = FakeTopic::new();
-    let store: Store = Arc::new(Cached::new(world.chaos.clone())).into();
-    let layer = IdempotentLayer::new("orders", store).dead_letters(topic.publisher(), TOPIC);
-    let (rejecting, running) = (app(post(rejects), layer.clone()), app(runs.answering(&[200]), layer));
-    assert_eq!(push(&running, "n").await.result(), (200, "ran"));
-    assert_eq!(push(&rejecting, "m").await.result(), (200, "dead-lettered"));
-    world.chaos.take();
-    // A finished key is answered from the cache. A rejected one is read again, so that a reset counts at once.
-    assert_eq!(push(&running, "n").await.result(), (204, "duplicate"));
-    assert_eq!(world.chaos.take(), Trips::default());
-    assert_eq!(push(&rejecting, "m").await.result(), (204, "duplicate"));
-    assert_ne!(world.chaos.take(), Trips::default());
-    world.forget("m");
-    assert_eq!(push(&running, "m").await.result(), (200, "ran"));
 }
 
 #[test]

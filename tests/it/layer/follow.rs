@@ -6,12 +6,10 @@ use axum::routing::post;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::Request;
-use pushonce::layer::End;
-use pushonce::layer::PayloadCheck;
-use pushonce::store::Backend as _;
-use pushonce::store::Swap;
+use pushonce::key::{IntoKey as _, attribute};
+use pushonce::layer::{End, PayloadCheck};
 use pushonce::store::record::{Ended, Progress, Receipt, Record, State};
-use pushonce::{IntoKey as _, attribute};
+use pushonce::store::{Backend as _, Swap};
 use pushonce_testing::chaos::{Fault, On, Trips};
 use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
@@ -21,7 +19,7 @@ use crate::fixture::{Gate, Runs, World, app, assert_outcome, message, panics, po
 use crate::layer::callers::{hang_up_at, until};
 use crate::layer::follower::{Call, DEFECTS, Defect, Follower, calls_until, task};
 use crate::layer::process;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 #[tokio::test]
 async fn the_task_id_is_the_key() {

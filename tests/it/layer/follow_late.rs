@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use axum::routing::post;
+use pushonce::key::{IntoKey as _, attribute};
 use pushonce::layer::End;
 use pushonce::store::record::{Record, State};
 use pushonce::store::{Backend as _, Swap};
-use pushonce::{IntoKey as _, attribute};
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
 use tracing::Level;
 
 use crate::fixture::{Gate, Runs, World, app, message, wrapped};
 use crate::layer::follower::{Call, DEFECTS, Follower, calls_until, task};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 const LEASE: Duration = Duration::from_secs(60);
 

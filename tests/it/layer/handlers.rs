@@ -6,14 +6,15 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::routing::post;
 use axum::{Json, Router};
+use pushonce::guard::{RunError, Skip, mutex};
 use pushonce::store::record::{Ended, State as KeyState};
-use pushonce::{Ack, Delivery, Failure, Lease, PubSub, RunError, Skip, lock, mutex, unless_done};
+use pushonce::{Ack, Delivery, Failure, Lease, PubSub, lock, unless_done};
 use serde::Deserialize;
 use serde_json::json;
 use tracing::Level;
 
 use crate::fixture::{Gate, World, app, assert_outcome, message, posted, push, send, with_data, wrapped};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 /// A handler that always fails with this error.
 fn failing<E, F>(error: F) -> axum::routing::MethodRouter

@@ -3,17 +3,17 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pushonce::layer::InvalidLayer;
-use pushonce::layer::PayloadCheck;
-use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome, RunError, attribute, key_fn, mutex};
+use pushonce::guard::{RunError, mutex};
+use pushonce::key::{attribute, key_fn};
+use pushonce::layer::{InvalidLayer, PayloadCheck};
+use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome};
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
 
-use crate::fixture::TOPIC;
-use crate::fixture::{Runs, World, app, message, posted, push, send, two_steps, with_data};
+use crate::fixture::{Runs, TOPIC, World, app, message, posted, push, send, two_steps, with_data};
 use crate::layer::follower::{Follower, task};
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::log::Log;
 
 type Calls = Arc<Mutex<Vec<(Outcome, u16, Option<u16>)>>>;
 

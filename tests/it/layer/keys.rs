@@ -1,13 +1,14 @@
 //! Which deliveries share a key, and what happens to a message without one.
 
 use axum::routing::post;
+use pushonce::key::{attribute, json_pointer, key_fn};
 use pushonce::store::record::State;
-use pushonce::{Delivery, IdempotentLayer, Lease, attribute, json_pointer, key_fn};
+use pushonce::{Delivery, IdempotentLayer, Lease};
 use serde_json::json;
 use tracing::Level;
 
 use crate::fixture::{Runs, World, app, assert_outcome, file, message, panics, push, send};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 #[tokio::test]
 async fn each_consumer_runs_a_message_once() {

@@ -3,7 +3,7 @@
 use axum::routing::{any, post};
 use http::Method;
 use pushonce::sender::IdempotencyKey;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 use crate::fixture::{World, app, http, mentions, send};
 

@@ -11,7 +11,7 @@ use tracing::Level;
 
 use crate::fixture::{World, app, events, message, push, with_data};
 use crate::layer::process;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 #[tokio::test]
 async fn a_duplicate_inside_a_handler_suggests_unless_done() {

@@ -1,6 +1,6 @@
 //! Tests of `IdempotentLayer` under axum.
 
-use pushonce_testing::own::alone as process;
+use pushonce_testing::support::alone as process;
 
 mod alone;
 mod at_most_once;

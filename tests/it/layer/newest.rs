@@ -7,13 +7,12 @@ use axum::Router;
 use axum::routing::post;
 use pushonce::__private::entity_key;
 use pushonce::inbox::{Inbox, OpenFailure, ReplayOutcome};
+use pushonce::key::{attribute, json_pointer, publish_time};
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::{Force, Reset};
-use pushonce::{
-    Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease, attribute, json_pointer, publish_time,
-};
+use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -299,7 +298,7 @@ async fn a_run_that_ends_shortly_before_the_store_is_back_is_listed_too() {
 #[tokio::test]
 async fn a_redriven_message_has_no_version_in_its_headers() {
     let sync = Sync::new();
-    let app = sync.app(sync.layer().newest(pushonce::header("x-time")), Handler::Works);
+    let app = sync.app(sync.layer().newest(pushonce::key::header("x-time")), Handler::Works);
     for (attributes, expected) in
         [(json!({ "po": "1", "pushonce-redriven-from": "m" }), 422), (json!({ "po": "1" }), 200)]
     {

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use axum::routing::post;
+use pushonce::IdempotentLayer;
+use pushonce::guard::mutex;
+use pushonce::key::key_fn;
 use pushonce::store::StoreError;
 use pushonce::store::record::{Ended, State};
-use pushonce::{IdempotentLayer, key_fn, mutex};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::faulty_store::FaultyStore;
 use pushonce_testing::support::deadline::Deadline;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use serde_json::json;
 use tracing::Level;
 
 use crate::fixture::{Gate, Runs, World, app, assert_outcome, key, push, wrapped};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 #[tokio::test]
 async fn every_success_is_answered_200() {

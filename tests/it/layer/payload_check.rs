@@ -1,12 +1,12 @@
 //! `payload_check`: duplicates with other data.
 
-use pushonce::attribute;
+use pushonce::key::attribute;
 use pushonce::layer::PayloadCheck;
 use serde_json::{Value, json};
 use tracing::Level;
 
 use crate::fixture::{Runs, World, app, assert_outcome, message, with_data};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 fn order(id: &str, data: &str) -> Value {
     let mut message = with_data(id, data);

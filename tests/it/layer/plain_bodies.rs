@@ -1,7 +1,8 @@
 //! Ordinary bodies, damaged envelopes, and the error if a body has no key.
 
 use axum::routing::post;
-use pushonce::{Delivery, header, sender};
+use pushonce::key::header;
+use pushonce::{Delivery, sender};
 
 use crate::fixture::{World, app, http, message, posted, send, with_data};
 
@@ -66,7 +67,7 @@ async fn a_missing_key_is_explained_without_quoting_the_data() {
 
 #[tokio::test]
 async fn a_fallback_to_the_message_id_does_not_make_json_an_envelope() {
-    let rule = pushonce::json_pointer("/id").or(pushonce::message_id());
+    let rule = pushonce::key::json_pointer("/id").or(pushonce::key::message_id());
     let app = app(post(async || ()), World::new().layer().key(rule));
     for id in [1, 2] {
         let body = format!(r#"{{"id":{id},"message":{{"message_id":"5","chat":{id}}}}}"#);

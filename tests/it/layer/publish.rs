@@ -3,7 +3,7 @@
 use axum::routing::post;
 use pushonce::publish::Topic;
 use pushonce::{Ack, IdempotentLayer, Lease};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
 use crate::fixture::{Runs, World, app, message, send, wrapped};
@@ -42,7 +42,7 @@ async fn an_event_that_is_published_twice_runs_once_downstream() {
 
 #[tokio::test]
 async fn a_reused_event_id_with_another_payload_is_logged() {
-    let (log, _guard) = pushonce_testing::own::log::Log::capture();
+    let (log, _guard) = pushonce_testing::support::log::Log::capture();
     let next = app(post(async || ()), World::new().layer());
     for (id, data, warnings) in [("1", "YQ==", 0), ("2", "YQ==", 0), ("3", "Yg==", 1)] {
         message(

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::{Lease, attribute};
+use pushonce::Lease;
+use pushonce::key::attribute;
 use serde_json::json;
 
-use crate::fixture::World;
-use crate::fixture::{app, message, push};
+use crate::fixture::{World, app, message, push};
 
 /// A handler that takes a minute, and still has its lease then.
 fn minute(world: &World, lease: u64) -> Router {

@@ -3,10 +3,11 @@
 use axum::Router;
 use axum::routing::{MethodRouter, post};
 use http::{HeaderValue, StatusCode};
+use pushonce::Lease;
+use pushonce::layer::Retryable;
 use pushonce::sender::IdempotencyKey;
-use pushonce::{Lease, Retryable};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 use crate::fixture::{Answer, World, app, lines_with, posted, send};
 

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
+use pushonce::key::{Key, KeyRule, attribute, form_field, header, message_id, path_param, query_param};
 use pushonce::sender::{self, EventGrid, IdempotencyKey, enqueue, enqueue_with_attributes};
-use pushonce::{
-    IdempotentLayer, Key, KeyRule, Lease, Store, attribute, form_field, header, message_id, path_param,
-    query_param,
-};
+use pushonce::{IdempotentLayer, Lease, Store};
 use pushonce_core::key::Consumer;
 use pushonce_testing::Push;
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::log::Log;
 use serde_json::json;
 
 use crate::fixture::{World, http, mentions, send};

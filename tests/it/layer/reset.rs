@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use axum::routing::post;
+use pushonce::key::IntoKey as _;
 use pushonce::store::Force;
-use pushonce::{Ack, DeadLetter, IdempotentLayer, IntoKey as _, Lease, PubSub};
+use pushonce::{Ack, DeadLetter, IdempotentLayer, Lease, PubSub};
 use pushonce_testing::Push;
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -1,14 +1,15 @@
 //! `Ack::with` leaves a result with the key.
 
 use axum::routing::{MethodRouter, post};
+use pushonce::guard::{RunError, Skip};
 use pushonce::layer::End;
-use pushonce::{Ack, Failure, Lease, RunError, Skip, lock};
+use pushonce::{Ack, Failure, Lease, lock};
 use serde_json::{Value, json};
 use tracing::Level;
 
 use crate::fixture::{World, app, lines_with, message, push};
 use crate::layer::follower::{Follower, calls_until, task};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 /// A handler that leaves this result.
 fn leaving(result: Value) -> MethodRouter {

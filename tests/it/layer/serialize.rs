@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
+use pushonce::key::{IntoKey as _, attribute};
 use pushonce::store::Backend as _;
 use pushonce::store::record::{Ended, State};
-use pushonce::{Delivery, IdempotentLayer, IntoKey as _, Lease, attribute};
+use pushonce::{Delivery, IdempotentLayer, Lease};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::support::deadline::Deadline;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::fixture::{Answer, Runs, World, app, message, panics};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 /// A message of an order.
 fn order(id: &str, po: &str) -> Value {

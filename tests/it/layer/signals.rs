@@ -7,12 +7,12 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use pushonce::inbox::{Cancelled, EventStatus, Inbox, WaitReason};
-use pushonce::signal::{SignalError, Signalled};
+use pushonce::inbox::{Cancelled, EventStatus, Inbox, SignalError, Signalled, WaitReason};
+use pushonce::key::{IntoKey as _, attribute};
 use pushonce::store::{Backend as _, Filter, Force, Page};
-use pushonce::{Ack, IdempotentLayer, IntoKey as _, Lease, Outcome, attribute};
+use pushonce::{Ack, IdempotentLayer, Lease, Outcome};
 use pushonce_testing::ManualTimer;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

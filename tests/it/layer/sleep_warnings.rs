@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use axum::routing::post;
 use pushonce::{Ack, Lease};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use tokio::time::sleep;
 
 use crate::fixture::{SECOND, World, app, key, mentions, push, started};

@@ -8,8 +8,8 @@ use axum::routing::post;
 use futures_util::{StreamExt as _, stream};
 use pushonce::sender::{CloudScheduler, CloudTasks};
 use pushonce::{Ack, History, IdempotentLayer, Lease, Store};
-use pushonce_testing::own::fake_topic::FakeTopic;
 use pushonce_testing::support::deadline::Deadline;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{PushSimulator, SimulationReport};
 
 use crate::fixture::{Diary, World, app, secs};

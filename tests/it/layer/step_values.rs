@@ -9,7 +9,7 @@ use axum::Router;
 use axum::routing::post;
 use pushonce::{Ack, Lease};
 use pushonce_testing::Push;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

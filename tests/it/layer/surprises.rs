@@ -4,7 +4,7 @@ use axum::Router;
 use axum::routing::post;
 use pushonce::key::{json_pointer, message_id};
 use pushonce::{Failure, Metadata, PubSub, RetryAfter};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use pushonce_testing::{ManualTimer, Push};
 use serde_json::json;
 

@@ -7,15 +7,15 @@ use axum::Router;
 use axum::routing::post;
 use http::StatusCode;
 use pushonce::__private::letters::GRANT_HEADER;
-use pushonce::dead_letter::DeadLetters;
-use pushonce::inbox::{Cancelled, EventState, ReplayOutcome, WaitReason};
+use pushonce::inbox::{Cancelled, EventState, Inbox, ReplayOutcome, WaitReason};
+use pushonce::key::attribute;
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{self, IdempotencyKey};
 use pushonce::store::{Backend as _, Page};
-use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer, Lease, RetryAfter, attribute};
+use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer, Lease, RetryAfter};
 use pushonce_testing::ManualTimer;
 use pushonce_testing::chaos::Trips;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -80,7 +80,7 @@ async fn a_sleep_ends_on_time_and_skips_the_finished_steps() {
     );
     assert_eq!((waiting.due_at - waiting.request.received_at).num_seconds(), 3600);
     assert_eq!(failures(&trial.world).await, []);
-    let letters = DeadLetters::new(&trial.world.store).list(&Page { after: None, limit: 10 }).await.unwrap();
+    let letters = Inbox::new(&trial.world.store).letters(&Page { after: None, limit: 10 }).await.unwrap();
     assert!(letters.found.is_empty());
 
     sleep(HOUR).await;

@@ -14,11 +14,12 @@ use http::StatusCode;
 use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::__private::timer::{Queue, Timer};
 use pushonce::inbox::EventState;
+use pushonce::key::{Consumer, Key, attribute};
 use pushonce::store::{Backend as _, BoxError, BoxFuture, Filter, Page};
 use pushonce::timer::{Wake, mark_wakes};
-use pushonce::{Ack, Consumer, Delivery, IdempotentLayer, Key, Lease, attribute, sender};
+use pushonce::{Ack, Delivery, IdempotentLayer, Lease, sender};
 use pushonce_testing::ManualTimer;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use serde_json::json;
 use tokio::time::sleep;
 

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::{Consumer, Outcome, Store};
+use pushonce::key::Consumer;
+use pushonce::{Outcome, Store};
 use pushonce_testing::TokioClock;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use serde_json::{Value, json};
 
 use crate::logs::fixture::{World, app, message};
@@ -44,7 +45,7 @@ async fn each_outcome_has_its_field() {
     // It is counted by its reason instead.
     let outcomes = || (1..).zip(Outcome::ALL).filter(|(_, outcome)| **outcome != Outcome::Unauthorized);
     for (count, outcome) in outcomes() {
-        (0..count).for_each(|_| store.count(&pushonce::Consumer::default(), *outcome));
+        (0..count).for_each(|_| store.count(&pushonce::key::Consumer::default(), *outcome));
     }
     let entry = counts_after(&lines, 61).await.remove(0);
     for (count, outcome) in outcomes() {

@@ -4,13 +4,12 @@ use pushonce::Store;
 use std::time::Duration;
 
 use axum::routing::post;
+use pushonce::guard::{at_most_once, mutex};
+use pushonce::key::{IntoKey as _, Key, KeyInLogs, attribute};
 use pushonce::store::StoreError;
-use pushonce::{
-    Failure, IdempotentLayer, IntoKey as _, Key, KeyInLogs, Lease, Outcome, at_most_once, attribute, lock,
-    mutex,
-};
+use pushonce::{Failure, IdempotentLayer, Lease, Outcome, lock};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::faulty_store::FaultyStore;
 
 use crate::logs::fixture::{World, answering, app, message};
 use crate::logs::lines::{Entry, Lines};

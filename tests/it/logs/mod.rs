@@ -1,6 +1,6 @@
 //! Tests of the logs: the format of Cloud Logging, the event of each outcome, and the traces.
 
-use pushonce_testing::own::{alone as process, given_up};
+use pushonce_testing::support::{alone as process, given_up};
 
 mod counts;
 mod entries;

@@ -8,8 +8,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::routing::post;
 use http::Request;
+use pushonce::guard::{RunError, Skip, mutex};
+use pushonce::key::{attribute, key_fn};
 use pushonce::layer::PayloadCheck;
-use pushonce::{DeadLetter, Failure, Outcome, RunError, Skip, attribute, key_fn, mutex};
+use pushonce::{DeadLetter, Failure, Outcome};
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::{ManualClock, Push};
@@ -20,7 +22,7 @@ use crate::fixture::two_steps;
 use crate::logs::fixture::{PAYLOAD, SUBSCRIPTION, TOKEN, World, answering, app, message, push};
 use crate::logs::given_up::AllCancelled;
 use crate::logs::lines::{Entry, Lines};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 /// Checks events, and collects their outcomes.
 struct Seen {
@@ -161,7 +163,8 @@ async fn every_outcome_has_its_event_its_severity_and_its_fields() {
     push(&app(post(two_steps), next), "13").await;
     has_message(&seen.next(Outcome::Continued, "INFO", 200), "13");
 
-    let versioned = world.layer().serialize(pushonce::attribute("po")).newest(pushonce::message_id());
+    let versioned =
+        world.layer().serialize(pushonce::key::attribute("po")).newest(pushonce::key::message_id());
     let versioned = app(answering(200), versioned);
     message("15").attribute("po", "1").send(&versioned).await;
     seen.next(Outcome::Ran, "INFO", 200);
@@ -307,7 +310,7 @@ async fn the_verbs_log_uncertain_and_lost_work() {
     assert_eq!((entry.text("event"), entry.text("severity")), ("uncertain", "ERROR"));
     assert_eq!(entry.text("key"), "orders:1");
     let gone = async { Err::<(), _>("gone".into()) };
-    pushonce::at_most_once(("mail", "2"), &world.store).run(gone).await.unwrap_err();
+    pushonce::guard::at_most_once(("mail", "2"), &world.store).run(gone).await.unwrap_err();
     let entry = lines.outcome();
     assert_eq!((entry.text("event"), entry.text("key")), ("lost", "mail:2"));
     assert_eq!(entry.text("error"), "the work failed: gone");

@@ -7,9 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use axum::routing::post;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
-use pushonce::measure::{CONSUMERS, OPERATIONS, OTHERS, RESULTS};
+use pushonce::store::Clock;
 use pushonce::telemetry::{Prometheus, prometheus};
-use pushonce::{Clock, IdempotentLayer, drain, lock};
+use pushonce::{IdempotentLayer, drain, lock};
+use pushonce_core::measure::{CONSUMERS, OPERATIONS, OTHERS, RESULTS};
 use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Chaos, Fault, On};
 
@@ -172,7 +173,7 @@ fn refused(text: &str) -> Vec<Option<f64>> {
     let all = samples(text);
     let ours = |sample: &&Sample| sample.name == "pushonce_unauthorized_total";
     let of = |reason: &str| all.iter().filter(ours).find(|sample| sample.labels[0].1 == reason);
-    pushonce::measure::REASONS.iter().map(|reason| of(reason).map(|sample| sample.value)).collect()
+    pushonce_core::measure::REASONS.iter().map(|reason| of(reason).map(|sample| sample.value)).collect()
 }
 
 /// A service behind `PushAuthLayer`. The test has no token for it.
@@ -190,7 +191,7 @@ fn every_refusal_reason_starts_at_zero() {
         let gated = gated();
         let text = recorder.render();
         assert!(text.contains("# HELP pushonce_unauthorized_total Pushes whose token was refused"), "{text}");
-        assert_eq!(refused(&text), vec![Some(0.0); pushonce::measure::REASONS.len()]);
+        assert_eq!(refused(&text), vec![Some(0.0); pushonce_core::measure::REASONS.len()]);
         push(&gated, "m").await;
         // `missing` is the first of the list.
         assert_eq!(refused(&recorder.render())[..2], [Some(1.0), Some(0.0)]);
@@ -210,7 +211,7 @@ fn a_late_recorder_learns_the_reasons_at_a_refusal() {
         let counted = refused(&recorder.render());
         assert_eq!(
             (counted.len(), counted[0], counted.last()),
-            (pushonce::measure::REASONS.len(), Some(1.0), Some(&Some(0.0)))
+            (pushonce_core::measure::REASONS.len(), Some(1.0), Some(&Some(0.0)))
         );
     });
 }

@@ -1,7 +1,7 @@
 //! Tests of the metrics.
 
 use crate::fixture;
-use pushonce_testing::own::{alone as process, given_up};
+use pushonce_testing::support::{alone as process, given_up};
 
 mod alone;
 mod durations;

@@ -6,9 +6,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::routing::post;
 use http::{Request, StatusCode};
+use pushonce::key::{attribute, json_pointer, key_fn};
 use pushonce::layer::PayloadCheck;
-use pushonce::measure::OUTCOMES;
-use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome, attribute, json_pointer, key_fn};
+use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome};
+use pushonce_core::measure::OUTCOMES;
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
@@ -17,7 +18,7 @@ use crate::fixture::{Gate, yield_until};
 use crate::metrics::fixture::{World, app, message, panics, posted, push, send, with_data, wrapped};
 use crate::metrics::given_up::AllCancelled;
 use crate::metrics::samples::{RECORDER, in_flight, listen, outcomes, times};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 /// Sends pushes, and keeps the outcomes of their answers.
 struct Pushes {

@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
-use pushonce::measure::OUTCOMES;
 use pushonce::telemetry::Prometheus;
+use pushonce_core::measure::OUTCOMES;
 
 /// The recorder of this process. Tests run at the same time, so each has consumers of its own.
 pub(crate) static RECORDER: LazyLock<Prometheus> =

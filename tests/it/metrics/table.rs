@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::routing::post;
 use http::Request;
-use pushonce::measure::{ALL, CONSUMERS, Kind, OPERATIONS, OTHERS, OUTCOMES, REASONS, RESULTS};
-use pushonce::{Consumer, IdempotentLayer};
+use pushonce::IdempotentLayer;
+use pushonce::key::Consumer;
+use pushonce_core::measure::{ALL, CONSUMERS, Kind, OPERATIONS, OTHERS, OUTCOMES, REASONS, RESULTS};
 
 use crate::metrics::fixture::{World, app, push, send};
 use crate::metrics::samples::{RECORDER, Sample, samples};

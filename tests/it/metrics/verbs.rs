@@ -2,7 +2,9 @@
 
 use std::error::Error;
 
-use pushonce::{Lease, Misuse, RunError, at_most_once, lock, mutex, outcome_of};
+use pushonce::error::{Misuse, outcome_of};
+use pushonce::guard::{RunError, at_most_once, mutex};
+use pushonce::{Lease, lock};
 use pushonce_testing::chaos::{Chaos, Fault, On};
 
 use crate::metrics::fixture::World;

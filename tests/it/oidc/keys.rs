@@ -111,7 +111,7 @@ async fn an_unknown_key_is_looked_up_after_thirty_seconds() {
 #[tokio::test]
 async fn a_withdrawn_key_is_refused_after_the_next_fetch() {
     let world = world().await;
-    let old = world.claims().issued(pushonce::Clock::wall(&world.clock) + HOUR - secs(1));
+    let old = world.claims().issued(pushonce::store::Clock::wall(&world.clock) + HOUR - secs(1));
     let old = world.keys.token(&old);
     good(&world).await;
     world.keys.rotate();

@@ -1,6 +1,6 @@
 //! Tests of `PushAuthLayer`.
 
-use pushonce_testing::own::log;
+use pushonce_testing::support::log;
 
 mod claims;
 mod fixture;

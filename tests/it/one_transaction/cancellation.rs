@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use pushonce::drain;
+use pushonce::key::attribute;
 use pushonce::store::record::{Ended, State};
-use pushonce::{attribute, drain};
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::Push;
 use tracing::Level;

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use pushonce::guard::mutex;
+use pushonce::key::attribute;
 use pushonce::store::BoxError;
-use pushonce::{IdempotentLayer, Lease, Store, attribute, mutex};
-use pushonce_testing::own::log::Log;
+use pushonce::{IdempotentLayer, Lease, Store};
+use pushonce_testing::support::log::Log;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -31,7 +33,7 @@ async fn commit(how: &str, sql: Arc<FakeSql>, lease: Lease) -> Result<(), BoxErr
     match how {
         "commit" => effect(sql, lease).await,
         "completion" => by_hand(sql, lease).await,
-        "step" => lease.commit_step_to::<FakeSql, _, _, _, _>("save", step).await,
+        "step" => Ok(lease.commit_step_to::<FakeSql, _, _, _, _>("save", step).await?),
         _ => Ok(()),
     }
 }
@@ -142,6 +144,6 @@ async fn a_check_that_hangs_is_logged_and_the_run_commits() {
     assert_eq!(message(&app, &event("old", "1")).await.result(), (200, "ran"));
     assert_eq!(world.sql.effects(), ["old"]);
     let is_warning =
-        |line: &pushonce_testing::own::log::Line| line.field("message").contains("commits without");
+        |line: &pushonce_testing::support::log::Line| line.field("message").contains("commits without");
     assert!(log.lines().iter().any(is_warning) && losses(&log).is_empty(), "{log:#?}");
 }

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use pushonce::store::Backend;
+use pushonce::key::{IntoKey, Key};
 use pushonce::store::{
-    BoxFuture, Filter, Listing, Memory, Page, Record, Standing, StoreError, Stored, Swap, Version,
+    Backend, BoxFuture, Clock, Filter, Listing, Memory, Page, Record, Standing, StoreError, Stored, Swap,
+    Version,
 };
-use pushonce::{Clock, IntoKey, Key};
 use pushonce_core::store::{Commits, Completes};
 use tokio::sync::OwnedMutexGuard;
 

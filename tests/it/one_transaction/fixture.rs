@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::store::BoxError;
+use pushonce::guard::{Guarded, Lock, RunError};
+use pushonce::key::IntoKey;
 use pushonce::store::record::{Ended, State};
-use pushonce::{Ack, Clock, Failure, Guarded, IdempotentLayer, IntoKey, Lease, Lock, RunError, lock};
+use pushonce::store::{BoxError, Clock};
+use pushonce::{Ack, Failure, IdempotentLayer, Lease, lock};
 use pushonce_testing::TokioClock;
-pub(crate) use pushonce_testing::own::reported::*;
+pub(crate) use pushonce_testing::support::reported::*;
 
 use crate::fixture::eventually;
 use crate::one_transaction::fake::{FakeSql, Fault};

@@ -8,7 +8,7 @@ use pushonce::store::BoxError;
 use pushonce::store::record::{Progress, State};
 use pushonce::{DeadLetter, IdempotentLayer};
 use pushonce_testing::Push;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 use crate::layer::follower::{Call, Follower};
 use crate::one_transaction::fake::{FakeSql, Fault};

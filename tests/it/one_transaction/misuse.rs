@@ -2,9 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
+use pushonce::error::{CommitError, Misuse};
+use pushonce::guard::{RunError, at_most_once, mutex};
 use pushonce::store::record::{Ended, State};
 use pushonce::store::{BoxError, BoxFuture};
-use pushonce::{CommitError, IdempotentLayer, Lease, Misuse, RunError, Store, at_most_once, mutex};
+use pushonce::{IdempotentLayer, Lease, Store};
 use tracing::Level;
 
 use crate::fixture::key;

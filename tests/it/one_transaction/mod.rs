@@ -1,6 +1,6 @@
 //! The handler commits its effect and its key in one transaction. The tests with real databases are in `functional`.
 
-use pushonce_testing::own::{alone as process, log};
+use pushonce_testing::support::{alone as process, log};
 
 mod after_commit;
 mod cancellation;

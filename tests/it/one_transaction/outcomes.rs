@@ -1,7 +1,7 @@
 //! The outcomes of pushes whose handlers commit their own transaction.
 
 use axum::Router;
-use pushonce::attribute;
+use pushonce::key::attribute;
 use pushonce::store::Force;
 use pushonce::store::record::{Ended, State};
 use pushonce_testing::Push;

@@ -1,11 +1,12 @@
-//! `commit_step` commits a step's effect and its value together.
-#![expect(deprecated, reason = "it also covers the former step methods")]
+//! `run_step_in_transaction` commits a step's effect and its value together.
 
 use std::sync::Arc;
 
+use pushonce::error::{CommitError, outcome_of};
+use pushonce::guard::RunError;
 use pushonce::store::record::DATA_LIMIT;
 use pushonce::store::{BoxError, Force, Reset};
-use pushonce::{CommitError, Lease, Outcome, RunError, outcome_of};
+use pushonce::{Lease, Outcome};
 
 use crate::fixture::secs;
 use crate::one_transaction::fake::{FakeSql, Fault};
@@ -18,7 +19,7 @@ async fn step(sql: &FakeSql, lease: &Lease, name: &str) -> Result<usize, BoxErro
         tx.insert(name);
         Ok::<_, BoxError>((tx, sql.effects().len()))
     };
-    lease.commit_step_to::<FakeSql, _, _, _, _>(name, work).await
+    Ok(lease.commit_step_to::<FakeSql, _, _, _, _>(name, work).await?)
 }
 
 /// Runs two steps, and fails after them if `fails`.
@@ -79,13 +80,14 @@ async fn a_step_with_an_unknown_commit_is_found_when_the_store_is_back() {
                 sql.next_commit(Fault::LostAfter);
                 sql.down(true);
                 let error = step(&sql, &lease, "first").await.unwrap_err();
-                assert!(matches!(error.downcast_ref(), Some(CommitError::Unknown { .. })), "{error:?}");
+                let cause = error.source().and_then(|source| source.downcast_ref());
+                assert!(matches!(cause, Some(CommitError::Unknown { .. })), "{error:?}");
                 // No step begins before the store has said whether it was committed.
-                lease.step("early", async |_| Ok::<_, BoxError>(())).await.unwrap_err();
+                lease.run_step("early", async |_| Ok::<_, BoxError>(())).await.unwrap_err();
                 sql.down(false);
             }
             for name in ["second", "third"] {
-                lease.step(name, async |_| Ok::<_, BoxError>(())).await?;
+                lease.run_step(name, async |_| Ok::<_, BoxError>(())).await?;
             }
             let before = step(&sql, &lease, "first").await?;
             if fails { Err("later".into()) } else { Ok(before) }
@@ -139,8 +141,9 @@ async fn other_steps_are_kept_beside_one_that_is_committed() {
     let world = World::new();
     for fails in [true, false] {
         let work = move |sql: Arc<FakeSql>, lease: Lease| async move {
-            let plain = lease.step("plain", async |_| Ok::<_, BoxError>(sql.effects().len()));
-            let (plain, committed) = tokio::try_join!(plain, step(&sql, &lease, "committed"))?;
+            let plain = lease.run_step("plain", async |_| Ok::<_, BoxError>(sql.effects().len()));
+            let (plain, committed) =
+                tokio::try_join!(async { Ok(plain.await?) }, step(&sql, &lease, "committed"))?;
             if fails { Err("later".into()) } else { Ok((plain, committed)) }
         };
         let ran = world.run(work).await;
@@ -216,7 +219,7 @@ async fn a_large_step_is_done_only_if_it_committed() {
                     tx.insert("large");
                     Ok::<_, BoxError>((tx, "x".repeat(100_000)))
                 };
-                let value = lease.try_commit_step_to::<FakeSql, _, _, _, _>("large", work).await?;
+                let value = lease.commit_step_to::<FakeSql, _, _, _, _>("large", work).await?;
                 if is_last { Ok(value.len()) } else { Err("later".into()) }
             };
             assert_eq!(world.run(work).await.ok(), is_last.then_some(100_000), "{fault:?}");

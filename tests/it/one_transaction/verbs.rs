@@ -3,9 +3,11 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use pushonce::error::{AfterCommit, CommitError, Misuse, Panicked, outcome_of};
+use pushonce::guard::{RunError, Skip};
 use pushonce::store::BoxError;
 use pushonce::store::record::State;
-use pushonce::{AfterCommit, CommitError, Lease, Misuse, Panicked, RunError, Skip, Store, lock, outcome_of};
+use pushonce::{Lease, Store, lock};
 use tracing::Level;
 
 use crate::fixture::assert_outcome;

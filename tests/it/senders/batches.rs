@@ -9,7 +9,7 @@ use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::StatusCode;
 use pushonce::sender::{EventGrid, SendGrid};
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::payload::Push;
 use serde_json::{Value, json};
 
 use super::fixture::{counted, layer, layer_of, of, senders, sent, world};

@@ -8,8 +8,8 @@ use axum::routing::post;
 use pushonce::key::{KeyRule, calendar};
 use pushonce::sender::CloudScheduler;
 use pushonce::{Ack, Delivery, Lease, Metadata, Outcome};
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::log::Log;
 use pushonce_testing::{ManualTimer, Push};
 
 use crate::fixture::{DAY, Diary, HOUR, TOPIC, World, app, events, mentions, rejects};

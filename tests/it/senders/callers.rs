@@ -5,12 +5,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use http::{HeaderMap, Request, StatusCode};
+use pushonce::key::{IntoKey, KeyRule, attribute, json_pointer, key_fn, message_id};
 use pushonce::sender::{IdempotencyKey, enqueue};
 use pushonce::store::Force;
-use pushonce::{
-    Ack, IdempotentLayer, IntoKey, KeyRule, Lease, Store, attribute, json_pointer, key_fn, message_id,
-};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce::{Ack, IdempotentLayer, Lease, Store};
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
 use super::fixture::{counted, world};

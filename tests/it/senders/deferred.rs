@@ -3,11 +3,12 @@
 use std::time::SystemTime;
 
 use axum::Router;
+use pushonce::IdempotentLayer;
+use pushonce::key::form_field;
 use pushonce::sender::{SignedWebhook, Slack};
-use pushonce::{IdempotentLayer, form_field};
 use pushonce_testing::ManualTimer;
-use pushonce_testing::own::hmac::signed;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::hmac::signed;
+use pushonce_testing::support::log::Log;
 
 use super::fixture::SLACK;
 use crate::fixture::{Answer, Runs, World, app, http, mentions, send};
@@ -44,7 +45,7 @@ async fn post_form(app: &Router, body: &str) -> Answer {
 
 #[tokio::test]
 async fn deferred_commands_get_an_empty_200_and_run_once_whatever_the_key_rule() {
-    for rule in [pushonce::message_id(), "/event_id".into(), form_field("trigger_id").into()] {
+    for rule in [pushonce::key::message_id(), "/event_id".into(), form_field("trigger_id").into()] {
         let (log, _guard) = Log::capture();
         let (app, timer, runs) =
             replying(World::new().layer().sender(Slack::secret(SLACK).defer_commands()).key(rule));

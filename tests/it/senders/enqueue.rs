@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
+use pushonce::key::attribute;
 use pushonce::sender::{EventarcAdvanced, GitHub, enqueue};
-use pushonce::{Delivery, IdempotentLayer, attribute};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce::{Delivery, IdempotentLayer};
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 use super::fixture::{GITHUB, changed, counted, forge, sent, world};
 use crate::fixture::{Runs, send};

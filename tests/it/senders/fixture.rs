@@ -14,7 +14,7 @@ use pushonce::sender::{
 };
 use pushonce::{Delivery, IdempotentLayer};
 use pushonce_testing::ManualClock;
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::payload::Push;
 use tokio::net::TcpListener;
 
 use crate::fixture::{Answer, Runs, World, send};

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use pushonce::IdempotentLayer;
+use pushonce::key::{attribute, message_id};
 use pushonce::sender::{CloudScheduler, CloudTasks};
-use pushonce::{IdempotentLayer, attribute, message_id};
 use pushonce_testing::Push;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 use super::fixture::{changed, counted, sent, world};
 use crate::fixture::{Runs, events, send};

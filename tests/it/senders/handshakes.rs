@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use http::{Method, Request};
 use pushonce::sender::{EventGrid, GitHub, Sender, Slack};
-use pushonce_testing::own::hmac::signed;
-use pushonce_testing::own::log::Log;
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::hmac::signed;
+use pushonce_testing::support::log::Log;
+use pushonce_testing::support::payload::Push;
 
 use super::fixture::{GITHUB, SLACK, counted, layer, layer_of, of, sent, world};
 use crate::fixture::{Runs, http, mentions, send};

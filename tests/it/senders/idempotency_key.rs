@@ -6,10 +6,11 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::header::{CONTENT_TYPE, LOCATION};
 use http::{HeaderName, StatusCode};
+use pushonce::key::KeyInLogs;
 use pushonce::sender::IdempotencyKey;
-use pushonce::{Ack, Failure, IdempotentLayer, KeyInLogs};
-use pushonce_testing::own::log::Log;
-use pushonce_testing::own::payload::Push;
+use pushonce::{Ack, Failure, IdempotentLayer};
+use pushonce_testing::support::log::Log;
+use pushonce_testing::support::payload::Push;
 use serde_json::{Value, json};
 
 use super::fixture::{changed, layer_of, of, request, sent};

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use pushonce::sender::{EventGrid, GitHub, Sender as _, SignedWebhook, StandardWebhooks, Stripe};
-use pushonce_testing::own::hmac::signed;
+use pushonce_testing::support::hmac::signed;
 
 use super::fixture::counted;
 use crate::fixture::{Runs, World, http, posted, send};

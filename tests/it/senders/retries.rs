@@ -14,8 +14,8 @@ use http::Request;
 use pushonce::sender::Sender;
 use pushonce::{Delivery, IdempotentLayer, Store};
 use pushonce_testing::chaos::{Chaos, Fault, On};
-use pushonce_testing::own::hmac::{signature, signed};
-use pushonce_testing::own::payload::Push as Recorded;
+use pushonce_testing::support::hmac::{signature, signed};
+use pushonce_testing::support::payload::Push as Recorded;
 use pushonce_testing::{Push, PushFault, PushSimulator, Retries};
 use tower::{ServiceExt as _, service_fn};
 

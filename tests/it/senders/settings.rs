@@ -7,8 +7,8 @@ use http::StatusCode;
 use pushonce::sender::{
     EventBridge, GitHub, IdempotencyKey, SendGrid, Sender, Slack, StandardWebhooks, Stripe,
 };
-use pushonce_testing::own::hmac::signed;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::hmac::signed;
+use pushonce_testing::support::log::Log;
 use tower::Layer as _;
 
 use super::fixture::{

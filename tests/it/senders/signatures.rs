@@ -8,10 +8,11 @@ use http::StatusCode;
 use pushonce::sender::{
     EventBridge, EventGrid, GitHub, SendGrid, Sender, Shopify, Slack, StandardWebhooks, Stripe,
 };
-use pushonce::{Clock as _, IdempotentLayer, Lease, Outcome, Store};
+use pushonce::store::Clock as _;
+use pushonce::{IdempotentLayer, Lease, Outcome, Store};
 use pushonce_testing::ManualClock;
-use pushonce_testing::own::alone::alone;
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::alone::alone;
+use pushonce_testing::support::payload::Push;
 use serde_json::Value;
 
 use super::fixture::{SHOPIFY, STRIPE, changed, counted, forge, layer, of, senders, sent, world};

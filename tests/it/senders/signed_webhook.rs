@@ -1,8 +1,8 @@
 //! Declared webhooks. `examples/webhooks/README.md` names the SDK that accepts each recorded request.
 
 use pushonce::sender::{Algorithm, Encoding, Sender as _, SignedWebhook};
-use pushonce_testing::own::hmac::signed;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::hmac::signed;
+use pushonce_testing::support::log::Log;
 
 use super::fixture::{SLACK, STRIPE, changed, counted, forge, sent, world};
 use crate::fixture::{Runs, World, http, mentions, send};

@@ -7,23 +7,24 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::routing::post;
+use pushonce::key::attribute;
 use pushonce::sizing::Sizing;
 use pushonce::store::record::State;
-use pushonce::{Ack, Delivery, History, IdempotentLayer, Lease, Outcome, attribute};
+use pushonce::{Ack, Delivery, History, IdempotentLayer, Lease, Outcome};
 use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{Ending, Push, PushFault, PushSimulator};
 
 use crate::fixture::{Diary, Runs, World, app, secs};
-use crate::simulator::fixture::{endings, order, outcomes, sent};
+use crate::simulator::fixture::{endings, order, outcomes, sent_seconds};
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_handler_never_runs_twice_at_once() {
     let (world, diary) = (World::paused(), Diary::default());
     let mut simulator = world.subscription(diary.noting(secs(25))).dead_letter_after(5);
     let report = simulator.publish(order("m-1", "po-1")).run().await;
-    // At 10 s the ack deadline ends. At 20 s the handler still runs. It ends at 25 s. At 40 s the message is a
+    // At 10 s the ack deadline ends. At 20 s the handler still runs. It ends at 25 s. At 31 s the message is a
     // duplicate.
-    assert_eq!(sent(&report, "m-1"), [0, 20, 40].map(secs), "{report}");
+    assert_eq!(sent_seconds(&report, "m-1"), [0, 20, 31], "{report}");
     assert_eq!(endings(&report, "m-1"), [Ending::Deadline, Ending::Nacked, Ending::Acked], "{report}");
     assert_eq!(outcomes(&report, "m-1"), [None, Some(Outcome::InProgress), Some(Outcome::Duplicate)]);
     assert_eq!(diary.read(), ["m-1"], "one effect");
@@ -86,8 +87,8 @@ async fn a_replaced_holder_cannot_change_the_record() {
     simulator.publish(order("m-1", "po-1"));
     let report = simulator.run().await;
     let busy = Some(Outcome::InProgress);
-    assert_eq!(outcomes(&report, "m-1"), [None, busy, busy, Some(Outcome::Ran)], "{report}");
-    assert_eq!(sent(&report, "m-1"), [0, 20, 40, 80].map(secs));
+    assert_eq!(outcomes(&report, "m-1"), [None, busy, busy, busy, Some(Outcome::Ran)], "{report}");
+    assert_eq!(sent_seconds(&report, "m-1"), [0, 20, 31, 45, 63]);
     let done = world.record(("orders", "m-1")).await.unwrap();
     assert_eq!((done.state, done.runs), (State::Done, 1), "one run before the one that is recorded");
 
@@ -104,7 +105,7 @@ async fn a_replaced_holder_cannot_change_the_record() {
     assert_eq!((after.state, after.fence, after.token), (State::Done, done.fence, done.token));
 }
 
-/// Publishes messages for one entity at once, with the defaults of layer and subscription.
+/// Publishes messages for one entity at once, with the delivery attempts of `pushonce new`.
 async fn queue(messages: usize, work: Duration, backoff: RangeInclusive<f64>, seed: u64) {
     // Seeds the jitter of the layer's waits.
     pushonce_core::random::seed(seed);
@@ -120,7 +121,7 @@ async fn queue(messages: usize, work: Duration, backoff: RangeInclusive<f64>, se
     });
     let mut simulator =
         PushSimulator::new(app(handler, world.impatient_layer().wait(secs(5)).serialize(attribute("po_id"))))
-            .sizing(&Sizing::default())
+            .sizing(&Sizing { max_delivery_attempts: 26, ..Sizing::default() })
             .backoff_factor(backoff)
             .seed(seed);
     for number in 0..messages {

@@ -2,7 +2,8 @@
 
 use axum::http::StatusCode;
 use axum::routing::post;
-use pushonce::{Ack, Delivery, Outcome, attribute};
+use pushonce::key::attribute;
+use pushonce::{Ack, Delivery, Outcome};
 use pushonce_testing::{PushFault, PushSimulator};
 
 use crate::fixture::{Diary, Runs, World, app, secs};

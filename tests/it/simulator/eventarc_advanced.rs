@@ -33,6 +33,8 @@ async fn crash_after(time: Duration, set: impl Fn(IdempotentLayer) -> Idempotent
     });
     let mut simulator = PushSimulator::new(service)
         .retry_policy(secs(1), secs(8))
+        // Stretches Pub/Sub's four pauses to the same 15 s.
+        .backoff_factor(2.82..=2.82)
         .dead_letter_after(5)
         .ack_deadline(secs(60))
         .faults(move |_, attempt| (attempt == 1).then_some(PushFault::HangUp(time)));

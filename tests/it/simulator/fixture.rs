@@ -52,3 +52,8 @@ pub(crate) fn endings(report: &SimulationReport, id: &str) -> Vec<Ending> {
 pub(crate) fn outcomes(report: &SimulationReport, id: &str) -> Vec<Option<Outcome>> {
     report.of(id).map(|attempt| attempt.answer.as_ref().and_then(|answer| answer.outcome)).collect()
 }
+
+/// The whole seconds at which the message was sent.
+pub(crate) fn sent_seconds(report: &SimulationReport, id: &str) -> Vec<u64> {
+    sent(report, id).iter().map(Duration::as_secs).collect()
+}

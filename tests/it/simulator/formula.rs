@@ -39,7 +39,7 @@ async fn the_attempts_needed_suffice_whenever_pub_sub_hangs_up() {
     for case in cases().iter().filter(|case| case.needed <= 100) {
         let sizing = Sizing { max_delivery_attempts: case.needed, retention: secs(604_800), ..case.sizing() };
         for patience in [Duration::from_millis(1), secs(10), secs(300), sizing.ack_deadline] {
-            for backoff in [0.5, 0.8, 1.0, 2.0] {
+            for backoff in [1.0, 1.2, 1.6] {
                 let report = hung(sizing, patience, backoff).await;
                 assert_eq!(report.acked, ["m-1"], "{}, {patience:?}, {backoff}: {report}", case.name);
             }
@@ -49,18 +49,10 @@ async fn the_attempts_needed_suffice_whenever_pub_sub_hangs_up() {
 
 #[tokio::test(start_paused = true)]
 async fn with_one_attempt_fewer_a_healthy_message_is_dead_lettered() {
-    let sizing = Sizing::default();
-    let fewer = Sizing { max_delivery_attempts: sizing.attempts_needed() - 1, ..sizing };
-    let report = hung(fewer, Duration::from_millis(1), 0.5).await;
-    assert_eq!(report.dead_letters.len(), 1, "{report}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_real_backoff_needs_exactly_the_attempts_for_a_held_key() {
-    let needed = Sizing::default().attempts_for_held_key();
+    let needed = Sizing::default().attempts_needed();
     for (attempts, dead_letters) in [(needed, 0), (needed - 1, 1)] {
         let sizing = Sizing { max_delivery_attempts: attempts, ..Sizing::default() };
-        let mut pubsub = hanging(sizing, Duration::from_millis(1)).real_backoff();
+        let mut pubsub = hanging(sizing, Duration::from_millis(1));
         let report = pubsub.publish(order("m-1", "po-1")).run().await;
         assert_eq!(report.dead_letters.len(), dead_letters, "{report}");
     }

@@ -5,9 +5,10 @@ use pushonce_testing::chaos::Trips;
 use std::sync::Arc;
 
 use axum::Router;
+use pushonce::Outcome;
+use pushonce::key::attribute;
 use pushonce::oidc::PushAuthLayer;
 use pushonce::sizing::Sizing;
-use pushonce::{Outcome, attribute};
 use pushonce_testing::{Attempt, Claims, KeyServer, PushSimulator};
 
 use crate::fixture::{Diary, World, app, secs};
@@ -103,8 +104,8 @@ async fn an_outage_of_the_key_server_loses_no_message() {
     for number in 0..20 {
         simulator.publish(order(&format!("m-{number}"), &format!("po-{number}")));
     }
-    // In half an hour each message has eight of its twelve attempts.
-    let report = simulator.run_for(secs(30 * 60)).await;
+    // In two and a half minutes each message has eight of its twelve attempts.
+    let report = simulator.run_for(secs(150)).await;
     assert_eq!(report.open.len(), 20, "{report}");
     let refused = |attempt: &Attempt| {
         attempt

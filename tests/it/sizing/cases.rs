@@ -19,7 +19,11 @@ pub(crate) struct Case {
 
 impl Case {
     pub(crate) fn sizing(&self) -> Sizing {
-        let value = |name: &str| self.sizing.get(&name.to_lowercase()).map(|value| value.to_string().into());
+        let value = |name: &str| {
+            self.sizing
+                .get(&name.replace("PUSHONCE_", "").to_lowercase())
+                .map(|value| value.to_string().into())
+        };
         Sizing::from_variables(value).expect("numbers")
     }
 }

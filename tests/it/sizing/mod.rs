@@ -32,14 +32,14 @@ fn the_first_case_has_the_defaults() {
 fn each_variable_sets_its_own_time() {
     let (time, default) = (Duration::from_secs(7), Sizing::default());
     for (name, expected) in [
-        ("LEASE_SECONDS", Sizing { lease: time, ..default }),
-        ("TIME_LIMIT_SECONDS", Sizing { time_limit: time, ..default }),
-        ("TTL_SECONDS", Sizing { ttl: time, ..default }),
-        ("ACK_DEADLINE_SECONDS", Sizing { ack_deadline: time, ..default }),
-        ("MIN_BACKOFF_SECONDS", Sizing { min_backoff: time, ..default }),
-        ("MAX_BACKOFF_SECONDS", Sizing { max_backoff: time, ..default }),
-        ("MAX_DELIVERY_ATTEMPTS", Sizing { max_delivery_attempts: 7, ..default }),
-        ("RETENTION_SECONDS", Sizing { retention: time, ..default }),
+        ("PUSHONCE_LEASE_SECONDS", Sizing { lease: time, ..default }),
+        ("PUSHONCE_TIME_LIMIT_SECONDS", Sizing { time_limit: time, ..default }),
+        ("PUSHONCE_TTL_SECONDS", Sizing { ttl: time, ..default }),
+        ("PUSHONCE_ACK_DEADLINE_SECONDS", Sizing { ack_deadline: time, ..default }),
+        ("PUSHONCE_MIN_BACKOFF_SECONDS", Sizing { min_backoff: time, ..default }),
+        ("PUSHONCE_MAX_BACKOFF_SECONDS", Sizing { max_backoff: time, ..default }),
+        ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", Sizing { max_delivery_attempts: 7, ..default }),
+        ("PUSHONCE_RETENTION_SECONDS", Sizing { retention: time, ..default }),
     ] {
         let read = |value: &str| Sizing::from_variables(|asked| (asked == name).then(|| value.into()));
         assert_eq!((read(" 7\n"), read(" ")), (Ok(expected), Ok(default)), "{name}");
@@ -54,11 +54,13 @@ fn each_variable_sets_its_own_time() {
 fn extreme_times_are_refused() {
     let (none, most, default) = (Duration::ZERO, Duration::MAX, Sizing::default());
     for (wild, id) in [
-        (Sizing { min_backoff: none, ..default }, "attempts"),
-        (Sizing { lease: most, time_limit: most, ..default }, "attempts"),
         (Sizing { min_backoff: most, max_backoff: most, ..default }, "retention"),
         (Sizing { ack_deadline: most, max_delivery_attempts: u32::MAX, ..default }, "retention"),
     ] {
         assert_eq!(wild.findings()[0].id, id, "{wild:?}");
+    }
+    for wild in [Sizing { min_backoff: none, ..default }, Sizing { lease: most, time_limit: most, ..default }]
+    {
+        assert_eq!((wild.attempts_needed(), wild.backoff_warning().is_some()), (102, true), "{wild:?}");
     }
 }

@@ -3,8 +3,8 @@
 use axum::routing::post;
 use pushonce::sender::GitHub;
 use pushonce::{IdempotentLayer, Store};
-use pushonce_testing::own::alone::alone;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::alone::alone;
+use pushonce_testing::support::log::Log;
 
 use crate::fixture::app;
 

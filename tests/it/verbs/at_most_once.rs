@@ -1,9 +1,10 @@
 //! `at_most_once` marks a key before the work, and never runs the work again.
 
+use pushonce::History;
+use pushonce::guard::RunError;
 use pushonce::store::record::{Ended, Progress, State};
-use pushonce::{History, RunError};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use tracing::Level;
 
 use crate::fixture::{Runs, World, events, secs};

@@ -1,9 +1,9 @@
 //! If the caller hangs up, work that has begun still ends, and its result is recorded.
 
-use pushonce::RunError;
+use pushonce::guard::RunError;
 use pushonce::store::record::State;
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use tracing::Instrument as _;
 
 use crate::fixture::{Runs, World, events, secs};

@@ -1,7 +1,9 @@
 //! A timeout cancels the work but keeps the claim, because something that the work started may go on.
 
+use pushonce::History;
+use pushonce::error::TimedOut;
+use pushonce::guard::RunError;
 use pushonce::store::record::State;
-use pushonce::{History, RunError, TimedOut};
 
 use crate::fixture::{Runs, World, secs};
 use crate::verbs::fixture::{assert_in_progress, find, slow};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use pushonce::guard::{Guarded, Lock, RunError};
 use pushonce::store::record::{Ended, State};
-use pushonce::{Guarded, Lock, RunError};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use tokio::time::Instant;
 use tracing::Level;
 

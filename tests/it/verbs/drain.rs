@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use pushonce::guard::RunError;
 use pushonce::store::record::State;
-use pushonce::{Drained, RunError, drain};
+use pushonce::{Drained, drain};
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use tokio::time::Instant;
 
 use crate::fixture::{Runs, SECOND, World, events, secs};

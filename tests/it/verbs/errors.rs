@@ -2,8 +2,11 @@
 
 use std::error::Error;
 
+use pushonce::error::{Misuse, Panicked, Shutdown};
+use pushonce::guard::{RunError, Skip};
+use pushonce::key::InvalidKey;
+use pushonce::lock;
 use pushonce::store::{BoxError, StoreError};
-use pushonce::{InvalidKey, Misuse, Panicked, RunError, Shutdown, Skip, lock};
 use pushonce_testing::chaos::{Fault, On};
 
 use crate::fixture::{SECOND, World};
@@ -28,7 +31,7 @@ fn every_error_is_send_sync_and_static() {
     assert_portable::<Shutdown>();
     assert_portable::<StoreError>();
     assert_portable::<InvalidKey>();
-    assert_portable::<pushonce::InvalidSetting>();
+    assert_portable::<pushonce::error::InvalidSetting>();
 }
 
 #[tokio::test(start_paused = true)]

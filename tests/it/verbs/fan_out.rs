@@ -1,10 +1,10 @@
-//! `step_each`, and what a verb says about work that only a layer could record.
+//! `step_batch`, and what a verb says about work that only a layer could record.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pushonce::{DeadLetter, Lease, Store, lock};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 use crate::fixture::mentions;
 
@@ -35,7 +35,8 @@ async fn mail_all(
                 (mailbox.running - 1, mailbox.most_running.max(running));
             (Some(user) != broken).then(|| mailbox.sent.push(user)).map(|()| user).ok_or("bounced")
         };
-        Ok(lease.step_each("mail", users, |user| *user, 10, mail).await?)
+        let results = lease.step_batch("mail", users, |user| *user, 10, mail, |_| false).await?;
+        Ok(results.into_iter().map(|(_, sent)| sent.unwrap()).collect())
     };
     lock(("orders", "m"), store).run_with(work).await.ok()
 }
@@ -44,7 +45,7 @@ async fn mail_all(
 async fn a_retry_does_only_the_rest_of_a_list_that_has_changed() {
     let (store, mailbox) = (Store::memory(), Arc::default());
     assert_eq!(mail_all(&store, &mailbox, (0..500).collect(), Some(250)).await, None);
-    assert!(mailbox.lock().unwrap().sent.len() < 280);
+    assert_eq!(mailbox.lock().unwrap().sent.len(), 499);
     let rest: Vec<_> = (3..500).rev().collect();
     assert_eq!(mail_all(&store, &mailbox, rest.clone(), None).await, Some(rest));
     let mut mailbox = mailbox.lock().unwrap();

@@ -3,8 +3,10 @@
 use std::future::Future;
 use std::time::Duration;
 
+use pushonce::guard::{AtMostOnce, Guarded, Lock, RunError, Skip, at_most_once, mutex};
+use pushonce::key::IntoKey;
+use pushonce::lock;
 use pushonce::store::record::{Receipt, State};
-use pushonce::{AtMostOnce, Guarded, IntoKey, Lock, RunError, Skip, at_most_once, lock, mutex};
 
 use crate::fixture::{Runs, World, eventually};
 
@@ -14,7 +16,7 @@ impl World {
         lock(key, &self.store).wait(Duration::ZERO)
     }
 
-    pub(crate) fn mutex(&self, key: impl IntoKey) -> Guarded<pushonce::Mutex> {
+    pub(crate) fn mutex(&self, key: impl IntoKey) -> Guarded<pushonce::guard::Mutex> {
         mutex(key, &self.store)
     }
 

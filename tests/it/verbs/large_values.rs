@@ -1,11 +1,13 @@
 //! Steps at and beyond their limits.
-#![expect(deprecated, reason = "it also covers the former step methods")]
 
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
+use pushonce::Lease;
+use pushonce::error::StepError;
+use pushonce::guard::RunError;
+use pushonce::key::{Consumer, IntoKey as _, Key};
 use pushonce::store::{Backend as _, BoxError, Filter, Page, StoreError, Stored};
-use pushonce::{Consumer, IntoKey as _, Key, Lease, RunError, StepError};
 use pushonce_testing::chaos::{Fault, On};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,7 +31,7 @@ where
         };
         for first in (0..steps).step_by(100) {
             let values =
-                try_join_all((first..steps.min(first + 100)).map(|n| lease.step(n.to_string(), work)))
+                try_join_all((first..steps.min(first + 100)).map(|n| lease.run_step(n.to_string(), work)))
                     .await?;
             assert!(values.iter().all(|found| *found == value));
         }
@@ -152,7 +154,7 @@ async fn no_step_begins_while_many_values_wait_for_the_store() {
         let (runs, value) = (runs.clone(), value.clone());
         let work = move |lease: Lease| async move {
             sleep(SECOND + SECOND / 1000 * key as u32).await;
-            lease.step("a", async |_| Ok::<_, BoxError>((runs.add(), value))).await.map(drop)
+            Ok(lease.run_step("a", async |_| Ok::<_, BoxError>((runs.add(), value))).await.map(drop)?)
         };
         world.lock(key.to_string()).run_with(work).await.unwrap();
     };

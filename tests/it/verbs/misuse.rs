@@ -1,11 +1,13 @@
 //! Misuse of a key is refused with a remedy.
 
 use pushonce::Store;
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
-use pushonce::store::record::State;
-use pushonce::store::record::Verb;
-use pushonce::{InvalidKey, Misuse, RunError, lock, mutex};
+use pushonce::error::Misuse;
+use pushonce::guard::{RunError, mutex};
+use pushonce::key::InvalidKey;
+use pushonce::lock;
+use pushonce::store::record::{State, Verb};
 
 use crate::fixture::{Runs, World, lines_with, secs};
 use crate::verbs::fixture::{begin, find};

@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
+use pushonce::History;
+use pushonce::guard::{RunError, Skip};
 use pushonce::store::record::{Progress, State};
-use pushonce::{History, RunError, Skip};
 
 use crate::fixture::{Runs, World, secs};
 use crate::verbs::fixture::{assert_in_progress, begin, crash, slow};

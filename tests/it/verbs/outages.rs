@@ -1,11 +1,12 @@
 //! A store that is away for long, and instances that compete for a key.
 
 use futures_util::future::join_all;
+use pushonce::guard::{RunError, mutex};
+use pushonce::store::StoreError;
 use pushonce::store::record::State;
-use pushonce::store::{Cached, StoreError};
-use pushonce::{RunError, Store, lock, mutex};
+use pushonce::{Store, lock};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use tokio::time::sleep;
 
 use crate::fixture::{Runs, SECOND, World, secs};
@@ -73,22 +74,19 @@ async fn handles_of_one_backend_share_its_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_was_away_at_startup_is_checked_before_its_first_claim() {
-    for is_cached in [false, true] {
-        let (checks, runs) = (Runs::default(), Runs::default());
-        let counted = checks.clone();
-        let store = FaultyStore::over(Store::memory()).on_check(async move |()| match counted.add() {
-            0 => Err(StoreError::unavailable("away")),
-            1 => Err(StoreError::refused("autocommit is off")),
-            _ => Ok(()),
-        });
-        let store = store.build();
-        store.ready().await.unwrap();
-        let store = if is_cached { Store::new(Cached::new(store)) } else { store };
-        let refused = lock("a", &store).run(runs.work()).await;
-        assert!(matches!(refused, Err(RunError::Store(StoreError::Refused { .. }))), "{refused:?}");
-        for key in ["a", "b"] {
-            lock(key, &store).run(runs.work()).await.unwrap();
-        }
-        assert_eq!((runs.count(), checks.count()), (2, 3));
+    let (checks, runs) = (Runs::default(), Runs::default());
+    let counted = checks.clone();
+    let store = FaultyStore::over(Store::memory()).on_check(async move |()| match counted.add() {
+        0 => Err(StoreError::unavailable("away")),
+        1 => Err(StoreError::refused("autocommit is off")),
+        _ => Ok(()),
+    });
+    let store = store.build();
+    store.ready().await.unwrap();
+    let refused = lock("a", &store).run(runs.work()).await;
+    assert!(matches!(refused, Err(RunError::Store(StoreError::Refused { .. }))), "{refused:?}");
+    for key in ["a", "b"] {
+        lock(key, &store).run(runs.work()).await.unwrap();
     }
+    assert_eq!((runs.count(), checks.count()), (2, 3));
 }

@@ -3,10 +3,12 @@
 use pushonce::Store;
 use std::panic::panic_any;
 
+use pushonce::error::Panicked;
+use pushonce::guard::RunError;
 use pushonce::store::record::{Ended, State};
-use pushonce::{History, Panicked, RunError, lock};
+use pushonce::{History, lock};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::faulty_store::FaultyStore;
 
 use crate::fixture::{Runs, World, secs};
 use crate::verbs::fixture::{begin, find, hang_up, is_unavailable};
@@ -74,7 +76,7 @@ async fn cancelled_work_may_panic_when_dropped() {
         std::future::pending::<Result<(), _>>().await
     };
     let late = world.lock("k").time_limit(secs(1)).run(work).await.unwrap_err();
-    assert!(find::<pushonce::TimedOut>(&late).is_some(), "{late:?}");
+    assert!(find::<pushonce::error::TimedOut>(&late).is_some(), "{late:?}");
     tokio::time::sleep(secs(30)).await;
     world.lock("k").run(async { Ok(()) }).await.unwrap();
 }

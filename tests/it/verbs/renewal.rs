@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::FutureExt as _;
+use pushonce::guard::RunError;
+use pushonce::key::IntoKey;
 use pushonce::store::BoxError;
 use pushonce::store::record::{Progress, State};
-use pushonce::{History, IntoKey, Lease, RunError};
+use pushonce::{History, Lease};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::log::Log;
 use pushonce_testing::support::deadline::Deadline;
+use pushonce_testing::support::log::Log;
 
 use crate::fixture::{Runs, SECOND, World, lines_with, secs, yield_until};
 use crate::verbs::fixture::{assert_in_progress, begin, crash, slow};
@@ -112,7 +114,7 @@ async fn a_lease_is_renewed_after_an_outage() {
 /// Runs on real time and real threads, because the handler blocks its thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_that_blocks_its_thread_keeps_its_lease() {
-    let (world, lease) = (World::on(Arc::new(pushonce::SystemClock)), Duration::from_millis(600));
+    let (world, lease) = (World::on(Arc::new(pushonce::store::SystemClock)), Duration::from_millis(600));
     let blocking = world.lock("k").lease(lease).run(async move {
         std::thread::sleep(lease * 4);
         Ok(())
@@ -136,7 +138,7 @@ async fn a_handler_that_blocks_its_thread_keeps_its_lease() {
 #[test]
 fn a_handler_that_blocks_after_a_wait_keeps_its_lease() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
-    let (world, lease) = (World::on(Arc::new(pushonce::SystemClock)), Duration::from_millis(600));
+    let (world, lease) = (World::on(Arc::new(pushonce::store::SystemClock)), Duration::from_millis(600));
     let (renewed, is_renewed) = std::sync::mpsc::channel();
     let holder = runtime.spawn(world.lock("k").lease(lease).run(async move {
         tokio::time::sleep(lease / 20).await;
@@ -159,7 +161,7 @@ fn a_handler_that_blocks_after_a_wait_keeps_its_lease() {
 #[tokio::test]
 async fn a_blocked_runtime_is_logged() {
     let (log, _guard) = Log::capture();
-    let world = World::on(Arc::new(pushonce::SystemClock));
+    let world = World::on(Arc::new(pushonce::store::SystemClock));
     let lease = Duration::from_millis(300);
     let blocking = async {
         std::thread::sleep(Duration::from_millis(1500));

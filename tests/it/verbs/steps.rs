@@ -1,15 +1,18 @@
-//! `Lease::step` runs a part of the work once for a key.
-#![expect(deprecated, reason = "it also covers the former step methods")]
+//! `Lease::run_step` runs a part of the work once for a key.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
+use pushonce::error::{Misuse, StepError, outcome_of};
+use pushonce::guard::RunError;
+use pushonce::key::IntoKey as _;
 use pushonce::store::record::{RESULT_LIMIT, State};
 use pushonce::store::{BoxError, Force, StoreError};
-use pushonce::{IntoKey as _, Lease, Misuse, Outcome, RunError, StepError, outcome_of};
+use pushonce::{Lease, Outcome};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 
 use crate::fixture::{Runs, World, events, secs};
 use crate::verbs::fixture::find;
@@ -26,11 +29,12 @@ where
 /// A step that counts its runs and returns their number.
 async fn counted(lease: &Lease, name: &str, runs: &Runs) -> Result<u32, BoxError> {
     lease
-        .step(name, async |_| {
+        .run_step(name, async |_| {
             runs.add();
             Ok::<_, BoxError>(runs.count())
         })
         .await
+        .map_err(Into::into)
 }
 
 /// Runs a lock whose only step is `charge`, and expects a success.
@@ -46,11 +50,11 @@ async fn a_rerun_goes_on_after_the_last_finished_step() {
         let (charges, mails) = (charges.clone(), mails.clone());
         let ran = run(&world, move |lease| async move {
             let charged = counted(&lease, "charge", &charges).await?;
-            let mail = lease.step("mail", async |_| {
+            let mail = lease.run_step("mail", async |_| {
                 mails.add();
                 if fails { Err("the mail server is down") } else { Ok(()) }
             });
-            mail.await.map(|()| charged)
+            Ok(mail.await.map(|()| charged)?)
         });
         let ran = ran.await;
         assert_eq!(ran.is_err(), fails, "{ran:?}");
@@ -65,7 +69,7 @@ async fn a_step_gets_the_same_effect_id_in_each_run() {
     let id = |fails: bool| {
         run(&world, move |lease| async move {
             let expected = lease.effect_id("charge");
-            let given = lease.step("charge", async |id| Ok::<_, BoxError>(id)).await?;
+            let given = lease.run_step("charge", async |id| Ok::<_, BoxError>(id)).await?;
             assert_eq!(given, expected);
             if fails { Err("later".into()) } else { Ok(given) }
         })
@@ -100,7 +104,7 @@ async fn steps_that_end_together_are_stored_together() {
     // While the first step is being stored, the others end.
     world.chaos.always(On::Renew, Fault::Stall(secs(1)));
     run(&world, |lease| async move {
-        let steps = (0..10).map(|n| lease.step(format!("mail-{n}"), async move |_| Ok::<_, BoxError>(n)));
+        let steps = (0..10).map(|n| lease.run_step(format!("mail-{n}"), async move |_| Ok::<_, BoxError>(n)));
         let values = futures_util::future::try_join_all(steps).await?;
         assert_eq!(values, (0..10).collect::<Vec<_>>());
         Ok(())
@@ -116,11 +120,11 @@ async fn a_step_that_is_not_polled_delays_no_other() {
     let world = World::paused();
     world.chaos.always(On::Renew, Fault::Stall(secs(1)));
     run(&world, |lease| async move {
-        let mail = |n| lease.step(format!("mail-{n}"), async move |_| Ok::<_, BoxError>(n));
+        let mail = |n| lease.run_step(format!("mail-{n}"), async move |_| Ok::<_, BoxError>(n));
         let mut mails = stream::iter(0..4).map(mail).buffer_unordered(4);
         while let Some(sent) = mails.next().await {
             // The other mails are not polled during this step.
-            lease.step(format!("log-{}", sent?), async |_| Ok::<_, BoxError>(())).await?;
+            lease.run_step(format!("log-{}", sent?), async |_| Ok::<_, BoxError>(())).await?;
         }
         Ok(())
     })
@@ -134,7 +138,7 @@ async fn the_same_step_twice_at_once_runs_once() {
     let counter = runs.clone();
     world.chaos.always(On::Renew, Fault::Stall(secs(1)));
     let ran = run(&world, move |lease| async move {
-        let other = lease.step("charge", async |_| Ok::<_, BoxError>(()));
+        let other = lease.run_step("charge", async |_| Ok::<_, BoxError>(()));
         let twice = async {
             tokio::time::sleep(Duration::from_millis(500)).await;
             tokio::join!(counted(&lease, "mail", &counter), counted(&lease, "mail", &counter))
@@ -188,13 +192,13 @@ async fn a_step_is_kept_although_the_instance_was_paused_meanwhile() {
     let world = World::paused();
     world.chaos.next(On::Renew, Fault::Stall(secs(30)));
     let ran = run(&world, |lease| async move {
-        let step = lease.step("charge", async |_| Ok::<_, BoxError>(7));
+        let step = lease.run_step("charge", async |_| Ok::<_, BoxError>(7));
         // No task runs during this time.
         let paused = async {
             tokio::task::yield_now().await;
             tokio::time::advance(secs(20)).await;
         };
-        tokio::join!(step, paused).0
+        Ok(tokio::join!(step, paused).0?)
     });
     assert_eq!(ran.await.unwrap(), 7);
 }
@@ -226,11 +230,11 @@ async fn a_release_keeps_a_step_that_was_cut_off_while_it_waited_for_another() {
                 chaos.next(On::Renew, Fault::Stall(secs(1)));
             }
             // The charge is being stored when the mail ends.
-            let charge = lease.step("charge", async |_| {
+            let charge = lease.run_step("charge", async |_| {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 Ok::<_, BoxError>(())
             });
-            let mail = lease.step("mail", async |_| {
+            let mail = lease.run_step("mail", async |_| {
                 tokio::time::sleep(Duration::from_millis(2)).await;
                 counter.add();
                 Ok::<_, BoxError>(())
@@ -239,7 +243,7 @@ async fn a_release_keeps_a_step_that_was_cut_off_while_it_waited_for_another() {
                 tokio::time::sleep(Duration::from_millis(3)).await;
                 if fails { Err::<(), BoxError>("none is left".into()) } else { Ok(()) }
             };
-            tokio::try_join!(charge, mail, stock)
+            tokio::try_join!(charge.err_into(), mail.err_into(), stock)
         });
         assert_eq!(ran.await.is_err(), fails);
     }
@@ -253,11 +257,8 @@ async fn a_replaced_holder_keeps_and_begins_no_step() {
     let ran = run(&world, move |lease| async move {
         let reset =
             async |_: String| inner.store.reset(&"k".into_key().unwrap(), Force::Yes).await.map(|_| ());
-        let error = lease.step("charge", reset).await.unwrap_err();
-        assert!(
-            matches!(find(&*error), Some(StepError::FencedOut { name }) if name == "charge"),
-            "{error:?}"
-        );
+        let error = lease.run_step("charge", reset).await.unwrap_err();
+        assert!(matches!(find(&error), Some(StepError::FencedOut { name }) if name == "charge"), "{error:?}");
         // Nor does it repeat one.
         counted(&lease, "charge", &counter).await.unwrap_err();
         counted(&lease, "mail", &counter).await
@@ -313,8 +314,9 @@ async fn a_step_at_most_once_is_never_repeated() {
                 counter.add();
                 Err::<(), _>("no answer")
             };
-            let sent = lease.step_at_most_once("mail", mail).await?;
-            lease.step_at_most_once("log", async |_| Ok::<_, BoxError>(7)).await.map(|_| sent)
+            let sent = lease.run_step_at_most_once("mail", mail).await?;
+            lease.run_step_at_most_once("log", async |_| Ok::<_, BoxError>(7)).await?;
+            Ok(sent)
         });
         assert_eq!(ran.await.ok(), expected);
     }
@@ -339,8 +341,8 @@ async fn a_mark_goes_if_its_work_never_began() {
                     Ok::<_, BoxError>(())
                 };
                 // The handler gives up while the mark is being stored.
-                tokio::time::timeout(Duration::from_millis(500), lease.step_at_most_once("mail", mail))
-                    .await?
+                let step = lease.run_step_at_most_once("mail", mail);
+                Ok(tokio::time::timeout(Duration::from_millis(500), step).await??)
             });
             assert_eq!(ran.await.is_err(), fails, "{fault:?}");
             world.chaos.heal();
@@ -355,7 +357,7 @@ async fn a_step_that_cannot_be_kept_does_not_begin() {
     let twice = runs.clone();
     let ran = run(&world, move |lease| async move {
         let inner = lease.clone();
-        lease.step("charge", async |_| counted(&inner, "charge", &twice).await).await
+        Ok(lease.run_step("charge", async |_| counted(&inner, "charge", &twice).await).await?)
     });
     let error = ran.await.unwrap_err();
     assert!(
@@ -378,12 +380,15 @@ fn error_text(error: &(dyn std::error::Error + 'static)) -> String {
 async fn a_value_of_another_type_is_an_error_that_names_its_step() {
     let world = World::paused();
     let before = run(&world, |lease| async move {
-        lease.step("charge", async |_| Ok::<_, BoxError>("EUR 12".to_owned())).await.map(drop)?;
+        lease.run_step("charge", async |_| Ok::<_, BoxError>("EUR 12".to_owned())).await.map(drop)?;
         Err::<(), _>("later".into())
     });
     before.await.unwrap_err();
     let after =
-        run(&world, |lease| async move { lease.step("charge", async |_| Ok::<_, BoxError>(12)).await });
+        run(
+            &world,
+            |lease| async move { Ok(lease.run_step("charge", async |_| Ok::<_, BoxError>(12)).await?) },
+        );
     let error = after.await.unwrap_err();
     assert!(
         matches!(find(&error), Some(StepError::Unreadable { name, .. }) if name == "charge"),
@@ -398,7 +403,7 @@ async fn a_value_that_is_too_large_leaves_the_others() {
         let counter = runs.clone();
         let ran = run(&world, move |lease| async move {
             counted(&lease, "charge", &counter).await?;
-            lease.step("invoice", async |_| Ok::<_, BoxError>("x".repeat(1024 * 1024))).await
+            Ok(lease.run_step("invoice", async |_| Ok::<_, BoxError>("x".repeat(1024 * 1024))).await?)
         });
         let error = ran.await.unwrap_err();
         assert!(
@@ -431,7 +436,7 @@ async fn a_long_step_keeps_its_lease() {
             tokio::time::sleep(secs(60)).await;
             Ok::<_, BoxError>(())
         };
-        lease.step("report", wait).await?;
+        lease.run_step("report", wait).await?;
         assert!(lease.left() > Duration::from_secs(9), "{:?}", lease.left());
         Ok(())
     });

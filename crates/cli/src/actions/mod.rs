@@ -6,9 +6,10 @@
 mod offer;
 mod reset;
 
+use pushonce::Store;
 use pushonce::inbox::{Cancelled, EventStatus, KeyEvents, Source, Summary, WaitReason};
+use pushonce::key::Key;
 use pushonce::store::{Step, Stored};
-use pushonce::{Key, Store};
 use serde::Serialize;
 
 pub(crate) use self::offer::{Offer, quote};

@@ -114,7 +114,9 @@ impl Case {
             Some(step) if step.lacks_value() => {
                 vec![reset(StepChange::Skip(step.name.clone())), reset(StepChange::Drop(step.name.clone()))]
             }
-            Some(step) if step.value.is_none() || step.deadline().is_some_and(|(_, end)| end.is_some()) => {
+            Some(step)
+                if !step.has_ended() || step.deadline().is_some_and(|wait| wait.ended_by.is_some()) =>
+            {
                 vec![Action::Replay, reset(StepChange::Drop(step.name.clone()))]
             }
             _ => Vec::new(),

@@ -5,8 +5,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use pushonce::inbox::{Cancelled, Depth, EventStatus, Inbox, Summary};
-use pushonce::{Key, Store};
+use pushonce::Store;
+use pushonce::inbox::{Depth, EventStatus, Inbox, Summary};
+use pushonce::key::Key;
 
 use super::task::OpenTask;
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, print_all};
@@ -71,7 +72,7 @@ impl Cancel {
         let changes = stream::iter(keys).map(async |(key, selected)| {
             // There may be very many, and those need no listing each.
             let depth = if selected.is_empty() && !self.force { Depth::Search } else { Depth::Named };
-            Ok(Box::pin(cancel(&store, &key, (depth, selected), self.dry_run)).await?.1)
+            Box::pin(cancel(&store, &key, (depth, selected), self.dry_run)).await
         });
         print_all(self.store.json, stream::iter(refusals).chain(changes.buffered(CONCURRENT_CHANGES))).await
     }
@@ -120,12 +121,12 @@ fn refuse_event(event: &Summary) -> Option<Change> {
 }
 
 /// `selected` are events of the key, which its record may not name.
-pub(crate) async fn cancel(
+async fn cancel(
     store: &Store,
     key: &Key,
     (depth, selected): (Depth, Vec<Summary>),
     is_dry_run: bool,
-) -> Result<(Cancelled, Change), BoxError> {
+) -> Result<Change, BoxError> {
     let inbox = Inbox::new(store);
     let mut before = inbox.events_of(key, depth).await?;
     for event in selected.into_iter().filter(|event| event.id.is_some()) {
@@ -138,10 +139,9 @@ pub(crate) async fn cancel(
     for event in before.events.iter().filter(|_| !is_dry_run) {
         tasks.extend(OpenTask::of(store, event).await?.zip(event.id.as_ref()));
     }
-    let found = match case.found.filter(|_| is_dry_run) {
-        Some(predicted) => predicted,
-        None => *case.found.insert(inbox.cancel(key).await?),
-    };
+    if !is_dry_run || case.found.is_none() {
+        case.found = Some(inbox.cancel(key).await?);
+    }
     let (mut deleted_requests, mut left) = (0, 0);
     for event in before.events.iter().filter(|event| event.is_open && event.status <= EventStatus::Stale) {
         let is_closed = match (&event.id, is_dry_run) {
@@ -158,7 +158,7 @@ pub(crate) async fn cancel(
     let (change, others) =
         (Change { is_partial: left > 0, ..Change::of_key(key, &before) }, others.unwrap_or_default());
     let was_cancelled = before.own.as_ref().is_some_and(|own| own.status == EventStatus::Cancelled);
-    let change = match case.plan(&Action::Cancel) {
+    Ok(match case.plan(&Action::Cancel) {
         Err(_) if was_cancelled => {
             change.with(Outcome::Unchanged, format!("it was cancelled already.{others}"))
         }
@@ -168,16 +168,5 @@ pub(crate) async fn cancel(
             "cancelled",
             &(effect.consequence + &others),
         ),
-    };
-    Ok((found, change))
-}
-
-/// Its name in JSON.
-pub(crate) fn name(found: Cancelled) -> &'static str {
-    match found {
-        Cancelled::Running => "running",
-        Cancelled::NotBegun => "not-begun",
-        Cancelled::AlreadyDone => "already-done",
-        _ => "unfinished",
-    }
+    })
 }

@@ -3,8 +3,7 @@
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
-use pushonce::dead_letter::{DiscardError, Discarded};
-use pushonce::inbox::{Depth, Inbox, Summary};
+use pushonce::inbox::{Depth, DiscardError, Discarded, Inbox, Summary};
 
 use super::task::OpenTask;
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
@@ -87,7 +86,7 @@ pub(crate) async fn into_events(
     Ok(events)
 }
 
-pub(crate) async fn discard(store: &Store, event: &Summary, is_dry_run: bool) -> Result<Change, BoxError> {
+async fn discard(store: &Store, event: &Summary, is_dry_run: bool) -> Result<Change, BoxError> {
     let (inbox, change) = (Inbox::new(store), Change::of_event(event));
     let planned = Case::of_event(event).plan(&Action::Discard);
     let Some(id) = &event.id else { return Ok(change.refused(&planned.err().unwrap_or_default())) };

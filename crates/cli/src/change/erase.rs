@@ -4,8 +4,9 @@ use std::io::{self, Write as _};
 
 use clap::Args;
 use futures_util::stream;
+use pushonce::Store;
 use pushonce::inbox::{Cancelled, Depth, Erased, Inbox};
-use pushonce::{Key, Store};
+use pushonce::key::Key;
 use pushonce_core::__private::Mailbox;
 
 use super::{Change, HELP, into_keys, print_all};
@@ -68,11 +69,7 @@ impl Erase {
     }
 }
 
-pub(crate) async fn erase(
-    store: &Store,
-    keys: &[Key],
-    forgets: bool,
-) -> Result<Vec<(Erased, Change)>, BoxError> {
+async fn erase(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<(Erased, Change)>, BoxError> {
     let (inbox, before) = (Inbox::new(store), read_all(store, keys).await?);
     let erased = if forgets { inbox.forget(keys).await? } else { inbox.erase(keys).await? };
     let describe = |(erased, mut before): (Erased, Before)| {
@@ -147,7 +144,7 @@ fn describe(before: Before, found: Cancelled, forgets: bool, is_dry_run: bool) -
     Change { is_partial: found == Cancelled::Running, ..change }.changed(is_dry_run, done, rest)
 }
 
-pub(crate) fn earlier_keys(erased: &Erased) -> Vec<String> {
+fn earlier_keys(erased: &Erased) -> Vec<String> {
     erased.earlier_keys.iter().map(|key| display(key.consumer().as_str(), key.text())).collect()
 }
 
@@ -156,7 +153,7 @@ async fn count_keyless(store: &Store) -> Result<usize, BoxError> {
     Ok(failures.iter().filter(|failure| failure.key.is_none()).count())
 }
 
-pub(crate) fn describe_keyless(count: usize) -> String {
+fn describe_keyless(count: usize) -> String {
     match count {
         0 => String::new(),
         _ => format!("Stored events without a key were not searched: `pushonce list` shows {count}.\n"),

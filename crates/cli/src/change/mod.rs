@@ -11,8 +11,9 @@ use std::io::{self, Write as _};
 
 use clap::Args;
 use futures_util::{Stream, TryStreamExt as _};
+use pushonce::Store;
 use pushonce::inbox::{EventStatus, Inbox, KeyEvents, Summary};
-use pushonce::{Key, Store};
+use pushonce::key::Key;
 use serde::Serialize;
 
 use crate::actions::name_steps;
@@ -180,11 +181,11 @@ impl Change {
         Self { consequence: Some(rest.to_owned()), ..self.with(outcome, detail) }
     }
 
-    pub(crate) fn is_refused(&self) -> bool {
+    fn is_refused(&self) -> bool {
         self.outcome == Outcome::Refused || self.is_partial
     }
 
-    pub(crate) fn text(&self) -> String {
+    fn text(&self) -> String {
         format!("{}: {}\n", self.display, escape(&self.detail))
     }
 }

@@ -2,9 +2,10 @@
 
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
+use pushonce::Store;
 use pushonce::inbox::{Depth, Inbox};
+use pushonce::key::Key;
 use pushonce::store::{self, Force, Status};
-use pushonce::{Key, Store};
 
 use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case, StepChange};
@@ -17,7 +18,7 @@ use crate::{BoxError, Output};
 /// Frees a key, so that its work can run again even if it is done
 ///
 /// It runs nothing itself: replay the event, or send it again. An unfinished key resumes after its steps, and one that
-/// is done or cancelled repeats them all. Instances that cache done keys (`Cached`) may skip it for another 30 seconds.
+/// is done or cancelled repeats them all.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Reset {
@@ -33,12 +34,12 @@ pub(crate) struct Reset {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+struct Options {
     /// Frees even a running or waiting key; two runs may then overlap
     #[arg(long)]
     force: bool,
     /// Also drops the recorded steps and the signals, so that the next run repeats them
-    #[arg(long, alias = "from-start")]
+    #[arg(long)]
     drop_steps: bool,
     /// Drops only this step or signal, so that the next run repeats it
     #[arg(long, value_name = "NAME", conflicts_with_all = ["drop_steps", "skip_step"])]
@@ -48,13 +49,10 @@ pub(crate) struct Options {
     skip_step: Option<String>,
     /// Names an entity of `serialize` as CONSUMER:ENTITY, which then forgets its newest version
     #[arg(long)]
-    pub(crate) entity: bool,
+    entity: bool,
 }
 
 const ENTITY_RESET: &str = "It has no version, so even an old event runs. Send the latest one now, after a reset of its key if it has run before.";
-
-/// What a reset has found, and the steps that the key keeps.
-pub(crate) type Freed = (store::Reset, Vec<String>);
 
 impl Reset {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
@@ -69,7 +67,7 @@ impl Reset {
                 into_keys(Target::resolve_all(&self.store, &store, &self.targets, Reach::WholeInbox).await?);
         }
         let changes = stream::iter(keys).then(async |key| match key {
-            Ok(key) => Ok(Box::pin(self.options.reset(&store, &key, self.dry_run)).await?.1),
+            Ok(key) => Box::pin(self.options.reset(&store, &key, self.dry_run)).await,
             Err(unknown) => Ok(Change::refusal(unknown)),
         });
         print_all(self.store.json, changes).await
@@ -77,20 +75,14 @@ impl Reset {
 }
 
 impl Options {
-    /// `None` if the key has no record.
-    pub(crate) async fn reset(
-        &self,
-        store: &Store,
-        key: &Key,
-        is_dry_run: bool,
-    ) -> Result<(Option<Freed>, Change), BoxError> {
+    async fn reset(&self, store: &Store, key: &Key, is_dry_run: bool) -> Result<Change, BoxError> {
         let inbox = Inbox::new(store);
         let before = inbox.events_of(key, Depth::Named).await?;
         let (change, case, steps) =
             (Change::of_key(key, &before), Case::of_key(store, key, &before).await, self.step_change());
         let planned = case.plan(&Action::Reset { is_forced: self.force, steps: steps.clone() });
         let Some(stored) = &before.stored else {
-            return Ok((None, change.refused(&planned.err().unwrap_or_default())));
+            return Ok(change.refused(&planned.err().unwrap_or_default()));
         };
         let result = match Status::of(stored) {
             _ if !is_dry_run => self.apply(&inbox, key).await?,
@@ -106,7 +98,7 @@ impl Options {
         if matches!(result, store::Reset::Held { .. } | store::Reset::Overtaken) {
             let why =
                 planned.err().unwrap_or_else(|| "a run has claimed it meanwhile: check it again".to_owned());
-            return Ok((Some((result, Vec::new())), change.refused(&why)));
+            return Ok(change.refused(&why));
         }
         // A lease may have expired since the plan.
         let planned =
@@ -114,7 +106,7 @@ impl Options {
         let rest = if self.entity { ENTITY_RESET } else { &planned.consequence };
         let kept = case.kept_steps(&steps);
         let deleted_steps = case.step_names().into_iter().filter(|step| !kept.contains(step)).collect();
-        Ok((Some((result, kept)), Change { deleted_steps, ..change }.changed(is_dry_run, "reset", rest)))
+        Ok(Change { deleted_steps, ..change }.changed(is_dry_run, "reset", rest))
     }
 
     fn step_change(&self) -> StepChange {

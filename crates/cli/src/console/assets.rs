@@ -36,7 +36,6 @@ const FILES: &[(&str, &str)] = embed![
     "layout.css",
     "listing.js",
     "main.js",
-    "old-links.js",
     "replay-dialog.js",
     "replay.js",
     "request.js",

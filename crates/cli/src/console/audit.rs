@@ -1,6 +1,6 @@
 //! Logs who has tried to change what, without a key's text or an option's secret.
 
-use pushonce::KeyInLogs;
+use pushonce::key::KeyInLogs;
 
 use super::access::Operator;
 use crate::scan::parse_key;

@@ -107,7 +107,7 @@ fn is_read_only(arguments: &[String]) -> Result<bool, Rejection> {
     let name = "pushonce".to_owned();
     let parsed = Cli::try_parse_from(std::iter::once(&name).chain(arguments));
     match parsed.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?.command {
-        Subcommand::Failures(_) | Subcommand::List(_) | Subcommand::Waiting(_) => Ok(true),
+        Subcommand::Failures(_) | Subcommand::List(_) => Ok(true),
         Subcommand::Show(show) if !show.writes_a_file() => Ok(true),
         Subcommand::Signal(_) | Subcommand::Redrive(_) => Ok(false),
         Subcommand::Cancel(cancel) => Ok(cancel.dry_run),
@@ -116,9 +116,7 @@ fn is_read_only(arguments: &[String]) -> Result<bool, Rejection> {
         Subcommand::Reset(reset) => Ok(reset.dry_run),
         Subcommand::Erase(erase) => Ok(erase.dry_run),
         Subcommand::Replay(replay) => Ok(replay.is_read_only()),
-        Subcommand::Keys(keys) => Ok(keys.is_read_only()),
         Subcommand::Tasks(tasks) => Ok(tasks.is_read_only()),
-        Subcommand::DeadLetters(letters) if !letters.writes_a_file() => Ok(letters.is_read_only()),
         _ => Err(forbidden("the console doesn't run this command")),
     }
 }

@@ -16,7 +16,8 @@ use futures_util::future::join_all;
 use http::Request;
 use pushonce::__private::Signing;
 use pushonce::sender::{GitHub, Sender, Stripe};
-use pushonce::{Ack, Clock, DeadLetter, Delivery, IdempotentLayer, Lease, Store, SystemClock};
+use pushonce::store::{Clock, SystemClock};
+use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, Lease, Store};
 use pushonce_core::random;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -85,9 +86,9 @@ fn shop(store: &Store) -> Router {
     let layer = |consumer| IdempotentLayer::without_env(consumer, store);
     let payments = layer("payments").sender(Stripe::secret(SECRET)).keep_requests();
     let orders = layer("orders")
-        .key(pushonce::json_pointer("/shop").and(pushonce::json_pointer("/id")))
+        .key(pushonce::key::json_pointer("/shop").and(pushonce::key::json_pointer("/id")))
         .max_failures(3);
-    let sms = layer("sms").key(pushonce::json_pointer("/id")).at_most_once();
+    let sms = layer("sms").key(pushonce::key::json_pointer("/id")).at_most_once();
     let limit = Duration::from_millis(500);
     let deploys =
         layer("deploys").sender(GitHub::secret(SECRET)).keep_requests().time_limit(limit).lease(2 * limit);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pushonce_core::__private::env::{PREFIX, clean};
+use pushonce_core::__private::env::clean;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -124,22 +124,14 @@ impl Service {
         Duration::try_from_secs_f64(self.template.timeout.strip_suffix('s')?.parse().ok()?).ok()
     }
 
-    /// A variable of the container that runs pushonce. As in the service, a blank one counts as not set, and the name
-    /// without the prefix is the fallback.
+    /// A variable of the container that runs pushonce. As in the service, a blank one counts as not set.
     pub(super) fn variable(&self, name: &str) -> Result<Option<&str>, Verdict> {
-        match self.exact_variable(name)? {
-            None => self.exact_variable(name.trim_start_matches(PREFIX)),
-            value => Ok(value),
-        }
-    }
-
-    pub(super) fn exact_variable(&self, name: &str) -> Result<Option<&str>, Verdict> {
         if !self.serves_template() {
             return Err(Verdict::blocked_by("service.state"));
         }
         // Of several containers, only the one that receives requests has a port.
         let container = self.template.containers.iter().max_by_key(|container| {
-            let is_auth = |variable: &Variable| variable.name.trim_start_matches(PREFIX) == "PUSH_AUTH";
+            let is_auth = |variable: &Variable| variable.name == "PUSHONCE_PUSH_AUTH";
             (container.env.iter().any(is_auth), !container.ports.is_empty())
         });
         match container.and_then(|container| container.env.iter().rfind(|variable| variable.name == name)) {

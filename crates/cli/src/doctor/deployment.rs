@@ -40,7 +40,6 @@ pub(super) async fn check(
         ("subscription.ack-deadline", sizing::check_ack_deadline(deployment, times)),
         ("subscription.retry-policy", sizing::check_retry_policy(deployment)),
         ("subscription.attempts", sizing::check_attempts(deployment, times)),
-        ("subscription.backoff", sizing::check_backoff(deployment, times)),
         ("subscription.retention", sizing::check_retention(deployment)),
         ("subscription.ttl", sizing::check_ttl(deployment, times)),
         ("dead-letter.policy", dead_letter::check_policy(deployment)),

@@ -3,18 +3,15 @@
 use std::error::Error;
 use std::time::Duration;
 
-use google_cloud_auth::credentials::{CacheableResource, Credentials};
 use google_cloud_gax::error::rpc::Code;
-use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
 use google_cloud_pubsub::model::Subscription;
-use http::Extensions;
-use reqwest::RequestBuilder;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::report::Verdict;
 use crate::BoxError;
+use crate::google::CallError;
 use crate::output::chain;
 use crate::pubsub::PubSub;
 
@@ -22,10 +19,7 @@ use crate::pubsub::PubSub;
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Google {
-    /// If set, it gets the requests of every API, so that none leaves for Google.
-    emulator: Option<String>,
-    credentials: Credentials,
-    http: reqwest::Client,
+    pubsub: PubSub,
     deadline: Instant,
 }
 
@@ -42,8 +36,8 @@ impl ReadError {
         Self { not_found: false, reason: reason.into() }
     }
 
-    fn caused_by(error: impl Error) -> Self {
-        Self::new(chain(&error))
+    fn caused_by(error: &(dyn Error + 'static)) -> Self {
+        Self::new(chain(error))
     }
 
     /// For a resource that must exist.
@@ -72,32 +66,28 @@ impl From<google_cloud_gax::error::Error> for ReadError {
             (None, Some(code)) => Self::new(format!("HTTP {code}")),
             // The parser's message can quote a value of the response.
             _ if error.is_deserialization() => Self::new("unexpected response"),
-            _ => Self::caused_by(error),
+            _ => Self::caused_by(&error),
         }
     }
 }
 
 impl Google {
     pub(super) fn new(emulator: Option<String>, deadline: Instant) -> Result<Self, BoxError> {
-        let credentials = PubSub::new(emulator.clone())?.credentials();
-        Ok(Self { emulator, credentials, http: reqwest::Client::builder().build()?, deadline })
+        Ok(Self { pubsub: PubSub::new(emulator)?, deadline })
     }
 
     pub(super) async fn subscription(&self, name: &str) -> Result<Subscription, ReadError> {
         self.bounded(Box::pin(async {
-            let builder = SubscriptionAdmin::builder().with_endpoint(self.origin("pubsub"));
-            let client = builder.with_credentials(self.credentials.clone()).build().await;
-            Ok(client.map_err(ReadError::caused_by)?.get_subscription().set_subscription(name).send().await?)
+            let client = self.pubsub.subscriptions().await.map_err(|error| ReadError::caused_by(&*error))?;
+            Ok(client.get_subscription().set_subscription(name).send().await?)
         }))
         .await
     }
 
     pub(super) async fn has_subscription(&self, topic: &str) -> Result<bool, ReadError> {
         self.bounded(Box::pin(async {
-            let builder = TopicAdmin::builder().with_endpoint(self.origin("pubsub"));
-            let client = builder.with_credentials(self.credentials.clone()).build().await;
-            let mut request =
-                client.map_err(ReadError::caused_by)?.list_topic_subscriptions().set_topic(topic);
+            let client = self.pubsub.topics().await.map_err(|error| ReadError::caused_by(&*error))?;
+            let mut request = client.list_topic_subscriptions().set_topic(topic);
             loop {
                 let page = request.clone().send().await?;
                 if !page.subscriptions.is_empty() || page.next_page_token.is_empty() {
@@ -110,7 +100,7 @@ impl Google {
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, api: &str, path: &str) -> Result<T, ReadError> {
-        self.send(self.http.get(self.url(api, path))).await
+        self.send(api, path, None).await
     }
 
     /// For the APIs whose `getIamPolicy` is a POST.
@@ -120,24 +110,18 @@ impl Google {
         path: &str,
         body: &Value,
     ) -> Result<T, ReadError> {
-        self.send(self.http.post(self.url(api, path)).json(body)).await
+        self.send(api, path, Some(body)).await
     }
 
-    async fn send<T: DeserializeOwned>(&self, mut request: RequestBuilder) -> Result<T, ReadError> {
+    async fn send<T: DeserializeOwned>(
+        &self,
+        api: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<T, ReadError> {
         self.bounded(Box::pin(async {
-            let headers = self.credentials.headers(Extensions::new()).await.map_err(ReadError::caused_by)?;
-            if let CacheableResource::New { data, .. } = headers {
-                request = request.headers(data);
-            }
-            let response = request.send().await.map_err(ReadError::caused_by)?;
-            let status = response.status();
-            if status.is_success() {
-                return response.json().await.map_err(|_| ReadError::new("unexpected response"));
-            }
-            let body: Value = response.json().await.unwrap_or_default();
-            let reason =
-                body["error"]["message"].as_str().map_or_else(|| format!("HTTP {status}"), str::to_owned);
-            Err(ReadError { not_found: body["error"]["status"] == "NOT_FOUND", reason })
+            let response = self.pubsub.0.call(api, path, body).await;
+            response.map_err(|CallError { not_found, reason, .. }| ReadError { not_found, reason })
         }))
         .await
     }
@@ -145,18 +129,6 @@ impl Google {
     async fn bounded<T>(&self, read: impl Future<Output = Result<T, ReadError>>) -> Result<T, ReadError> {
         let deadline = self.deadline.min(Instant::now() + READ_TIMEOUT);
         timeout_at(deadline, read).await.unwrap_or_else(|_| Err(ReadError::new("timed out")))
-    }
-
-    fn url(&self, api: &str, path: &str) -> String {
-        // Pub/Sub's names may contain a percent sign.
-        format!("{}/{}", self.origin(api), path.replace('%', "%25"))
-    }
-
-    fn origin(&self, api: &str) -> String {
-        match &self.emulator {
-            Some(host) => format!("http://{host}"),
-            None => format!("https://{api}.googleapis.com"),
-        }
     }
 }
 

@@ -69,16 +69,6 @@ pub(super) fn check_retry_policy(deployment: &Deployment<'_>) -> Checked {
 
 pub(super) fn check_attempts(deployment: &Deployment<'_>, times: &HandlerTimes) -> Checked {
     let sizing = sizing_with_handler(deployment, times)?;
-    apply_rule(&sizing, "attempts")?;
-    let Sizing { max_delivery_attempts, time_limit, lease, .. } = sizing;
-    Ok(Verdict::passed(format!(
-        "{max_delivery_attempts} are set; a time limit of {time_limit:?} and a lease of {lease:?} need {} to start",
-        sizing.attempts_needed()
-    )))
-}
-
-pub(super) fn check_backoff(deployment: &Deployment<'_>, times: &HandlerTimes) -> Checked {
-    let sizing = sizing_with_handler(deployment, times)?;
     apply_rule(&sizing, "backoff")?;
     let minutes = sizing.retry_window().start().as_secs() / 60;
     Ok(Verdict::passed(format!("the attempts last at least {minutes} minutes, which outlasts a held key")))
@@ -106,7 +96,12 @@ pub(super) fn check_retention(deployment: &Deployment<'_>) -> Checked {
 pub(super) fn check_ttl(deployment: &Deployment<'_>, times: &HandlerTimes) -> Checked {
     let subscription = deployment.subscription()?;
     let mut sizing = sizing_of(subscription);
-    sizing.ttl = handler_time(deployment, times.ttl, "PUSHONCE_TTL_SECONDS")?.unwrap_or(sizing.ttl);
+    sizing.ttl = match handler_time(deployment, times.ttl, "PUSHONCE_TTL_SECONDS")? {
+        Some(ttl) => ttl,
+        None => {
+            sizing.ttl.max(handler_time(deployment, None, "PUSHONCE_RETENTION_SECONDS")?.unwrap_or_default())
+        }
+    };
     // Messages that the topic retains stay available to the subscription.
     sizing.retention =
         sizing.retention.max(duration(subscription.topic_message_retention_duration).unwrap_or_default());

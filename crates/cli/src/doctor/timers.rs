@@ -36,7 +36,7 @@ struct RetryConfig {
 
 /// None for a service without a queue.
 pub(super) async fn check(google: &Google, service: &Service) -> Vec<(&'static str, Checked)> {
-    let Ok(Some(queue)) = service.exact_variable("PUSHONCE_TIMER_QUEUE") else { return Vec::new() };
+    let Ok(Some(queue)) = service.variable("PUSHONCE_TIMER_QUEUE") else { return Vec::new() };
     let Ok(queue) = parse_exact_name(queue, QUEUE_FORM) else {
         let remedy = format!("set it to {QUEUE_FORM}");
         return vec![("timers.queue", Err(Verdict::failed("PUSHONCE_TIMER_QUEUE is invalid", remedy)))];
@@ -63,8 +63,8 @@ pub(super) async fn check(google: &Google, service: &Service) -> Vec<(&'static s
 /// `None` if no route has a queue of its own.
 async fn check_route_queues(google: &Google, service: &Service) -> Result<Option<Verdict>, Verdict> {
     let invalid = |why: String| Verdict::failed(why, format!("write each entry as CONSUMER={QUEUE_FORM}"));
-    let queues = parse_queues(service.exact_variable("PUSHONCE_ROUTE_QUEUES")?.unwrap_or_default())
-        .map_err(invalid)?;
+    let queues =
+        parse_queues(service.variable("PUSHONCE_ROUTE_QUEUES")?.unwrap_or_default()).map_err(invalid)?;
     let mut limits = Vec::new();
     for (consumer, queue) in queues {
         let queue = parse_exact_name(&queue, QUEUE_FORM)
@@ -98,7 +98,7 @@ async fn check_queue(google: &Google, name: &str) -> Result<RateLimits, Verdict>
 
 fn check_url(service: &Service) -> Checked {
     let remedy = "set PUSHONCE_SERVICE_URL to the service's run.app URL";
-    match service.exact_variable("PUSHONCE_SERVICE_URL")? {
+    match service.variable("PUSHONCE_SERVICE_URL")? {
         None => Err(Verdict::failed("PUSHONCE_SERVICE_URL is not set on the service", remedy)),
         Some(url) if service.owns(url) => Ok(Verdict::passed("tasks call this service")),
         Some(_) => Err(Verdict::warning("PUSHONCE_SERVICE_URL is none of the service's own URLs", remedy)),
@@ -107,7 +107,7 @@ fn check_url(service: &Service) -> Checked {
 
 /// Only Cloud Run checks the token of a wake. The layer checks its secret.
 async fn check_token(google: &Google, service: &Service) -> Checked {
-    let Some(account) = service.exact_variable("PUSHONCE_TIMER_SERVICE_ACCOUNT")? else {
+    let Some(account) = service.variable("PUSHONCE_TIMER_SERVICE_ACCOUNT")? else {
         let remedy = "set PUSHONCE_TIMER_SERVICE_ACCOUNT to the push account";
         return Err(Verdict::warning("tasks have no token, which only a public service accepts", remedy));
     };
@@ -119,7 +119,7 @@ async fn check_token(google: &Google, service: &Service) -> Checked {
 
 /// Google's guide asks for this grant, although the agent's own role lets it make tokens too. `None` without tokens.
 async fn check_agent(google: &Google, service: &Service, queue: &str) -> Result<Option<Verdict>, Verdict> {
-    let Some(account) = service.exact_variable("PUSHONCE_TIMER_SERVICE_ACCOUNT")? else { return Ok(None) };
+    let Some(account) = service.variable("PUSHONCE_TIMER_SERVICE_ACCOUNT")? else { return Ok(None) };
     let agent = read_service_agent(google, queue, "cloudtasks").await?;
     Grant::ActAs(&account_name(service, account))
         .check(google, &agent)

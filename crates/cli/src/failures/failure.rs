@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 use clap::ValueEnum;
-use pushonce::dead_letter::{DeadLetterEntry, DeadLetterState, Source};
-use pushonce::inbox::{EventState, EventStatus, OpenFailure, Summary};
+use pushonce::inbox::{
+    DeadLetterEntry, DeadLetterState, EventState, EventStatus, OpenFailure, Source, Summary,
+};
 use serde::Serialize;
 
 use super::pattern::pattern;
@@ -15,7 +16,7 @@ use crate::output::{escape, format_time};
 use crate::pubsub::short_name;
 use crate::rows::Row;
 
-/// What 0.1.2 calls a failure's status.
+/// The `status` member in JSON, which is coarser than the event's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {

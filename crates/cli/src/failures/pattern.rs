@@ -1,6 +1,6 @@
 //! Finds what errors have in common.
 
-use pushonce::Key;
+use pushonce::key::Key;
 
 /// A three-digit number after one of these is a status, which tells errors apart.
 const STATUS_WORDS: [&str; 7] = ["code", "error", "http", "responded", "returned", "smtp", "status"];
@@ -101,7 +101,7 @@ pub(crate) fn contains(error: &str, key: Option<&Key>, wanted: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pushonce::IntoKey as _;
+    use pushonce::key::IntoKey as _;
 
     use super::*;
 

@@ -27,7 +27,8 @@ impl Laptop {
         let store = options.store.as_deref().filter(|url| !url.trim().is_empty());
         let store = ConnectionUrl::new(store.unwrap_or(default_store));
         // Reading the file could point a laptop at production.
-        if let Some((file, url)) = read_dotenv("PUSHONCE_STORE").filter(|(_, url)| !url.trim().is_empty())
+        if let Some((file, url)) =
+            read_dotenv("PUSHONCE_STORE").ok().flatten().filter(|(_, url)| !url.trim().is_empty())
             && ConnectionUrl::new(&url).name() != store.name()
         {
             tracing::warn!(

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use clap::Args;
 use pushonce::__private::letters::StoredMessages;
 use pushonce::Store;
+use pushonce::inbox::{DeadLetterEntry, DeadLetterState, Inbox, Source};
 use pushonce::publish::Publisher;
 use pushonce::store::{Page, StoreError};
-use pushonce_submit::dead_letter::{DeadLetterEntry, DeadLetterState, DeadLetters, Source};
 
 use self::queue::Queued;
 use self::run::Run;
@@ -168,9 +168,9 @@ fn complete_topic(topic: &str, letters: &[Queued]) -> Result<String, String> {
 }
 
 async fn select_all(store: &Store, subscription: &str) -> Result<Selection, BoxError> {
-    let (letters, mut page, mut selection) = (DeadLetters::new(store), Page::default(), Selection::default());
+    let (letters, mut page, mut selection) = (Inbox::new(store), Page::default(), Selection::default());
     loop {
-        let listed = retry(async || letters.list(&page).await).await?;
+        let listed = retry(async || letters.letters(&page).await).await?;
         listed.found.iter().flatten().for_each(|entry| selection.stored.note(entry));
         for entry in listed.found {
             match entry {
@@ -196,7 +196,7 @@ async fn select_named(args: &StoreArgs, store: &Store, texts: &[String]) -> Resu
     for text in texts {
         let id = Box::pin(find_id(args, store, text)).await?;
         // The redrive reads it again, and reports any error as that dead letter's.
-        let entry = DeadLetters::new(store).show(&id).await.ok().flatten();
+        let entry = Inbox::new(store).show(&id).await.ok().flatten();
         selection.letters.push(entry.map_or_else(|| Queued::unknown(id), Queued::of));
     }
     Ok(selection)

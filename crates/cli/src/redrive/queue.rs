@@ -5,8 +5,8 @@ use std::hash::Hash;
 
 use chrono::{DateTime, Utc};
 use pushonce::__private::letters::first_published;
-use pushonce::Key;
-use pushonce_submit::dead_letter::DeadLetterEntry;
+use pushonce::inbox::DeadLetterEntry;
+use pushonce::key::Key;
 
 /// With about four writes for each dead letter, this keeps a run near the rate at which Datastore may start.
 pub(super) const MAX_IN_FLIGHT: usize = 16;
@@ -118,7 +118,7 @@ fn successors<T: Hash + Eq>(values: impl ExactSizeIterator<Item = Option<T>>) ->
 mod tests {
     use std::iter::from_fn;
 
-    use pushonce::IntoKey as _;
+    use pushonce::key::IntoKey as _;
 
     use super::*;
 

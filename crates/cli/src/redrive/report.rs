@@ -2,9 +2,9 @@
 
 use chrono::{DateTime, Utc};
 use pushonce::__private::letters::{Hazard, Prediction};
-use pushonce::Key;
+use pushonce::inbox::{RedriveError, Redriven, Republished};
+use pushonce::key::Key;
 use pushonce::publish::PublishError;
-use pushonce_submit::dead_letter::{RedriveError, Redriven, Republished};
 use serde::Serialize;
 
 use crate::actions::quote;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pushonce::__private::letters::{Prediction, StoredMessages};
+use pushonce::Store;
+use pushonce::inbox::{Inbox, RedriveError, Redriven};
+use pushonce::key::Key;
 use pushonce::publish::Publisher;
-use pushonce::{Key, Store};
 use pushonce_submit::Tasks;
-use pushonce_submit::dead_letter::{DeadLetters, RedriveError, Redriven};
 use pushonce_submit::publish::CloudPubSub;
 
 use super::Options;
@@ -111,7 +112,7 @@ impl<'a> Run<'a> {
     ) -> impl Future<Output = (Prediction, Result<Redriven, RedriveError>)> + use<'a> {
         let (asked, publisher) = (self.asked, self.publisher.clone());
         let of_topic = letter.subscription.as_deref().and_then(|source| self.subscriptions.get(source));
-        let redrive = DeadLetters::new(&self.store).redrive(&letter.id).follow(Tasks::new(&self.store));
+        let redrive = Inbox::new(&self.store).redrive(&letter.id).follow(Tasks::new(&self.store));
         let redrive = redrive.among(of_topic.cloned().unwrap_or_default());
         let redrive = if asked.dry_run { redrive.dry_run() } else { redrive };
         let redrive = match (asked.from_start, asked.all) {

@@ -69,7 +69,7 @@ fn bearer(token: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-fn no_token(error: &dyn std::error::Error) -> String {
+fn no_token(error: &(dyn std::error::Error + 'static)) -> String {
     format!(
         "--audience needs a service account, such as that of `gcloud auth application-default login \
          --impersonate-service-account`: {}",

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use pushonce::Key;
 use pushonce::inbox::{ReplayOutcome, Replayed};
+use pushonce::key::Key;
 use serde::Serialize;
 
 use crate::key_text::display;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use pushonce::__private::letters::Marker;
-use pushonce::dead_letter::DeadLetterEntry;
-use pushonce::inbox::{Depth, Inbox, Summary, Waiting};
-use pushonce::{Key, Store};
+use pushonce::Store;
+use pushonce::inbox::{DeadLetterEntry, Depth, Inbox, Summary, Waiting};
+use pushonce::key::Key;
 
 use super::Replay;
 use crate::actions::needs_from_start;

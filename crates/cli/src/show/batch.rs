@@ -24,7 +24,7 @@ impl BatchReport {
                 Some(_) => StepEnd::Finished,
                 None => StepEnd::Unknown,
             };
-            StepLine { name: step.name.clone(), at_us: step.at, end, is_skipped: false }
+            StepLine { name: step.name.clone(), at_us: step.at_us, end, is_skipped: false }
         };
         let lines: Vec<_> = steps.iter().map(line).collect();
         for recorded in Batch::all(lines.iter().map(|line| (line, None))) {

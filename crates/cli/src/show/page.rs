@@ -1,8 +1,9 @@
 //! All that the store knows about one event or key.
 
 use clap::Args;
+use pushonce::Store;
 use pushonce::inbox::{Depth, EventStatus, Inbox, KeyEvents, Source, Summary};
-use pushonce::{Key, Store};
+use pushonce::key::Key;
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
 

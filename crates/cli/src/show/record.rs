@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use pushonce::inbox::{EventStatus, OpenFailure, Summary};
+use pushonce::Store;
+use pushonce::inbox::{EventStatus, Summary};
+use pushonce::key::{Consumer, Key};
 use pushonce::store::record::{Ended, Progress, Receipt, State, Verb};
 use pushonce::store::{Inspected, Status, Step, StoreError, Stored, Version};
-use pushonce::{Consumer, Key, Store};
 use pushonce_core::__private::{WaitEnd, signal_name};
 use serde::Serialize;
 use serde_json::Value;
@@ -18,10 +19,8 @@ use super::signals::SignalReport;
 use super::story::StoryReport;
 use crate::BoxError;
 use crate::event_row::awaited_signal;
-use crate::failures::failure::Failure;
 use crate::key_text::display;
 use crate::output::{format_time, time};
-use crate::rows::Row;
 
 /// Scripts depend on the names of these fields.
 #[derive(Debug, Serialize)]
@@ -62,13 +61,6 @@ pub(crate) struct KeyReport {
     late_signals: Vec<SignalReport>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cancelled: bool,
-    /// Whether it only contains the text of a search.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_partial: bool,
-    /// Only `keys get` looks for it.
-    failure: Option<Failure>,
-    #[serde(skip)]
-    description: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -142,13 +134,9 @@ impl KeyReport {
         Ok(Some(if has_values { report.with_values(&found, steps) } else { report }))
     }
 
-    pub(crate) fn with_failure(self, failure: Option<OpenFailure>) -> Self {
-        Self { failure: failure.map(Into::into), ..self }
-    }
-
     /// The same report with the values of those steps, and the result.
     fn with_values(mut self, found: &Inspected, kept: Vec<Step>) -> Self {
-        self.steps.iter_mut().zip(kept).for_each(|(step, kept)| step.value = kept.value);
+        self.steps.iter_mut().zip(kept).for_each(|(step, kept)| step.value = kept.shown_value());
         self.steps.iter_mut().for_each(|step| step.json = step.value.as_ref().map(ToString::to_string));
         if let Some((report, receipt)) = self.receipt.as_mut().zip(found.record.receipt.as_ref()) {
             report.result = receipt.result.clone();
@@ -163,7 +151,6 @@ impl KeyReport {
         }
         Self {
             event_status: event.map(|event| event.status.name()),
-            description: event.map(|event| event.detail.clone()).unwrap_or_default(),
             signal: event.and_then(awaited_signal).map(str::to_owned),
             signals,
             ..self
@@ -210,9 +197,6 @@ impl KeyReport {
             signal: None,
             signals: Vec::new(),
             is_cancelled: record.is_cancelled(),
-            failure: None,
-            is_partial: false,
-            description: own.map(|own| own.detail).unwrap_or_default(),
         }
     }
 
@@ -241,15 +225,16 @@ impl KeyReport {
 
 impl StepReport {
     fn of(step: &Step) -> Self {
+        let ended_by = step.deadline().and_then(|wait| wait.ended_by);
         Self {
             name: step.name.clone(),
-            at: time(step.at),
-            finished: step.value.is_some(),
+            at: time(step.at_us),
+            finished: step.has_ended(),
             has_failed: step.has_failed(),
             lacks_value: step.lacks_value(),
-            sleep_until: step.deadline().map(|(deadline, _)| deadline),
-            is_signalled: matches!(step.deadline(), Some((_, Some(WaitEnd::Signal(_))))),
-            has_timed_out: matches!(step.deadline(), Some((_, Some(WaitEnd::Timeout)))),
+            sleep_until: step.deadline().map(|wait| wait.sleep_until),
+            is_signalled: matches!(ended_by, Some(WaitEnd::Signal(_))),
+            has_timed_out: matches!(ended_by, Some(WaitEnd::Timeout)),
             is_in_batch: false,
             wait: None,
             value: None,
@@ -316,14 +301,5 @@ pub(crate) fn describe_status(status: Status) -> (&'static str, Option<Duration>
         Status::Started { left } => ("started", Some(left)),
         Status::Done { left } => ("done", Some(left)),
         Status::Expired => ("expired", None),
-    }
-}
-
-impl Row for KeyReport {
-    const HEAD: &'static [&'static str] = &["STATUS", "UPDATED", "KEY", "DETAIL"];
-
-    fn cells(&self) -> Vec<String> {
-        let status = self.event_status.unwrap_or("-").to_owned();
-        vec![status, format_time(self.written_at), self.display.clone(), self.description.clone()]
     }
 }

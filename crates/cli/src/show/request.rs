@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use chrono::SecondsFormat;
-use pushonce::dead_letter::DeadLetterEntry;
+use pushonce::inbox::DeadLetterEntry;
 use serde::Serialize;
 
 use crate::output::{format_time, refuse, unless_closed};

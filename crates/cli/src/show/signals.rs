@@ -1,8 +1,9 @@
 //! The signals that a key has.
 
 use chrono::{DateTime, Utc};
+use pushonce::Store;
 use pushonce::document::time;
-use pushonce::{Key, Store};
+use pushonce::key::Key;
 use pushonce_core::__private::Mailbox;
 use serde::Serialize;
 

@@ -13,7 +13,6 @@ pub(crate) use self::retention::RETENTION;
 use crate::key::hex;
 use crate::lease::machine::PayloadValue;
 use crate::store::Stored;
-use crate::store::members::Member;
 use crate::store::record::{Progress, Record, State};
 use crate::time::duration_micros;
 
@@ -90,7 +89,7 @@ struct Success {
 }
 
 /// The member `windows` of a key's record.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyHistory {
     /// A request that arrived earlier is no part of the key's current work.
@@ -129,14 +128,14 @@ pub fn event_name(id: &str) -> String {
 }
 
 impl KeyHistory {
-    /// Includes what the rest of the record says, because a completion and an older release don't write the member.
+    /// Includes what the rest of the record says, because a completion doesn't write the member, and a record may lack it.
     pub fn of(record: &Record) -> Self {
         let ttl = duration_micros(record.ttl);
-        let mut history = record.get(Member::Windows).unwrap_or_else(|| Self {
+        let mut history = record.members.windows.clone().unwrap_or_else(|| Self {
             from_us: record.failing_since().unwrap_or_default().saturating_sub(ttl),
             ..Self::default()
         });
-        history.from_us = history.from_us.max(record.get(Member::ReplacedAt).unwrap_or_default());
+        history.from_us = history.from_us.max(record.members.replaced_us.unwrap_or_default());
         let Some(receipt) = record.receipt.as_ref().filter(|receipt| receipt.progress == Progress::Finished)
         else {
             return history;
@@ -238,8 +237,8 @@ impl KeyHistory {
         self.from_us = previous_end.max(arrival.saturating_sub(duration_micros(next.ttl))).min(arrival);
         (self.claimed_by, self.steps_by, self.requests, self.waited_us) = (None, None, Vec::new(), None);
         // A dead letter may still refer to the steps before that.
-        if next.remove(Member::Retained) {
-            next.set(Member::ReplacedAt, self.from_us);
+        if next.members.retained.take().is_some() {
+            next.members.replaced_us = Some(self.from_us);
         }
     }
 
@@ -300,18 +299,18 @@ impl KeyHistory {
     pub(crate) fn write(mut self, record: &mut Record) {
         self.successes.drain(..self.successes.len().saturating_sub(MAX_SUCCESSES));
         self.requests.drain(..self.requests.len().saturating_sub(MAX_REQUESTS));
-        record.set(Member::Windows, self);
+        record.members.windows = Some(self);
     }
 }
 
+#[doc(hidden)]
 impl Stored {
     /// Whether the key's only work has succeeded within its ttl, for any payload. Then no request under it can be open.
-    #[doc(hidden)]
     pub fn has_only_succeeded(&self) -> bool {
         let is_for_all = |success: &Success| success.digest.is_none() && success.only_for.is_none();
         self.has_succeeded()
             && !self.is_past_ttl()
-            && !self.record.has(Member::ReplacedAt)
+            && self.record.members.replaced_us.is_none()
             && matches!(&KeyHistory::of(&self.record).successes[..], [only] if is_for_all(only))
     }
 }

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use crate::store::Record;
-use crate::store::members::Member;
 use crate::store::record::{Progress, State};
 use crate::time::duration_micros;
 
@@ -15,56 +14,52 @@ pub const DEAD_LETTER_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// A day longer, because a dead letter may pass through a topic first.
 pub(crate) const RETENTION: Duration = DEAD_LETTER_TTL.saturating_add(Duration::from_secs(24 * 60 * 60));
 
+#[doc(hidden)]
 impl Record {
     /// How long the record outlives its last run. A request can be stored until the end of the ttl.
     pub(crate) fn lifetime(&self) -> Duration {
         match self {
-            _ if self.has(Member::Newest) => self.version_lifetime().unwrap_or(RETENTION),
-            _ if self.has(Member::Windows) => self.ttl.saturating_add(RETENTION),
-            _ if self.has(Member::Retained) => self.ttl.max(RETENTION),
+            _ if self.members.newest.is_some() => self.version_lifetime().unwrap_or(RETENTION),
+            _ if self.members.windows.is_some() => self.ttl.saturating_add(RETENTION),
+            _ if self.members.retained.is_some() => self.ttl.max(RETENTION),
             _ => self.ttl,
         }
     }
 
     pub(crate) fn retain_for(&mut self, message: Option<&str>) {
-        self.set(Member::Retained, message);
+        self.members.retained = Some(message.map(str::to_owned));
     }
 
     pub(crate) fn is_retained_for(&self, message: Option<&str>) -> bool {
-        message.is_some() && self.get::<String>(Member::Retained).as_deref() == message
+        message.is_some() && self.members.retained.as_ref().and_then(Option::as_deref) == message
     }
 
     pub(crate) fn end_retention(&mut self) {
-        self.remove(Member::Retained);
-        self.remove(Member::ReplacedAt);
+        self.members.remove(|it| &mut it.retained);
+        self.members.remove(|it| &mut it.replaced_us);
     }
 
     /// Whether the store may have a request of this key, or the tombstone of one.
-    #[doc(hidden)]
     pub fn may_have_requests(&self) -> bool {
-        self.has(Member::Windows) || self.has(Member::ReplacedAt) || self.is_rejected()
+        self.members.windows.is_some() || self.members.replaced_us.is_some() || self.is_rejected()
     }
 
     /// When the ttl of the last run ends, by the clock of the last write.
-    #[doc(hidden)]
     pub fn window_end(&self) -> u64 {
         let lease = if self.state == State::Done { Duration::ZERO } else { self.lease };
         let began = self.written.saturating_sub(duration_micros(self.aged));
         began.saturating_add(duration_micros(lease.saturating_add(self.ttl)))
     }
 
-    #[doc(hidden)]
     pub fn is_redriven(&self) -> bool {
-        self.has(Member::Redriven)
+        self.members.redriven.is_some()
     }
 
-    #[doc(hidden)]
     pub fn set_redriven(&mut self) {
-        self.set(Member::Redriven, true);
+        self.members.redriven = Some(true);
     }
 
     /// Whether the last run rejected its message.
-    #[doc(hidden)]
     pub fn is_rejected(&self) -> bool {
         self.state == State::Done
             && self.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Rejected)

@@ -44,7 +44,7 @@ pub(crate) fn range_of(consumer: &str) -> Option<&'static str> {
 /// assert_eq!(key.to_string(), "orders:po-123");
 /// assert_eq!("po-123".into_key()?.consumer().as_str(), "default");
 /// assert!(("orders", "  ").into_key().is_err());
-/// # Ok::<(), pushonce::InvalidKey>(())
+/// # Ok::<(), pushonce::key::InvalidKey>(())
 /// ```
 #[derive(Clone)]
 pub struct Key {
@@ -91,7 +91,7 @@ impl Key {
     /// assert_eq!(quiet.to_string(), "mail:#352395191fa7384ea6977d2806dfab03");
     /// assert_eq!(quiet, key);
     /// assert_eq!(quiet.text(), "ada@example.com");
-    /// # Ok::<(), pushonce::InvalidKey>(())
+    /// # Ok::<(), pushonce::key::InvalidKey>(())
     /// ```
     pub fn in_logs(self, in_logs: KeyInLogs) -> Self {
         Self { in_logs, ..self }
@@ -226,10 +226,7 @@ fn is_word_end(text: &str, at: usize) -> bool {
 
 /// Lower-case hex digits.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(bytes)
 }
 
 /// An invalid key. Nothing was stored, and no work was started.

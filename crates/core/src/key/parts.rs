@@ -1,7 +1,6 @@
 //! Joins several parts into one text, and splits it again.
 
 /// What the CLI displays between the parts of a key.
-#[doc(hidden)]
 pub const SEPARATOR: &str = " | ";
 
 /// Joins parts into one text. Each part begins with its length, so that `a` + `bc` and `ab` + `c` differ. A single part
@@ -30,7 +29,6 @@ pub fn split(text: &str) -> Option<Vec<&str>> {
 }
 
 /// The joined text that the CLI displays like this, such as `acme | po-123`. Parentheses nest.
-#[doc(hidden)]
 pub fn parse_parts(shown: &str) -> String {
     let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
     for (at, c) in shown.char_indices() {

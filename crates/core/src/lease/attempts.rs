@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
-use crate::store::members::Member;
 use crate::store::record::State;
 
 const MAX_ATTEMPTS: usize = 5;
@@ -74,7 +73,7 @@ impl AttemptOutcome {
     }
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AttemptLog {
     /// The failed runs since the last success, sleep or reset.
     pub(super) failures: u32,
@@ -85,11 +84,11 @@ pub(crate) struct AttemptLog {
 
 impl AttemptLog {
     pub(super) fn read(record: &Record) -> Option<Self> {
-        record.get(Member::Attempts)
+        record.members.attempts.clone()
     }
 
     pub(super) fn clear(record: &mut Record) {
-        record.remove(Member::Attempts);
+        record.members.remove(|it| &mut it.attempts);
     }
 
     /// Adds the attempt, unless the record has it already.
@@ -102,7 +101,7 @@ impl AttemptLog {
         {
             return;
         }
-        // Release 0.1.0 keeps the log when it restarts the count of an expired key.
+        // A record may still have the log of its expired work, whose runs were counted from 1 too.
         log.last.retain(|earlier| earlier.run < attempt.run);
         if log.last.last().is_none_or(|last| last.outcome == AttemptOutcome::Succeeded) {
             (log.failures, log.since_us) = (0, attempt.at);
@@ -120,8 +119,8 @@ impl AttemptLog {
         }
     }
 
-    fn write(&self, record: &mut Record) {
-        record.set(Member::Attempts, self);
+    fn write(self, record: &mut Record) {
+        record.members.attempts = Some(self);
     }
 }
 
@@ -130,16 +129,17 @@ impl Record {
     pub fn attempts(&self) -> Vec<Attempt> {
         AttemptLog::read(self).map(|log| log.last).unwrap_or_default()
     }
+}
 
+#[doc(hidden)]
+impl Record {
     /// Whether the key's run was acked although one of its steps had not finished.
-    #[doc(hidden)]
     pub fn is_incomplete(&self) -> bool {
-        let marked = self.get::<u64>(Member::Incomplete).filter(|_| self.state == State::Done);
+        let marked = self.members.incomplete_us.filter(|_| self.state == State::Done);
         marked.is_some() && marked == self.receipt.as_ref().map(|receipt| receipt.at)
     }
 
     /// When the first attempt since the last success began, in microseconds since the Unix epoch.
-    #[doc(hidden)]
     pub fn failing_since(&self) -> Option<u64> {
         AttemptLog::read(self).map(|log| log.since_us)
     }

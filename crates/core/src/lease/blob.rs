@@ -66,7 +66,6 @@ impl Blob {
 
     /// The same for a value that belongs to another key than its owner. Its id begins with a hash of that key, by which
     /// an erasure finds its chunks even if no record names them.
-    #[doc(hidden)]
     pub async fn write_for(
         key: Option<&Key>,
         owner: &Entry,
@@ -147,26 +146,22 @@ impl Blob {
     }
 
     /// Blanks a value that no record names, in the background. If that fails, it expires.
-    #[doc(hidden)]
     pub fn abandon(self, owner: &Entry) {
         erase_in_background(owner, vec![self]);
     }
 
     /// The start of the keys of all chunks, or of those of one owner.
-    #[doc(hidden)]
     pub fn key_prefix(owner: Option<&Key>) -> String {
         let owner = owner.map(|owner| hash(&owner.in_full())).unwrap_or_default();
         format!("{}:{owner}", Consumer::reserved("chunks"))
     }
 
     /// What the name of a chunk contains if it was [written for](Self::write_for) this key.
-    #[doc(hidden)]
     pub fn key_infix(key: &Key) -> String {
         format!("-{}", hex(&Sha256::digest(key.in_full())[..TAG_BYTES]))
     }
 
     /// Whether the chunk with this name is a part of the value.
-    #[doc(hidden)]
     pub fn has_chunk(self, name: &str) -> bool {
         name.contains(&self.id.to_string())
     }

@@ -207,7 +207,7 @@ impl Attempt {
             let unparked = self.standing.as_ref().and_then(|stored| unpark(stored, terms.unparks));
             let standing = unparked.as_deref().or(self.standing.as_deref());
             let canonical = contender.options.canonical_digest.as_deref();
-            let mut next = match machine::claim_payload(&self.ask, canonical, standing, stamp) {
+            let mut next = match machine::claim(&self.ask, canonical, standing, stamp) {
                 Ok(next) => next,
                 Err(taken) => {
                     let hint =

@@ -1,7 +1,6 @@
 //! The traits with which a store's crate adds its transactions to `Lease`. Only their types and examples differ.
 
 /// The caller imports the names that the traits use.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! commit_traits {
     ($store:ty, $tx:ty, $($db:ident: $dialect:path,)? $(#[$commit_doc:meta])* commit, $(#[$step_doc:meta])* step) => {
@@ -37,28 +36,6 @@ macro_rules! commit_traits {
                 $($db: $dialect,)?
                 T: Serialize + DeserializeOwned + Send + Sync,
                 E: WorkError,
-                W: Future<Output = Result<($tx, T), E>> + Send,
-            {
-                let name = name.into();
-                #[expect(deprecated, reason = "implementers have only that")]
-                let step = self.commit_step(name.clone(), async |id| work(id).await.map_err(E::into_boxed));
-                step.map_err(|error| StepError::typed(name, error))
-            }
-
-            /// [`run_step_in_transaction`](Self::run_step_in_transaction) with a boxed error.
-            #[doc(hidden)]
-            #[deprecated(
-                note = "use `run_step_in_transaction`, whose error `?` also converts into `anyhow::Error` and your own type"
-            )]
-            fn commit_step<$($db,)? T, E, W>(
-                &self,
-                name: impl Into<String> + Send,
-                work: impl FnOnce(String) -> W + Send,
-            ) -> impl Future<Output = Result<T, BoxError>> + Send
-            where
-                $($db: $dialect,)?
-                T: Serialize + DeserializeOwned + Send + Sync,
-                E: Into<BoxError>,
                 W: Future<Output = Result<($tx, T), E>> + Send;
         }
 
@@ -67,55 +44,18 @@ macro_rules! commit_traits {
                 self.commit_to::<$store, _>(tx).await
             }
 
-            async fn commit_step<$($db,)? T, E, W>(
+            async fn run_step_in_transaction<$($db,)? T, E, W>(
                 &self,
                 name: impl Into<String> + Send,
                 work: impl FnOnce(String) -> W + Send,
-            ) -> Result<T, BoxError>
+            ) -> Result<T, StepError>
             where
                 $($db: $dialect,)?
                 T: Serialize + DeserializeOwned + Send + Sync,
-                E: Into<BoxError>,
+                E: WorkError,
                 W: Future<Output = Result<($tx, T), E>> + Send,
             {
                 self.commit_step_to::<$store, _, _, _, _>(name, work).await
-            }
-        }
-
-        /// Adds `lease.try_commit_step(..)`.
-        #[doc(hidden)]
-        pub trait TryCommitExt {
-            /// [`CommitExt::commit_step`] for work that fails with the handler's own error type, as in [`Lease::try_step`].
-            ///
-            /// # Errors
-            /// The error of `work`, unchanged, or a converted [`StepError`].
-            #[doc(hidden)]
-            #[deprecated(note = "use `CommitExt::run_step_in_transaction`")]
-            fn try_commit_step<$($db,)? T, E, W>(
-                &self,
-                name: impl Into<String> + Send,
-                work: impl FnOnce(String) -> W + Send,
-            ) -> impl Future<Output = Result<T, E>> + Send
-            where
-                $($db: $dialect,)?
-                T: Serialize + DeserializeOwned + Send + Sync,
-                E: From<StepError>,
-                W: Future<Output = Result<($tx, T), E>> + Send;
-        }
-
-        impl TryCommitExt for Lease {
-            async fn try_commit_step<$($db,)? T, E, W>(
-                &self,
-                name: impl Into<String> + Send,
-                work: impl FnOnce(String) -> W + Send,
-            ) -> Result<T, E>
-            where
-                $($db: $dialect,)?
-                T: Serialize + DeserializeOwned + Send + Sync,
-                E: From<StepError>,
-                W: Future<Output = Result<($tx, T), E>> + Send,
-            {
-                self.try_commit_step_to::<$store, _, _, _, _>(name, work).await
             }
         }
     };

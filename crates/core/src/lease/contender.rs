@@ -9,10 +9,10 @@ use super::{Entry, Retain, Stale, Status, Tracking, Versioned, is_started, machi
 use crate::background::background;
 use crate::random::{self, Id};
 use crate::store::Stored;
-use crate::store::members::Member;
 use crate::store::record::Verb;
 use crate::timeouts::heartbeat_period;
 
+/// The warning for a run that resumes the steps of another route.
 pub const FOREIGN_STEPS: &str = "this run skips the steps that a request to another path has recorded under its key. Unless its \
     route has moved, set `keys_per_route`, give each route a consumer name of its own, or set `shared_consumer`";
 
@@ -116,10 +116,11 @@ impl Contender {
         self.find_other_turn(entry, stored).map_or(Ok(()), Err)?;
         let (record, options) = (&stored.record, &self.options);
         let is_running = matches!(Status::of(stored), Status::Held { .. }) && record.parked().is_none();
-        // Release 0.1.1 only retains the key of a kept request.
+        // A record without `windows` is retained only if its request was kept.
         let keeps = options.tracking.as_ref().is_some_and(|tracking| tracking.retain == Retain::OnClaim);
-        let has_history =
-            || record.may_have_requests() || (keeps && (record.has(Member::Retained) || is_started(record)));
+        let has_history = || {
+            record.may_have_requests() || (keeps && (record.members.retained.is_some() || is_started(record)))
+        };
         let terms = match options.approval.as_deref() {
             _ if is_running || record.verb == Verb::Mutex => Some(Terms::default()),
             Some(Approval { seen: Some((seen, terms)), .. }) if seen.version == stored.version => {

@@ -1,4 +1,5 @@
 //! What the layer, the proxy and the test kit do with a run's `Holder`.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime};
@@ -16,7 +17,6 @@ use crate::history::EventTag;
 use crate::store::{BoxError, Reserved, StoreError};
 use crate::time::micros;
 
-#[doc(hidden)]
 impl Holder {
     /// Sets the run's options before the handler is called, and tells the probe that it starts.
     pub fn prepare(self: &Arc<Self>, is_strict: bool, traceparent: Option<String>, probe: Option<Probe>) {
@@ -33,6 +33,11 @@ impl Holder {
 
     pub fn pass(self: &Arc<Self>, point: Point<'_>) {
         drop(probe::pass(self, point));
+    }
+
+    /// Ends when the slice of this delivery is over, and the work has stopped between two steps. Drop the work then.
+    pub async fn rested(&self) {
+        self.slice_ended.notified().await;
     }
 
     pub fn is_probed(&self) -> bool {
@@ -95,7 +100,7 @@ impl Holder {
     pub fn note_failed_step(self: &Arc<Self>, name: &str, error: &str) {
         let name = &signal::latest_step(self, name);
         self.steps.lock().note_visit(name, true, micros(self.now()));
-        StepCall::new(self, name).note_error(Some(&*Box::<dyn std::error::Error>::from(error)));
+        StepCall::new(self, name).note_error(&*Box::<dyn std::error::Error>::from(error));
     }
 
     // What the handler has done.

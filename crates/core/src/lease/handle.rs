@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::holder::Holder;
 use super::steps::{MAX_RESULT_DEPTH, effect_id};
-use super::{History, NotOurs, StepError};
+use super::{History, StepError};
 use crate::key::Key;
 use crate::store::BoxError;
 use crate::store::record::RESULT_LIMIT;
@@ -76,7 +76,7 @@ impl Lease {
     ///
     /// ```
     /// # use pushonce::{Store, guard::lock};
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), pushonce::RunError> {
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), pushonce::guard::RunError> {
     /// # let store = Store::memory();
     /// let work = |lease: pushonce::Lease| async move { Ok(lease.effect_id("charge")) };
     /// let charge = lock(("orders", "po-1"), &store).run_with(work).await?;
@@ -118,30 +118,6 @@ impl Lease {
     #[doc(hidden)]
     pub fn holder(&self) -> &Arc<Holder> {
         &self.holder
-    }
-
-    // The methods below were documented in earlier releases, so they stay public.
-
-    /// The result that [`set_result`](Self::set_result) has left.
-    #[doc(hidden)]
-    pub fn result(&self) -> Option<Value> {
-        self.holder.reported(|report| report.result.clone())
-    }
-
-    /// Ends when the slice of this delivery is over, and the work has stopped between two steps. Drop the work then.
-    #[doc(hidden)]
-    pub async fn rested(&self) {
-        self.holder.slice_ended.notified().await;
-    }
-
-    /// Renews the key now, and returns how long it excludes others from here on. This proves that the run still has the
-    /// key, and that an earlier transaction of the work can't complete it any more.
-    ///
-    /// # Errors
-    /// [`NotOurs`] says why the run can't prove that.
-    #[doc(hidden)]
-    pub async fn prove(&self) -> Result<Duration, NotOurs> {
-        self.holder.prove().await
     }
 }
 

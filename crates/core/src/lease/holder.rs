@@ -23,7 +23,6 @@ use crate::time::{Stopwatch, micros};
 use crate::timeouts::{EXPIRY_CHECK_INTERVAL, heartbeat_period};
 
 /// Other crates get it from `Lease::holder`, and find most of their methods in `control.rs`.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Holder {
     pub(super) entry: Arc<Entry>,
@@ -40,8 +39,6 @@ pub struct Holder {
     pub(super) steps: LazyMutex<Steps>,
     pub(super) report: LazyMutex<Report>,
     pub(super) is_strict: OnceLock<()>,
-    /// Set if dropping the work stops all that it does, so that its key may be released at once.
-    pub(crate) is_cancel_safe: OnceLock<()>,
     /// The trace that published events continue.
     pub(super) traceparent: OnceLock<Box<str>>,
     pub(super) probe: OnceLock<Probe>,
@@ -66,8 +63,6 @@ pub struct Holder {
 pub struct Report {
     /// What the run leaves for duplicates.
     pub result: Option<Value>,
-    /// The reason given to the deprecated `Lease::dead_letter`.
-    pub rejection: Option<String>,
     /// The step for which the run is recorded as incomplete.
     pub incomplete: Option<UnfinishedStep>,
     pub diagnosis: Option<Diagnosis>,
@@ -207,7 +202,6 @@ impl Holder {
             steps: LazyMutex::default(),
             report: LazyMutex::default(),
             is_strict: OnceLock::new(),
-            is_cancel_safe: OnceLock::new(),
             traceparent: OnceLock::new(),
             probe: OnceLock::new(),
             is_result_final: false.into(),
@@ -303,7 +297,8 @@ impl Holder {
         self.claims().await?.take()
     }
 
-    pub(super) async fn prove(&self) -> Result<Duration, NotOurs> {
+    /// Renews the key now, and returns how long it excludes others from here on.
+    pub async fn prove(&self) -> Result<Duration, NotOurs> {
         let Some(mut held) = self.claims().await else { return Ok(Duration::MAX) };
         let Some(claims) = &mut *held else { return Err(NotOurs::Unknown("the work has ended".to_owned())) };
         if !matches!(

@@ -3,6 +3,7 @@
 //! Their constructors leave a note on the thread. `?` doesn't yield, so an error that is returned reaches the end of its
 //! step or handler in the poll that has created it. A note of an earlier poll, or from before a step began, belongs to an
 //! error that was handled or never used.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::cell::Cell;
 use std::error::Error;
@@ -17,7 +18,6 @@ thread_local! {
 }
 
 /// What an error asks of the layer.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub enum Intent {
     Reject(DeadLetter),

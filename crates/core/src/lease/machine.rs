@@ -19,7 +19,6 @@ pub use self::payload::{has_other_payload, has_payload_value};
 use super::attempts::AttemptLog;
 use super::status::{Status, is_started};
 use crate::store::Stored;
-use crate::store::members::Member;
 use crate::store::record::{Ended, Id, Progress, Receipt, Record, State, Verb};
 use crate::time::duration_micros;
 use crate::timeouts::{RESERVATION_TIMEOUT, RETENTION_MARGIN};
@@ -101,14 +100,9 @@ pub enum Taken {
     },
 }
 
-/// Returns the record to write for a claim. `standing` is the key's current record, if it has one.
-pub fn claim(ask: &Ask, standing: Option<&Stored>, stamp: Stamp) -> Result<Box<Record>, Taken> {
-    claim_payload(ask, None, standing, stamp)
-}
-
-/// Like [`claim`], but JSON that differs only in formatting counts as the same payload. `canonical` is the digest of the
-/// payload without its formatting.
-pub(super) fn claim_payload(
+/// Returns the record to write for a claim. `standing` is the key's current record, if it has one. `canonical` is the digest
+/// of the payload without its formatting, so that JSON that differs only in formatting counts as the same payload.
+pub fn claim(
     ask: &Ask,
     canonical: Option<&[u8; 32]>,
     standing: Option<&Stored>,
@@ -121,8 +115,8 @@ pub(super) fn claim_payload(
         return Err(Taken::Done { receipt: None, conflict });
     }
     match ask.digest.and_then(|raw| bind_digest(raw, canonical)) {
-        Some(bound) => next.set(Member::CanonicalDigest, bound),
-        None => _ = next.remove(Member::CanonicalDigest),
+        Some(bound) => next.members.canonical_digest = Some(bound),
+        None => _ = next.members.remove(|it| &mut it.canonical_digest),
     }
     Ok(next)
 }
@@ -176,7 +170,7 @@ fn inherit_steps(next: Record, stored: &Stored, ask: &Ask) -> Record {
 
 /// Gives the record `found` to a new holder, and keeps its count of earlier runs. For `at_most_once`, the result is a mark.
 fn claim_record(mut found: Record, ask: &Ask, stamp: Stamp) -> Record {
-    found.remove(Member::NextTurn);
+    found.members.remove(|it| &mut it.next_turn);
     let marks = ask.verb == Verb::AtMostOnce;
     Record {
         state: if marks { State::Done } else { State::Claimed },
@@ -322,14 +316,14 @@ pub fn block_claim(ask: &Ask, condition: Option<&Stored>, stamp: Stamp) -> Recor
 /// turn is already reserved. The current holder and its lease are unchanged.
 pub(super) fn reserve(stored: &Stored, waiter: Id, stamp: Stamp) -> Option<Record> {
     let mut next = Record { aged: stored.full_age(), ..stored.record.clone() }.stamped(stamp);
-    next.set(Member::NextTurn, format!("{}:{waiter}", next.holder?));
+    next.members.next_turn = Some(format!("{}:{waiter}", next.holder?));
     next_turn(&stored.record).is_none().then_some(next)
 }
 
 /// The waiter that has reserved the next turn. A reservation names the holder that it follows, and is ignored once the
-/// holder changes, because release 0.1.0 claims a key without removing the reservation.
+/// holder changes, because a stored claim may still have its predecessor's reservation.
 fn next_turn(record: &Record) -> Option<String> {
-    let turn: String = record.get(Member::NextTurn)?;
+    let turn: String = record.members.next_turn.clone()?;
     let (holder, waiter) = turn.split_once(':')?;
     (record.holder?.to_string() == holder).then(|| waiter.to_owned())
 }

@@ -6,6 +6,7 @@
 //!
 //! A signal belongs to a key's work as an event does: from a ttl before that work began, but never before the earlier
 //! work's ttl has ended.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -317,7 +318,7 @@ fn post(
     let stands = |slot: &&mut Slot| slot.at_us >= from_us || (is_resumable && slot.is_timeout());
     match slots.get_mut(name).filter(stands) {
         Some(timeout) if timeout.is_timeout() => {
-            // The note has the form of a timeout, which release 0.1.3 keeps and doesn't list.
+            // The note has the form of a timeout, which every reader of signals keeps and doesn't list.
             let (name, note) =
                 (format!("{DROPPED}{name}"), Slot { at_us: now.max(timeout.at_us), ..timeout.clone() });
             let is_new = count_dropped(&slots) < MAX_DROPPED && !slots.contains_key(&name);

@@ -8,7 +8,6 @@ mod blob;
 mod claim;
 mod commit;
 mod commit_traits;
-#[doc(hidden)]
 mod contender;
 mod control;
 mod entity;
@@ -19,14 +18,12 @@ mod handle;
 mod holder;
 mod intent;
 pub mod machine;
-#[doc(hidden)]
 mod mailbox;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod newest;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod parked;
 mod payload_hint;
-#[doc(hidden)]
 mod probe;
 mod rejection;
 mod renewal;
@@ -34,7 +31,7 @@ mod retry_after;
 mod route;
 mod status;
 mod steps;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod tracking;
 mod undo;
 mod update;
@@ -54,12 +51,16 @@ pub use self::extract::{Cause, NoLease, Reason};
 pub use self::handle::Lease;
 pub use self::holder::{Claims, NotOurs};
 pub use self::machine::{Ask, Force, HolderWrite, Note, Op, Stamp, Taken, higher};
+pub(crate) use self::newest::EntityVersion;
+pub(crate) use self::parked::ParkedBy;
 pub(crate) use self::plumbing::*;
 pub use self::rejection::DeadLetter;
 pub use self::retry_after::RetryAfter;
 pub use self::status::{History, Status, is_started};
 pub use self::steps::{Destination, Items, PermanentFailure, Step, StepError, WorkError};
-pub(crate) use self::steps::{erase_steps, gather_steps, inline_steps, load_steps, repair, settle_steps};
+pub(crate) use self::steps::{
+    Trail, erase_steps, gather_steps, inline_steps, load_steps, repair, settle_steps,
+};
 pub(crate) use self::tracking::RunFailure;
 pub(crate) use self::undo::can_undo;
 pub use self::update::{Amend, First};
@@ -80,7 +81,7 @@ pub(crate) mod plumbing {
     pub use super::probe::{NoWait, Point, Probe};
     pub use super::steps::{
         Batch, FailedStep, LossyStep, MAX_WAIT, NamedError, OutgoingEvent, Remark, Repair, Sleeper, StepEnd,
-        StepLine, StepSummary, Story, UnfinishedStep, is_step_or_item, signal_name,
+        StepLine, StepSummary, Story, UnfinishedStep, effect_id, is_step_or_item, signal_name,
     };
     pub use super::tracking::{Diagnosis, Retain, Tracking, crash_of};
 }

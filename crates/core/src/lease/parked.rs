@@ -1,7 +1,7 @@
 //! A parked key: one that waits for a timer, as pure functions over its record.
 //!
-//! It stays claimed, under a holder that no run has and a lease that nobody renews. So an older release neither runs nor
-//! acks it, and takes it over like a crashed run once the timer is overdue.
+//! It stays claimed, under a holder that no run has and a lease that nobody renews. So a copy neither runs nor
+//! completes it, and takes it over like a crashed run once the timer is overdue.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::machine::{Stamp, higher};
 use super::{Amend, Entry, First, Status};
 use crate::history::KeyHistory;
-use crate::store::members::Member;
 use crate::store::record::{Id, State};
 use crate::store::{Record, StoreError, Stored};
 
@@ -35,26 +34,26 @@ pub struct Parked {
     pub overdue_us: u64,
 }
 
-/// An older release copies this member into its own claims, so the member is valid only while `holder` has the key.
-#[derive(Serialize, Deserialize)]
-struct Stamped {
+/// A later claim may have left this member in the record, so it is valid only while `holder` has the key.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ParkedBy {
     #[serde(flatten)]
     parked: Parked,
     holder: Id,
 }
 
+#[doc(hidden)]
 impl Record {
     /// What the key waits for, even if that is overdue.
-    #[doc(hidden)]
     pub fn parked(&self) -> Option<Parked> {
-        let Stamped { parked, holder } = self.get(Member::Parked)?;
+        let ParkedBy { parked, holder } = self.members.parked.clone()?;
         (self.state == State::Claimed && self.holder == Some(holder)).then_some(parked)
     }
 }
 
+#[doc(hidden)]
 impl Stored {
     /// What the key waits for, unless that is overdue.
-    #[doc(hidden)]
     pub fn parked(&self) -> Option<Parked> {
         self.record.parked().filter(|_| matches!(Status::of(self), Status::Held { .. }))
     }
@@ -70,7 +69,7 @@ pub(super) fn park(released: &Record, parked: &Parked, stamp: Stamp) -> Record {
         aged: Duration::ZERO,
         ..released.clone()
     };
-    next.set(Member::Parked, Stamped { parked: parked.clone(), holder });
+    next.members.parked = Some(ParkedBy { parked: parked.clone(), holder });
     KeyHistory::note_wait(&mut next, stamp.now);
     next.stamped(stamp)
 }
@@ -80,13 +79,12 @@ pub(super) fn unpark(stored: &Stored, may_take: bool) -> Option<Box<Stored>> {
     stored.record.parked().filter(|_| may_take || Status::of(stored) == Status::Lapsed)?;
     let mut released = Box::new(stored.clone());
     released.record.state = State::Released;
-    released.record.remove(Member::Parked);
+    released.record.members.remove(|it| &mut it.parked);
     Some(released)
 }
 
 impl Entry {
     /// Frees the key if this event has parked it. Like after a reset, it is listed as no failure.
-    #[doc(hidden)]
     pub async fn release_parked(&self, waiter: &Waiter) -> Result<(), StoreError> {
         let released = self.amend(First::Unread, |current, stamp| {
             let is_own =

@@ -9,14 +9,12 @@ use super::machine::{Ask, Note};
 use crate::history::event_name;
 use crate::key::Key;
 use crate::store::Record;
-use crate::store::members::Member;
 use crate::store::record::Progress;
 use crate::sync::lock;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What a claim leaves in its record, and compares with that of a done one.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct PayloadHint {
     /// A short hash of the payload.
@@ -27,19 +25,19 @@ pub struct PayloadHint {
     pub warned_at: Arc<Mutex<Option<Instant>>>,
 }
 
-/// Names the message too, because an older release copies the member to another message's claim.
+/// Names the message too, because a stored claim may have copied the member from another message.
 fn prefix(message: Option<&str>) -> String {
     event_name(message.unwrap_or_default())[..4].to_owned()
 }
 
 impl PayloadHint {
     pub(super) fn write(&self, claimed: &mut Record, ask: &Ask) {
-        claimed.set(Member::PayloadHint, prefix(ask.note.message.as_deref()) + &self.payload);
+        claimed.members.payload_hint = Some(prefix(ask.note.message.as_deref()) + &self.payload);
     }
 
     /// Warns if the record's work was done with another payload.
     pub fn compare(&self, key: &Key, done: &Record, note: &Note) {
-        let Some((receipt, hint)) = done.receipt.as_ref().zip(done.get::<String>(Member::PayloadHint)) else {
+        let Some((receipt, hint)) = done.receipt.as_ref().zip(done.members.payload_hint.clone()) else {
             return;
         };
         let is_other =

@@ -1,7 +1,7 @@
 //! A holder's id says which path its request had, so that a duplicate can tell whose work it skips.
 //!
 //! The id is a marker of 32 bits, the path's hash of 32, and 64 random bits. A member of the record would cost every
-//! message a tenth more CPU, and older releases would copy it into their own claims.
+//! message a tenth more CPU, and a writer that doesn't know it would copy it into its own claims.
 
 use crate::random::{self, Id};
 use crate::store::Record;

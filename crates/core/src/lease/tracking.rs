@@ -14,7 +14,6 @@ use crate::chain::chain;
 use crate::history::{EventTag, KeyHistory, TrackedEvent};
 use crate::key::hex;
 use crate::outcome::Outcome;
-use crate::store::members::Member;
 use crate::store::record::{Ended, State, Verb};
 use crate::store::{Record, Stored, Version};
 
@@ -119,9 +118,9 @@ impl Tracking {
                 AttemptLog::clear(next);
             }
         }
-        next.remove(Member::Story);
+        next.members.remove(|it| &mut it.story);
         if next.data.is_empty() {
-            next.remove(Member::Trail);
+            next.members.remove(|it| &mut it.trail);
         }
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
             history.note_claim(next, self.event.as_deref(), arrival);
@@ -178,7 +177,7 @@ impl OpenAttempt {
         let failure = self.failure.as_deref();
         let outcome = match (op, failure) {
             (Op::Complete(_), Some(failure)) => failure.outcome,
-            (Op::Complete(_), _) if next.unknown.is_empty() => return,
+            (Op::Complete(_), _) if next.members.is_empty() => return,
             (Op::Complete(_), _) => AttemptOutcome::Succeeded,
             (Op::Reject(_) | Op::Release(_) | Op::Renew, Some(failure)) => failure.outcome,
             // The handler's transaction was rolled back.
@@ -192,19 +191,16 @@ impl OpenAttempt {
         let is_success = outcome == AttemptOutcome::Succeeded;
         let failure = failure.filter(|_| !is_success);
         match failure.and_then(|failure| failure.marker.as_ref()) {
-            // Under release 0.1.1, the marker of a retained key leads to a stored request too.
-            Some(version) if claimed.has(Member::Marker) || !claimed.has(Member::Retained) => {
-                match version.as_number() {
-                    Some(number) => next.set(Member::Marker, number),
-                    None => next.set(Member::Marker, version.as_text()),
-                }
+            // If a retained key has no `marker`, its marker may also lead to a stored request.
+            Some(version) if claimed.members.marker.is_some() || claimed.members.retained.is_none() => {
+                next.members.marker = Some(version.clone());
             }
-            _ => _ = next.remove(Member::Marker),
+            _ => _ = next.members.remove(|it| &mut it.marker),
         }
         let may_be_forwarded = self.tracking.retain == Retain::OnFailure && !next.data.is_empty();
         match next.receipt.as_ref().filter(|_| outcome == AttemptOutcome::Incomplete) {
-            Some(receipt) => next.set(Member::Incomplete, receipt.at),
-            None => _ = next.remove(Member::Incomplete),
+            Some(receipt) => next.members.incomplete_us = Some(receipt.at),
+            None => _ = next.members.remove(|it| &mut it.incomplete_us),
         }
         if matches!(op, Op::Complete(_)) {
             next.end_retention();
@@ -235,13 +231,11 @@ impl OpenAttempt {
     }
 }
 
+#[doc(hidden)]
 impl Record {
     /// The version of the marker that the last failed run has written.
-    #[doc(hidden)]
     pub fn marker(&self) -> Option<Version> {
-        self.get(Member::Marker)
-            .map(Version::number)
-            .or_else(|| self.get::<String>(Member::Marker).map(Version::text))
+        self.members.marker.clone()
     }
 }
 

@@ -62,7 +62,6 @@ impl Entry {
     }
 
     /// Deletes a record that no run holds, or blanks it if the store can't. Returns false if another write came first.
-    #[doc(hidden)]
     pub async fn delete(&self, seen: &Stored) -> Result<bool, StoreError> {
         let delete = || self.store.delete(&self.key, &seen.version);
         let deleted = call_with_timeout(STORE_CALL_TIMEOUT, delete, StoreError::unanswered);

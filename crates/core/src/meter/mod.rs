@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Unit};
 
-use self::recorder::{listener, with_recorder};
+use self::recorder::listener;
 use crate::key::Consumer;
 use crate::lease::Lease;
 use crate::measure::{self, CONSUMERS, Kind, Metric, OPERATIONS, OUTCOMES, RESULTS};
@@ -267,7 +267,7 @@ impl Meters {
                 .iter()
                 .map(|name| counter(measure::DELIVERIES, vec![label(), Label::new("outcome", *name)]))
                 .collect(),
-            in_flight: with_recorder(|recorder| {
+            in_flight: metrics::with_recorder(|recorder| {
                 recorder.register_gauge(&Key::from_parts(measure::IN_FLIGHT.name, vec![label()]), &METADATA)
             }),
             claim: histogram(measure::CLAIM, label()),
@@ -293,18 +293,20 @@ impl TripMeters {
 }
 
 fn counter(metric: Metric, labels: Vec<Label>) -> Counter {
-    with_recorder(|recorder| recorder.register_counter(&Key::from_parts(metric.name, labels), &METADATA))
+    metrics::with_recorder(|recorder| {
+        recorder.register_counter(&Key::from_parts(metric.name, labels), &METADATA)
+    })
 }
 
 fn histogram(metric: Metric, label: Label) -> Histogram {
-    with_recorder(|recorder| {
+    metrics::with_recorder(|recorder| {
         recorder.register_histogram(&Key::from_parts(metric.name, vec![label]), &METADATA)
     })
 }
 
 fn describe(metric: &Metric) {
     let (name, text) = (metric.name.into(), metric.description.into());
-    with_recorder(|recorder| match metric.kind {
+    metrics::with_recorder(|recorder| match metric.kind {
         Kind::Counter => recorder.describe_counter(name, None, text),
         Kind::Gauge => recorder.describe_gauge(name, None, text),
         Kind::Histogram => recorder.describe_histogram(name, Some(Unit::Seconds), text),

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use crate::history::KeyHistory;
 use crate::key::Key;
 use crate::lease::{Amend, Entry, First, Stamp, Status, erase_steps, higher};
-use crate::store::members::Member;
 use crate::store::record::{Progress, Receipt, State, Verb};
 use crate::store::{Record, StoreError, Stored};
 use crate::verbs::{DEFAULT_LEASE, DEFAULT_TTL};
@@ -15,7 +14,6 @@ use crate::verbs::{DEFAULT_LEASE, DEFAULT_TTL};
 impl Entry {
     /// Makes the key done in any state, which fences out its holder. Returns the record that it found, and whether it has
     /// replaced that.
-    #[doc(hidden)]
     pub async fn cancel(&self) -> Result<(Option<Stored>, bool), StoreError> {
         let cancelled = self.amend(First::Unread, |current, stamp| {
             if current.is_some_and(|stored| stored.record.verb == Verb::Mutex) {
@@ -44,10 +42,10 @@ pub(super) fn cancelled(current: Option<&Stored>, stamp: Stamp) -> Record {
         Receipt { progress: Progress::Finished, at: stamp.now, message: None, delivery: None, result: None };
     let cancel = |mut found: Record| {
         found.end_retention();
-        found.remove(Member::Parked);
-        found.remove(Member::Trail);
+        found.members.remove(|it| &mut it.parked);
+        found.members.remove(|it| &mut it.trail);
         found.keep_story(stamp.now);
-        found.set(Member::Cancelled, stamp.now);
+        found.members.cancelled_us = Some(stamp.now);
         Record {
             state: State::Done,
             holder: None,
@@ -75,9 +73,9 @@ impl Stored {
     }
 }
 
+#[doc(hidden)]
 impl Record {
     /// Logs that an event is skipped, if that is because of a cancel.
-    #[doc(hidden)]
     pub fn warn_if_cancelled(&self, key: &Key) {
         if self.is_cancelled() {
             tracing::warn!(event = "cancelled", %key,
@@ -86,9 +84,8 @@ impl Record {
     }
 
     /// Whether an operator has made the key done.
-    #[doc(hidden)]
     pub fn is_cancelled(&self) -> bool {
-        let marked = self.get::<u64>(Member::Cancelled).filter(|_| self.state == State::Done);
+        let marked = self.members.cancelled_us.filter(|_| self.state == State::Done);
         marked.is_some() && marked == self.receipt.as_ref().map(|receipt| receipt.at)
     }
 }

@@ -3,14 +3,12 @@
 use super::cancel::cancelled;
 use crate::history::KeyHistory;
 use crate::lease::{Amend, Entry, First, Stamp, erase_steps, higher};
-use crate::store::members::Member;
 use crate::store::record::{Progress, Receipt, State, Verb};
 use crate::store::{Record, StoreError, Stored};
 
 impl Entry {
     /// Removes the steps, the attempts and the result. An unfinished key is cancelled, and so is a free one if it has an
     /// open event. Returns the record that it found.
-    #[doc(hidden)]
     pub async fn erase(&self, has_open_event: bool) -> Result<Option<Stored>, StoreError> {
         // After a lost response, the next try finds its own write, which names no chunks.
         let mut replaced = None;
@@ -28,17 +26,10 @@ impl Entry {
                 }
                 _ => cancelled(current, stamp),
             };
-            for member in [
-                Member::Attempts,
-                Member::Incomplete,
-                Member::PayloadHint,
-                Member::StepsVersion,
-                Member::Story,
-                Member::Trail,
-            ] {
-                next.remove(member);
-            }
-            next.set(Member::Erased, next.token);
+            let (token, members) = (next.token, &mut *next.members);
+            (members.attempts, members.incomplete_us, members.payload_hint) = (None, None, None);
+            (members.steps_version, members.story, members.trail) = (None, None, None);
+            members.erased = Some(token);
             Ok(Amend::Write(Box::new(next), ()))
         });
         erased.await?;
@@ -63,7 +54,7 @@ impl Record {
     /// Whether the record's last write was an erasure.
     #[doc(hidden)]
     pub fn is_erased(&self) -> bool {
-        self.get(Member::Erased) == Some(self.token)
+        self.members.erased == Some(self.token)
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::history::KeyHistory;
 use crate::lease::machine::{self, Force, Stamp};
 use crate::lease::{AttemptLog, is_started};
-use crate::store::members::Member;
 use crate::store::record::State;
 use crate::store::{Record, Stored};
 
@@ -34,8 +33,8 @@ pub(super) fn reset(stored: &Stored, force: Force, stamp: Stamp) -> machine::Res
         machine::Reset::Write(Box::new(next.stamped(stamp)))
     };
     match machine::reset(stored, force, stamp) {
-        machine::Reset::Free if record.has(Member::Newest) => without_version(record.clone()),
-        machine::Reset::Write(next) if record.has(Member::Newest) => without_version(*next),
+        machine::Reset::Free if record.members.newest.is_some() => without_version(record.clone()),
+        machine::Reset::Write(next) if record.members.newest.is_some() => without_version(*next),
         machine::Reset::Write(next) if record.may_have_requests() => {
             let is_unfinished = record.is_rejected() || is_started(record);
             let next = if is_unfinished { free_with_steps(stored, stamp) } else { next };

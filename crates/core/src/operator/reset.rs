@@ -84,8 +84,7 @@ impl Store {
     /// drops them.
     ///
     /// The record stays, so the fence keeps rising and the former holder can write nothing more. The next run learns
-    /// from [`History::Unknown`](crate::lease::History::Unknown) that the effect may have happened. A
-    /// [`Cached`](crate::store::Cached) store in another process may skip duplicates for up to 30 s more.
+    /// from [`History::Unknown`](crate::lease::History::Unknown) that the effect may have happened.
     ///
     /// ```
     /// use pushonce::{Store, guard::lock, key::IntoKey, store::{Force, Reset}};

@@ -2,6 +2,7 @@
 //!
 //! An instance adds its counts to one of a few records when it logs them, so at most once a minute and never while idle.
 //! It tries once. The figures may thus be too low, and nothing but the console depends on them.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -32,7 +33,6 @@ static OWN_SHARD: LazyLock<u8> =
     LazyLock::new(|| random::id().to_string().bytes().fold(0, u8::wrapping_add) % SHARDS);
 
 /// The deliveries of one consumer. Times are microseconds since the Unix epoch.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Activity {
     pub succeeded: u64,

@@ -84,7 +84,6 @@ pub fn plain_word(text: &str) -> Option<&str> {
 
 /// Removes what surrounds a pasted URL (whitespace, quotes, a byte order mark), lowercases its scheme, and drops
 /// SQLAlchemy's `+driver`.
-#[doc(hidden)]
 pub fn normalize(url: &str) -> String {
     // Trailing whitespace may be a part of the name under which records are already stored.
     if ["sqlite:", "s3:", "gs:"].iter().any(|scheme| url.starts_with(scheme)) {
@@ -108,12 +107,10 @@ pub fn normalize(url: &str) -> String {
 }
 
 /// The remedy for [`has_unencoded_password`].
-#[doc(hidden)]
 pub const ENCODE_PASSWORD: &str = "the password must be percent-encoded: write `%23` for `#`, `%2F` for `/`, `%3F` for `?`, `%40` for `@` and `%25` for `%`";
 
 /// Whether a `/`, `?` or `#` in the password ends the authority early, so that a driver would take parts of the
 /// password for the host or the database. An `@` in a database's name or a parameter's value is legitimate.
-#[doc(hidden)]
 pub fn has_unencoded_password(url: &str) -> bool {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
@@ -130,7 +127,6 @@ pub fn has_unencoded_password(url: &str) -> bool {
 }
 
 /// A path for an error message. A key that was pasted in its place is not shown.
-#[doc(hidden)]
 pub fn describe_file(path: &str) -> String {
     let is_path =
         path.len() <= 150 && !path.contains("-----") && !path.contains(|c: char| c.is_control() || c == '=');

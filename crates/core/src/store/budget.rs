@@ -151,7 +151,6 @@ impl Window {
 }
 
 /// A value's part of the budget, until it is dropped. Its holder must wait for nothing but I/O.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Reserved(Store, usize);
 

@@ -45,33 +45,6 @@ const SUCCESSES: [Outcome; 3] = [Outcome::Ran, Outcome::Uncertain, Outcome::Ungu
 pub(super) struct Counts(Arc<Mutex<Option<BTreeMap<Consumer, Tally>>>>);
 
 impl Store {
-    /// Counts a delivery or a run, for the log, the metrics and the console.
-    #[doc(hidden)]
-    pub fn count(&self, consumer: &Consumer, outcome: Outcome) {
-        meter::count(consumer, outcome);
-        if consumer.is_reserved() {
-            return;
-        }
-        let succeeded_at = SUCCESSES.contains(&outcome).then(|| micros(self.clock().wall()));
-        self.tally(consumer, |tally| {
-            tally.by_outcome[outcome as usize] += 1;
-            tally.last_success_us = succeeded_at.or(tally.last_success_us);
-        });
-    }
-
-    /// Lists one of pushonce's own consumers in the [activity](Self::activity), so that the console knows it is in use.
-    #[doc(hidden)]
-    pub fn note_use(&self, consumer: &Consumer) {
-        self.tally(consumer, |_| ());
-    }
-
-    /// Writes the activity now, instead of logging it later.
-    #[doc(hidden)]
-    pub async fn flush_activity(&self) {
-        let counts = lock(&self.counts().0).as_mut().map(std::mem::take).unwrap_or_default();
-        write(self, counts).await;
-    }
-
     fn tally(&self, consumer: &Consumer, change: impl FnOnce(&mut Tally)) {
         let mut pending = lock(&self.counts().0);
         let is_first = pending.is_none();
@@ -89,6 +62,33 @@ impl Store {
                 self.clock().clone(),
             )));
         }
+    }
+}
+
+#[doc(hidden)]
+impl Store {
+    /// Counts a delivery or a run, for the log, the metrics and the console.
+    pub fn count(&self, consumer: &Consumer, outcome: Outcome) {
+        meter::count(consumer, outcome);
+        if consumer.is_reserved() {
+            return;
+        }
+        let succeeded_at = SUCCESSES.contains(&outcome).then(|| micros(self.clock().wall()));
+        self.tally(consumer, |tally| {
+            tally.by_outcome[outcome as usize] += 1;
+            tally.last_success_us = succeeded_at.or(tally.last_success_us);
+        });
+    }
+
+    /// Lists one of pushonce's own consumers in the [activity](Self::activity), so that the console knows it is in use.
+    pub fn note_use(&self, consumer: &Consumer) {
+        self.tally(consumer, |_| ());
+    }
+
+    /// Writes the activity now, instead of logging it later.
+    pub async fn flush_activity(&self) {
+        let counts = lock(&self.counts().0).as_mut().map(std::mem::take).unwrap_or_default();
+        write(self, counts).await;
     }
 }
 

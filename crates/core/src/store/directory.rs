@@ -1,7 +1,7 @@
 //! The directory of a store's consumers: one record, by which the CLI finds a key without its consumer.
 //!
 //! Stored names begin with a hash, so no listing short of a scan finds a quiet consumer. The directory is only a hint:
-//! an older release doesn't write it, and no delivery waits for it.
+//! a consumer with records may have no entry, and no delivery waits for it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;

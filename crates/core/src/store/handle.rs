@@ -121,12 +121,6 @@ impl Store {
         Ok(())
     }
 
-    /// Admits new work that calls the store before its claim. Hold the permit during those calls.
-    #[doc(hidden)]
-    pub async fn admit(&self) -> Result<Permit<'_>, StoreError> {
-        self.admit_within(CLAIM_TIMEOUT).await
-    }
-
     /// Admits a claim if that takes no waiting.
     pub(crate) fn try_admit(&self) -> Option<Permit<'_>> {
         self.admission().try_admit().filter(|_| !self.shared.needs_check.load(Ordering::Acquire))
@@ -166,27 +160,6 @@ impl Store {
         self.shared.advanced.get().map_or(&self.clock, |(_, clock)| clock)
     }
 
-    /// The clock that senders sign by, which [`advance`](Self::advance) doesn't move.
-    #[doc(hidden)]
-    pub fn senders_clock(&self) -> &dyn Clock {
-        &*self.clock
-    }
-
-    /// Moves the wall clock of all handles forward, for a test. In memory, the records age too.
-    #[doc(hidden)]
-    pub fn advance(&self, by: Duration) {
-        self.advanced_clock().by.add(by);
-        self.backend::<Memory>().inspect(|memory| memory.advance.add(by));
-    }
-
-    /// Keeps real time from moving the wall clock of all handles, for a test, until the result is dropped.
-    #[doc(hidden)]
-    pub fn pause_clock(&self) -> impl Send + Sync + use<> {
-        let clock = self.advanced_clock().clone();
-        clock.set_paused(true);
-        defer(move || clock.set_paused(false))
-    }
-
     fn advanced_clock(&self) -> &Arc<AdvancedClock> {
         let (clock, _) = self.shared.advanced.get_or_init(|| {
             let clock = Arc::new(AdvancedClock::new(self.clock.clone()));
@@ -213,10 +186,6 @@ impl Store {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    pub(crate) fn to_backend(&self) -> Arc<dyn Backend> {
-        self.shared.backend.clone()
-    }
-
     pub(super) fn counts(&self) -> &Counts {
         &self.shared.counts
     }
@@ -232,6 +201,32 @@ impl Store {
     /// A number that is unique among the stores of this process.
     pub(crate) fn address(&self) -> usize {
         address(&*self.shared.backend)
+    }
+}
+
+#[doc(hidden)]
+impl Store {
+    /// Admits new work that calls the store before its claim. Hold the permit during those calls.
+    pub async fn admit(&self) -> Result<Permit<'_>, StoreError> {
+        self.admit_within(CLAIM_TIMEOUT).await
+    }
+
+    /// The clock that senders sign by, which [`advance`](Self::advance) doesn't move.
+    pub fn senders_clock(&self) -> &dyn Clock {
+        &*self.clock
+    }
+
+    /// Moves the wall clock of all handles forward, for a test. In memory, the records age too.
+    pub fn advance(&self, by: Duration) {
+        self.advanced_clock().by.add(by);
+        self.backend::<Memory>().inspect(|memory| memory.advance.add(by));
+    }
+
+    /// Keeps real time from moving the wall clock of all handles, for a test, until the result is dropped.
+    pub fn pause_clock(&self) -> impl Send + Sync + use<> {
+        let clock = self.advanced_clock().clone();
+        clock.set_paused(true);
+        defer(move || clock.set_paused(false))
     }
 }
 

@@ -1,95 +1,129 @@
-//! The members that [`Record`] has no field for, because that public type can't grow.
+//! `Members`: the optional parts of a key's record, which most records don't have.
 
-use serde::Serialize;
+use std::ops::{Deref, DerefMut};
+use std::sync::LazyLock;
+
 use serde::de::DeserializeOwned;
+use serde::ser::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 
-use super::record::Record;
+use super::Version;
+use super::record::Id;
+use crate::history::KeyHistory;
+use crate::lease::{AttemptLog, EntityVersion, ParkedBy, Story, Trail};
 
-/// A member of [`Record::unknown`]. Older releases copy the ones that they don't know.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Member {
-    /// The last runs: an `AttemptLog`.
-    Attempts,
+/// What pushonce's features keep in a record. A store only encodes and decodes it.
+// Boxed, because a record is copied several times for each message.
+#[derive(Debug, Clone, Default)]
+pub struct Members(Option<Box<Fields>>);
+
+macro_rules! fields {
+    ($($(#[$attribute:meta])* $name:ident: $kind:ty,)*) => {
+        /// The fields are stored in alphabetical order, as are those of each value.
+        #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+        #[serde(default)]
+        pub struct Fields {$(
+            $(#[$attribute])*
+            #[serde(skip_serializing_if = "Option::is_none", serialize_with = "sorted", deserialize_with = "if_readable")]
+            pub(crate) $name: Option<$kind>,
+        )*}
+    };
+}
+
+fields! {
+    /// The last runs.
+    attempts: AttemptLog,
     /// The time of the receipt, if an operator has made the key done.
-    Cancelled,
+    cancelled_us: u64,
     /// Identifies the payload in any spelling.
-    CanonicalDigest,
+    canonical_digest: String,
     /// The token of the write that erased the key.
-    Erased,
+    erased: Id,
     /// The time of the receipt, if its run was acked although a step had not finished.
-    Incomplete,
-    /// The version of the failed key's marker, by which a success deletes that.
-    Marker,
+    incomplete_us: u64,
+    /// The version of the failed key's marker, by which a success deletes that marker.
+    marker: Version,
     /// The newest version that an entity has begun.
-    Newest,
-    /// A mutex's holder, and the waiter whose turn follows it.
-    NextTurn,
+    newest: EntityVersion,
+    /// `HOLDER:WAITER`: a mutex's holder, and the waiter whose turn follows it.
+    next_turn: String,
     /// The event and the timer that a claimed key waits for.
-    Parked,
+    parked: ParkedBy,
     /// A short hash of the payload, which only decides about a warning.
-    PayloadHint,
+    payload_hint: String,
     /// Lets a redriven copy, which has another message id, use this key.
-    Redriven,
+    redriven: bool,
     /// Requests that were stored before this time have lost their steps to new work.
-    ReplacedAt,
-    /// The id of the message that may resume after the ttl, or null.
-    Retained,
+    replaced_us: u64,
+    /// Keeps the record beyond its ttl. It has the id of the message that may then resume, if there is one.
+    retained: Option<String>,
     /// The holder whose event was skipped, because its entity had begun a newer version.
-    Stale,
+    stale: Id,
     /// The version of the event that has recorded a key's first step.
-    StepsVersion,
-    /// The names, times and endings of a done key's steps: a `Story`.
-    Story,
-    /// Where the last run stopped, for the audit of the next: a `Trail`.
-    Trail,
+    steps_version: String,
+    /// The names, times and endings of a done key's steps.
+    story: Story,
+    /// Where the last run stopped, for the audit of the next.
+    trail: Trail,
     /// Whether a handler of this work may have continued after its run.
-    Unobserved,
-    /// What decides whether a stored request is done: a `KeyHistory`.
-    Windows,
+    unobserved: bool,
+    /// What decides whether a stored request is done.
+    windows: KeyHistory,
 }
 
-impl Member {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Attempts => "attempts",
-            Self::Cancelled => "cancelled_us",
-            Self::CanonicalDigest => "canonical_digest",
-            Self::Erased => "erased",
-            Self::Incomplete => "incomplete_us",
-            Self::Marker => "marker",
-            Self::Newest => "newest",
-            Self::NextTurn => "next_turn",
-            Self::Parked => "parked",
-            Self::PayloadHint => "payload_hint",
-            Self::Redriven => "redriven",
-            Self::ReplacedAt => "replaced_us",
-            Self::Retained => "retained",
-            Self::Stale => "stale",
-            Self::StepsVersion => "steps_version",
-            Self::Story => "story",
-            Self::Trail => "trail",
-            Self::Unobserved => "unobserved",
-            Self::Windows => "windows",
-        }
+fn sorted<S: Serializer>(member: &impl Serialize, serializer: S) -> Result<S::Ok, S::Error> {
+    serde_json::to_value(member).map_err(S::Error::custom)?.serialize(serializer)
+}
+
+/// An unreadable member counts as absent, because it must never block a key.
+fn if_readable<'de, D: Deserializer<'de>, T: DeserializeOwned>(member: D) -> Result<Option<T>, D::Error> {
+    Ok(T::deserialize(Value::deserialize(member)?).ok())
+}
+
+static EMPTY: LazyLock<Fields> = LazyLock::new(Fields::default);
+
+impl Members {
+    /// Whether no feature has stored anything.
+    pub fn is_empty(&self) -> bool {
+        self.0.as_deref().is_none_or(|fields| *fields == *EMPTY)
+    }
+
+    /// Removes a member, without allocating for a record that has none.
+    pub(crate) fn remove<T>(&mut self, member: impl FnOnce(&mut Fields) -> &mut Option<T>) -> Option<T> {
+        member(self.0.as_mut()?).take()
     }
 }
 
-impl Record {
-    pub(crate) fn has(&self, member: Member) -> bool {
-        self.unknown.contains_key(member.name())
-    }
+impl Deref for Members {
+    type Target = Fields;
 
-    /// An unreadable member counts as none, because it must never block a key.
-    pub(crate) fn get<T: DeserializeOwned>(&self, member: Member) -> Option<T> {
-        T::deserialize(self.unknown.get(member.name())?).ok()
+    fn deref(&self) -> &Fields {
+        self.0.as_deref().unwrap_or_else(|| &EMPTY)
     }
+}
 
-    pub(crate) fn set(&mut self, member: Member, value: impl Serialize) {
-        self.unknown.extend(serde_json::to_value(value).ok().map(|value| (member.name().to_owned(), value)));
+impl DerefMut for Members {
+    fn deref_mut(&mut self) -> &mut Fields {
+        self.0.get_or_insert_default()
     }
+}
 
-    /// Returns whether the record had it.
-    pub(crate) fn remove(&mut self, member: Member) -> bool {
-        self.unknown.remove(member.name()).is_some()
+impl PartialEq for Members {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl Serialize for Members {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Members {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = Fields::deserialize(deserializer)?;
+        Ok(Self((fields != *EMPTY).then(|| Box::new(fields))))
     }
 }

@@ -5,14 +5,13 @@ pub mod address;
 mod admission;
 mod advance;
 pub(crate) mod budget;
-mod cached;
 #[cfg(feature = "testing")]
 pub mod chaos;
 mod counts;
 mod directory;
 pub mod document;
 mod handle;
-pub(crate) mod members;
+mod members;
 mod memory;
 mod outage;
 mod page;
@@ -20,7 +19,6 @@ pub mod record;
 #[doc(alias = "batch")]
 #[path = "batch/mod.rs"]
 pub mod shared;
-#[doc(hidden)]
 pub mod startup;
 mod transaction;
 
@@ -31,13 +29,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 pub use self::address::InvalidAddress;
-#[doc(hidden)]
 pub use self::admission::Permit;
-#[doc(hidden)]
 pub use self::budget::Reserved;
-pub use self::cached::Cached;
 pub use self::handle::Store;
+pub use self::members::Members;
 pub use self::memory::Memory;
 pub use self::page::{Filter, Found, Listing, Page};
 pub use self::record::Record;
@@ -132,7 +130,7 @@ pub trait Backend: Any + fmt::Debug + Send + Sync {
         self.inner().is_some_and(Backend::lists_in_order)
     }
 
-    /// Makes a listing of one consumer's timers include those that an older release has written. It may be called
+    /// Makes a listing of one consumer's timers include those that are stored without an index entry. It may be called
     /// often, so a store that needs a scan for it limits how often it scans.
     #[doc(hidden)]
     fn index_timers(&self) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -204,10 +202,11 @@ impl Stored {
 ///
 /// A key never has the same version twice, not even after a deletion. A store without versions of its own uses the
 /// record's `token`, which is random for each write.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Version(Name);
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(untagged)]
 enum Name {
     Number(u64),
     Text(Arc<str>),
@@ -314,9 +313,10 @@ impl StoreError {
 }
 
 /// What has become of a store's writes so far.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct WriteCounts {
+    /// Those that took effect.
     pub committed: u64,
+    /// Those that were sent.
     pub attempted: u64,
 }

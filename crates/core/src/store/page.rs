@@ -14,37 +14,35 @@ pub struct Filter {
 }
 
 impl Filter {
+    /// Whether it matches the record of a key.
+    pub fn takes(&self, key: &str, record: &Record) -> bool {
+        key.starts_with(&self.prefix) && self.state.is_none_or(|state| state == record.state)
+    }
+}
+
+#[doc(hidden)]
+impl Filter {
     /// The prefix that lists all of pushonce's own records, including chunks.
-    #[doc(hidden)]
     pub const RESERVED: &str = "pushonce-";
 
     /// The start of the keys that a list leaves unread: those of chunks, unless the prefix asks for them.
-    #[doc(hidden)]
     pub fn skipped_prefix(&self) -> Option<&'static str> {
         const CHUNKS: &str = "pushonce-chunks:";
         (!self.prefix.starts_with(CHUNKS) && self.prefix != Self::RESERVED).then_some(CHUNKS)
     }
 
     /// Whether a list leaves this key unread.
-    #[doc(hidden)]
     pub fn skips(&self, key: &str) -> bool {
         self.skipped_prefix().is_some_and(|prefix| key.starts_with(prefix))
     }
 
-    /// Whether it matches the record of a key.
-    pub fn takes(&self, key: &str, record: &Record) -> bool {
-        key.starts_with(&self.prefix) && self.state.is_none_or(|state| state == record.state)
-    }
-
     /// If all matches have a [stored name](crate::key::Key::stored_name) that sorts after all other names: its first
     /// four characters.
-    #[doc(hidden)]
     pub fn name_prefix(&self) -> Option<&'static str> {
         range_of(self.prefix.split_once(':')?.0)
     }
 
     /// If there is a [`name_prefix`](Self::name_prefix): a name that sorts just before those of all matches.
-    #[doc(hidden)]
     pub fn range_start(&self) -> Option<String> {
         // The names of timers are never hashed, and each consumer's are listed apart.
         let is_narrow = self.prefix.starts_with("pushonce-timers:") && self.prefix.ends_with(':');

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::StoreError;
+pub use super::members::Members;
 use crate::key::hex;
 pub use crate::random::Id;
 use crate::time::duration_micros;
@@ -155,6 +156,9 @@ pub struct Record {
     /// When the store may delete the record, in microseconds since the Unix epoch. Nothing else uses it.
     #[serde(rename = "expires_us")]
     pub expires: u64,
+    /// Attempts, versions, timers and the like.
+    #[serde(flatten)]
+    pub members: Members,
     /// Fields of a newer minor format.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
@@ -180,6 +184,7 @@ impl Record {
             data: Bytes::new(),
             written: 0,
             expires: 0,
+            members: Members::default(),
             unknown: Map::new(),
         }
     }
@@ -263,15 +268,7 @@ mod as_hex {
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<D32, D::Error> {
         let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
-        let bad = || D::Error::custom("expected 64 hex digits");
-        if text.len() != 64 || !text.is_ascii() {
-            return Err(bad());
-        }
-        let mut digest = [0; 32];
-        for (at, byte) in digest.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).map_err(|_| bad())?;
-        }
-        Ok(Some(digest))
+        ::hex::FromHex::from_hex(text).map(Some).map_err(|_| D::Error::custom("expected 64 hex digits"))
     }
 }
 

@@ -153,13 +153,13 @@ pub(super) async fn give_back(claim: Claim) {
 }
 
 /// Why a run doesn't have its keys.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum NotAcquired {
     /// The layer must decide about this record: see [`ClaimOptions::stops_at_history`] and [`ClaimOptions::approval`].
     Undecided(Box<Stored>),
     /// The key is an entity with a newer version: see [`ClaimOptions::versioned`].
     Stale(Box<Stale>),
+    /// Any other reason.
     Failed(RunError),
 }
 

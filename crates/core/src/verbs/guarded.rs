@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::job::{Job, Work};
-use super::legacy::LegacyOptions;
 use super::log::log;
 use super::run::{run, unguarded};
 use super::settings::Settings;
@@ -62,9 +61,8 @@ type OnUncertain = Arc<dyn Fn(&Key) + Send + Sync>;
 #[must_use = "nothing happens before `run`"]
 pub struct Guarded<V> {
     key: Result<Key, InvalidKey>,
-    pub(crate) store: Store,
-    pub(crate) settings: Settings,
-    pub(crate) legacy: LegacyOptions,
+    store: Store,
+    settings: Settings,
     on_uncertain: Option<OnUncertain>,
     verb: PhantomData<V>,
 }
@@ -81,7 +79,7 @@ impl<V> fmt::Debug for Guarded<V> {
 impl<V: sealed::Named> Guarded<V> {
     pub(super) fn new(key: Result<Key, InvalidKey>, store: Store) -> Self {
         let settings = Settings::new(V::VERB);
-        Self { key, store, settings, legacy: LegacyOptions::default(), on_uncertain: None, verb: PhantomData }
+        Self { key, store, settings, on_uncertain: None, verb: PhantomData }
     }
 
     /// How soon the key is free if its holder crashes. Default 30 seconds.
@@ -121,7 +119,6 @@ impl<V: sealed::Named> Guarded<V> {
         let entry = Arc::new(Entry { store: self.store, key });
         let job = Job { entry, settings: self.settings, digest: None, note: Note::default(), entity: None };
         let hook = self.on_uncertain;
-        let work = self.legacy.wrap(work);
         let guarded = outlive_caller(move |caller| async move {
             let ran = if disabled {
                 let (Entry { store, key }, limit) = (&*job.entry, job.settings.time_limit);

@@ -11,17 +11,14 @@
 mod acquire;
 mod guarded;
 mod job;
-pub(crate) mod legacy;
 mod log;
 mod run;
 mod settings;
 mod settle;
 
-#[doc(hidden)]
 pub use self::acquire::NotAcquired;
 pub use self::guarded::{AtMostOnce, Guarded, Lock, Mutex, Recorded, unless_done};
 pub use self::job::{Job, Ran, Uncertain, Work};
-#[doc(hidden)]
 pub use self::run::{Acquired, acquire};
 pub use self::run::{panic_message, run, unguarded};
 pub use self::settings::{DEFAULT_LEASE, DEFAULT_TIME_LIMIT, DEFAULT_TTL, InvalidSetting};

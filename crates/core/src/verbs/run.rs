@@ -23,7 +23,6 @@ use crate::lease::{
     load_steps, settle_steps,
 };
 use crate::meter::Run;
-use crate::store::members::Member;
 use crate::store::record::State;
 use crate::store::{BoxError, BoxFuture, Record, StoreError, Stored};
 use crate::task::{self, Caller};
@@ -62,7 +61,6 @@ fn log_what_only_a_layer_records<T>(job: &Job, ran: &Ran<T>) {
 }
 
 /// The keys of a run that has not begun. If it is dropped, they are given back in the background.
-#[doc(hidden)]
 pub struct Acquired {
     /// Boxed, because each future that moves it would reserve space for several copies.
     claims: Box<Claims>,
@@ -78,7 +76,6 @@ impl fmt::Debug for Acquired {
 }
 
 /// The first half of [`run`], for a layer that decides in between whether the work begins.
-#[doc(hidden)]
 pub async fn acquire(
     job: &Job,
     caller: &mut Caller,
@@ -123,7 +120,7 @@ impl Acquired {
     pub async fn dismiss(mut self) {
         let (entry, holder) = (self.claims.key.entry.clone(), Some(self.claims.key.holder));
         let has_failed = self.record().runs > 0;
-        self.claims.key.record.set(Member::Stale, holder);
+        self.claims.key.record.members.stale = holder;
         self.give_back().await;
         if !has_failed {
             return;
@@ -139,6 +136,7 @@ impl Acquired {
         let _ = dismissed.await;
     }
 
+    /// Releases the key without a run.
     pub async fn give_back(self) {
         let Claims { key, entity, .. } = *self.claims;
         give_back(key).await;

@@ -53,11 +53,10 @@ pub(super) async fn settle<T>(
 /// How the run ended, which the next run reads as its `History`. `None` means that the key must not be released: the
 /// work was cancelled, and tasks or calls that it started may continue, so the next run must wait for the lease to expire.
 fn classify_end<T>(lease: &Lease, result: &Result<T, RunError>) -> Option<Ended> {
-    let cancelled = || lease.holder.is_cancel_safe.get().map(|()| Ended::Unknown);
     match result {
         Ok(_) => Some(Ended::Fresh),
-        Err(RunError::Shutdown(_)) => cancelled(),
-        Err(RunError::Work(error)) if error.is::<TimedOut>() => cancelled(),
+        Err(RunError::Shutdown(_)) => None,
+        Err(RunError::Work(error)) if error.is::<TimedOut>() => None,
         Err(RunError::Work(error)) if error.is::<Panicked>() => Some(Ended::Unknown),
         Err(_) if lease.holder.reported(|report| Some(report.has_unknown_end)) == Some(true) => {
             Some(Ended::Unknown)

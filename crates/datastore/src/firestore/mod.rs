@@ -32,7 +32,7 @@ use gcloud_sdk::tonic::Code;
 use self::client::Write;
 pub use self::config::{FirestoreBuilder, InvalidFirestore};
 use self::document::Collection;
-pub use self::transaction::{CommitExt, TryCommitExt};
+pub use self::transaction::CommitExt;
 use crate::connection::Connector;
 use crate::error;
 use pushonce_core::key::Key;

@@ -1,6 +1,5 @@
 //! Completes a key in the handler's own commit.
 
-use futures_util::TryFutureExt as _;
 use gcloud_sdk::tonic::Code;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +11,7 @@ use crate::error;
 use crate::target::Call;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{CommitError, Lease, StepError, WorkError};
-use pushonce_core::store::{BoxError, BoxFuture, Commits, Completes, Record, StoreError, Version};
+use pushonce_core::store::{BoxFuture, Commits, Completes, Record, StoreError, Version};
 
 /// Adds a write to the handler's commit request, which completes the record. A commit is atomic, so if the lease has
 /// lost the key, none of its writes applies. Never send the writes with `BatchWrite`, which isn't atomic.

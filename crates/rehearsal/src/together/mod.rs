@@ -7,7 +7,7 @@ mod report;
 
 use std::collections::BTreeSet;
 
-use pushonce::Key;
+use pushonce::key::Key;
 use serde::Deserialize;
 use tokio::runtime::Handle;
 

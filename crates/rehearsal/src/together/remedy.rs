@@ -1,6 +1,7 @@
 //! Chooses the remedy for a broken rule. It offers only what the histories show that the program doesn't do.
 
-use pushonce::{Key, Outcome};
+use pushonce::Outcome;
+use pushonce::key::Key;
 use pushonce_core::key::split;
 
 use super::play::{Arrival, Happened, Line, Plan, Played};

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use pushonce::{Key, Outcome};
+use pushonce::Outcome;
+use pushonce::key::Key;
 
 use super::play::{Arrival, Happened, Line, Played};
 use super::{Pair, Together};

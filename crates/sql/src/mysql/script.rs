@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use sqlx::{MySql, MySqlConnection};
 
 use super::{COLUMNS, LIMITS, run_text};
-use crate::dialect::{Binding, Output, Syntax as _, Value, fill, hex};
+use crate::dialect::{Binding, Output, Syntax as _, Value, fill};
 use crate::error::ErrorKind;
 use crate::row::{is_check, values};
+use pushonce_core::key::hex;
 use pushonce_core::store::shared::Put;
 
 /// At this level, INSERT .. SELECT reads without locks, and nothing locks a gap.
@@ -112,7 +113,11 @@ fn literal(text: &str) -> String {
         return format!("_binary'{text}'");
     }
     // In a derived table, MariaDB silently truncates a hex literal above 64 KiB.
-    if text.len() > MAX_LITERAL { format!("UNHEX('{}')", hex(text)) } else { format!("x'{}'", hex(text)) }
+    if text.len() > MAX_LITERAL {
+        format!("UNHEX('{}')", hex(text.as_bytes()))
+    } else {
+        format!("x'{}'", hex(text.as_bytes()))
+    }
 }
 
 fn render(template: &str, puts: &[&Put], variable: &mut Variable) -> String {

@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use sqlx::postgres::{PgArguments, PgQueryResult, PgRow};
 use sqlx::{Arguments as _, AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres, Row as _};
 
-use crate::dialect::{Binding, Input, Output, Row, Value, arguments, collect, fill, hex, run};
+use crate::dialect::{Binding, Input, Output, Row, Value, arguments, collect, fill, run};
+use pushonce_core::key::hex;
 use pushonce_core::store::shared::Put;
 
 /// For a session that only the store uses. A statement, because PgBouncer rejects them as connection options.
@@ -151,7 +152,7 @@ fn literal(statement: &mut String, value: Option<&Value<'_>>) {
     // Writing into a String can't fail.
     let _ = match value {
         Some(Value::Text(text)) => {
-            let hex = hex(text);
+            let hex = hex(text.as_bytes());
             write!(statement, "convert_from(decode('{hex}', 'hex'), 'UTF8')")
         }
         Some(Value::Number(number)) => write!(statement, "{number}"),

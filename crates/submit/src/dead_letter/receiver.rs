@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 
-use super::{DeadLetterEntry, DeadLetterState, NotKept};
 use crate::document;
 use pushonce::__private::letters::{self, with_lock};
+use pushonce::Delivery;
+use pushonce::inbox::{DeadLetterEntry, DeadLetterState, NotKept};
 use pushonce::layer::{End, Follow};
-use pushonce::pubsub::Delivery;
 use pushonce_core::store::Store;
 use pushonce_core::time::micros;
 

@@ -7,15 +7,16 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use http::StatusCode;
 
-use super::{DeadLetterEntry, NotKept, Received, Receiver};
+use super::{Received, Receiver};
 use pushonce::__private::PushAuth;
 use pushonce::__private::extract;
+use pushonce::inbox::{DeadLetterEntry, NotKept};
 use pushonce_core::chain::{OneLine, chain};
 use pushonce_core::key::{Key, KeyInLogs, hidden};
 
 impl Receiver {
     /// The route at `/`. Nest it at the subscription's push path. It accepts every shape of a push, and checks the push
-    /// token as `PUSH_AUTH` says.
+    /// token as `PUSHONCE_PUSH_AUTH` says.
     ///
     /// It acks with 204 once a dead letter is kept. It returns 400 if the request is not a push or has no
     /// message id, and 503 if the store fails. Each push logs one line,

@@ -1,4 +1,3 @@
 //! Tests of the HTTP routes of submission.
 
-mod compat;
 mod routes;

@@ -7,7 +7,7 @@ use super::slow::Slow;
 use super::{Group, LAWS, Law, Reports, Subject};
 use pushonce_core::key::Key;
 use pushonce_core::store::chaos::Chaos;
-use pushonce_core::store::{BoxFuture, Cached, Store};
+use pushonce_core::store::{BoxFuture, Store};
 
 /// How many random seeds to try for each test about leases.
 const SEEDS: u64 = 100;
@@ -97,7 +97,7 @@ fn lease_laws_pass_under_random_faults() {
 }
 
 #[test]
-fn lease_laws_pass_with_faults_under_a_cache() {
+fn lease_laws_pass_with_faults() {
     for law in LAWS.iter().filter(|law| law.group == Group::Lease) {
         for seed in 0..SEEDS {
             let result = paused().block_on(async {
@@ -106,7 +106,7 @@ fn lease_laws_pass_with_faults_under_a_cache() {
                 let subject: Arc<dyn Subject> = Arc::new(Broken(flawed.clone()));
                 let clock = || flawed.clock.clone();
                 let chaos = Store::from(Chaos::random(&flawed, seed, 0.25)).with_clock(clock());
-                law.check_on(&subject, Store::new(Cached::new(chaos)).with_clock(clock())).await
+                law.check_on(&subject, chaos).await
             });
             assert_eq!(result, Ok(()), "{} with the seed {seed}", law.name());
         }

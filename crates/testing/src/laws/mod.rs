@@ -90,15 +90,7 @@ pub trait Subject: Send + Sync + 'static {
     fn forget<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, ()>;
 
     /// Which lost swaps always return the current record in the same call. Default: [`Reports::Never`].
-    #[expect(deprecated, reason = "a subject may still implement the former name")]
     fn reports_current(&self) -> Reports {
-        self.tells_what_stands()
-    }
-
-    /// The default of [`reports_current`](Self::reports_current).
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `reports_current`")]
-    fn tells_what_stands(&self) -> Reports {
         Reports::Never
     }
 

@@ -143,9 +143,9 @@ impl<'a> IntoFuture for Rehearsal<'a> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let noted = self.0.run_with_note().await.unwrap_or_else(|why| fail_test(why));
-            noted.note.inspect(|note| eprintln!("{note}"));
-            let Passed { steps, effects, effects_without_signals, histories, is_sampled } = noted.passed;
+            let Passed { steps, effects, effects_without_signals, histories, is_sampled, note } =
+                self.0.run().await.unwrap_or_else(|why| fail_test(why));
+            note.iter().for_each(|note| eprintln!("{note}"));
             Rehearsed { steps, effects, effects_without_signals, histories, is_sampled }
         })
     }

@@ -16,12 +16,9 @@ pub(super) fn delay(settings: &Settings, nacks: u32, rng: &mut u64) -> Duration 
     let Some((minimum, maximum)) = settings.retry else { return MIN_DELAY };
     let (least, most) = (*settings.factor.start(), *settings.factor.end());
     let factor = least + share(rng) * (most - least);
-    let delay = match settings.has_real_backoff {
-        true => *Sizing { min_backoff: minimum, max_backoff: maximum, ..Sizing::default() }
-            .backoff_after(nacks)
-            .start(),
-        false => doubled(minimum, nacks, maximum),
-    };
+    let delay = *Sizing { min_backoff: minimum, max_backoff: maximum, ..Sizing::default() }
+        .backoff_after(nacks)
+        .start();
     delay.mul_f64(factor).max(MIN_DELAY)
 }
 

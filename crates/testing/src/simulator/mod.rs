@@ -37,9 +37,6 @@ use pushonce_core::time::Clock as _;
 /// A push subscription in front of a service. Like Pub/Sub, it counts attempts, backs off, stops waiting at
 /// the ack deadline, delivers twice, loses responses, keeps messages in order, and forwards dead letters.
 ///
-/// **To test an outage, add [`real_backoff`](Self::real_backoff).** By default the pauses double, so the attempts
-/// last far longer than Pub/Sub's.
-///
 /// ```
 /// use std::sync::Arc;
 /// use std::time::Duration;
@@ -67,8 +64,8 @@ use pushonce_core::time::Clock as _;
 /// let report = simulator.run().await;
 ///
 /// assert_eq!(report.acked, ["m-1"], "{report}");
-/// let sent: Vec<_> = report.of("m-1").map(|attempt| attempt.sent).collect();
-/// assert_eq!(sent, [seconds(0), seconds(10), seconds(30)]);
+/// let sent: Vec<_> = report.of("m-1").map(|attempt| attempt.sent.as_secs()).collect();
+/// assert_eq!(sent, [0, 10, 21]);
 /// # }
 /// ```
 ///
@@ -86,8 +83,6 @@ use pushonce_core::time::Clock as _;
 /// Call the setters first, then [`publish`](Self::publish) and [`run`](Self::run), as often as you like.
 ///
 /// # Differences from Pub/Sub
-///
-/// The simulator doubles each delay, unless you set [`real_backoff`](Self::real_backoff).
 ///
 /// It keeps delays and attempts exactly; Pub/Sub keeps them approximately, and adapts how much it
 /// sends. To simulate that, use [`backoff_factor`](Self::backoff_factor), [`fault_rate`](Self::fault_rate)

@@ -23,7 +23,6 @@ pub(super) struct Settings {
     pub(super) retry: Option<(Duration, Duration)>,
     /// The range of the random factor for each backoff.
     pub(super) factor: RangeInclusive<f64>,
-    pub(super) has_real_backoff: bool,
     pub(super) push_backoff: bool,
     pub(super) ack_deadline: Duration,
     pub(super) max_attempts: Option<u32>,
@@ -43,7 +42,6 @@ impl Default for Settings {
             subscription: "projects/test/subscriptions/test".to_owned(),
             retry: None,
             factor: 1.0..=1.0,
-            has_real_backoff: false,
             push_backoff: false,
             ack_deadline: Duration::from_secs(10),
             max_attempts: None,
@@ -76,7 +74,7 @@ impl<S> PushSimulator<S> {
     }
 
     /// Takes the retry policy, ack deadline, dead-letter policy and retention from `sizing`. Set the layer's
-    /// own times on the layer. The backoff doubles, unless you add [`real_backoff`](Self::real_backoff).
+    /// own times on the layer.
     pub fn sizing(self, sizing: &Sizing) -> Self {
         self.retry_policy(sizing.min_backoff, sizing.max_backoff)
             .ack_deadline(sizing.ack_deadline)
@@ -84,8 +82,8 @@ impl<S> PushSimulator<S> {
             .retention(sizing.retention)
     }
 
-    /// The `retry_policy`. The delay doubles with each nack of a message, from `minimum` to `maximum`, unless you add
-    /// [`real_backoff`](Self::real_backoff). Pub/Sub allows 0 to 600 seconds. Default: none, which retries after a millisecond.
+    /// The `retry_policy`. Each delay is as short as Pub/Sub's can be, which is the start of
+    /// [`Sizing::backoff_after`]. Pub/Sub allows 0 to 600 seconds. Default: none, which retries after a millisecond.
     ///
     /// # Panics
     /// If the minimum is longer than the maximum.
@@ -94,13 +92,6 @@ impl<S> PushSimulator<S> {
             fail_test(format_args!("the minimum backoff {minimum:?} is longer than the maximum {maximum:?}"));
         }
         self.subscription.settings.retry = Some((minimum, maximum));
-        self
-    }
-
-    /// Makes the retry policy's delays as short as Pub/Sub's can be: the start of [`Sizing::backoff_after`]. Use it to test
-    /// which outage your attempts outlast. Default: off, so that each delay doubles, which is far slower than Pub/Sub.
-    pub fn real_backoff(mut self) -> Self {
-        self.subscription.settings.has_real_backoff = true;
         self
     }
 

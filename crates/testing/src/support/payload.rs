@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use pushonce::pubsub::{Delivery, KeyRule, Refused};
+use pushonce::Delivery;
+use pushonce::key::KeyRule;
+use pushonce::pubsub::Refused;
 use serde_json::{Value, json};
 
 /// The folder with the recordings.

@@ -37,7 +37,7 @@ def orders(request, kind):
         return HttpResponse(headers=dead_letter(REASON))
     if order.id == "atomic":
         with transaction.atomic():
-            Steps(request.headers)("charge", order.charge)
+            Steps(request.headers).do("charge", order.charge)
     elif order.id.endswith("async"):
         # This is how Django runs an async view under WSGI.
         async_to_sync(order.fulfil_async)(request.headers)

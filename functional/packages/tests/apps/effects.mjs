@@ -14,7 +14,7 @@ export const orders = once((context, request, response, next) => {
   if (id === "callback") return void setTimeout(50).then(() => (next ? next(error) : response.send(error)));
   if (id === "late-status") return void (response.send("ok"), response.status(500));
   if (id === "thrown-rejection") throw deadLetter("no such article");
-  if (id === "shared-name") return context.step.each("parcel", "ab", () => context.step("label", () => 1), { key: String });
+  if (id === "shared-name") return context.step.batch("parcel", "ab", () => context.step("label", () => 1), { key: String });
   if (id === "bare-rejection") return deadLetter("no such article");
   if (id === "rejection-as-json") return void response.json(deadLetter("no such article"));
   return fulfil(context, response);

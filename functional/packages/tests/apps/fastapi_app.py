@@ -35,6 +35,6 @@ async def orders(request: Request, background: BackgroundTasks):
 def charge_late(order, step):
     order.wait_for("resume")
     try:
-        step("late-charge", order.charge)
+        step.do("late-charge", order.charge)
     except StepFailed:
         order.note("refused")

@@ -13,8 +13,8 @@ settings.configure(
 
 @once
 def orders(data: Order, step):
-    step("charge", lambda _: note(data, "charge"))
-    step("mail", lambda _: note(data, "mail"))
+    step.do("charge", lambda _: note(data, "charge"))
+    step.do("mail", lambda _: note(data, "mail"))
 
 
 def handler500(request):

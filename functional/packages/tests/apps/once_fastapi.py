@@ -24,16 +24,16 @@ async def orders(data: Order, step: AsyncSteps, event: Annotated[str, Depends(la
     if data.id == "bare-rejection":
         return dead_letter("no such article")
     if data.id == "shared-name":
-        await step.each("parcel", "ab", lambda *_: step("label", lambda _: 1), key=str)
+        await step.batch("parcel", "ab", lambda *_: step.do("label", lambda _: 1), key=str)
         return
     if data.id == "fan-out":
-        mails = step.each("mail", "abc", lambda *_: asyncio.sleep(1), key=str)
+        mails = step.batch("mail", "abc", lambda *_: asyncio.sleep(1), key=str)
         with suppress(asyncio.TimeoutError):
             await asyncio.wait_for(mails, 0.1)
         return
-    await step("charge", lambda _: note(data, "charge"))
+    await step.do("charge", lambda _: note(data, "charge"))
     # The missing `await` is deliberate.
-    step(event, lambda _: note(data, event))
+    step.do(event, lambda _: note(data, event))
 
 
 @app.post("/{path}")

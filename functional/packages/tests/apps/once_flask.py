@@ -34,8 +34,8 @@ def orders(data: Order, step: Steps):
                 session.commit()
                 note(data, "charge")
 
-        step("charge", charge)
-        step("mail", lambda _: note(data, "mail"))
+        step.do("charge", charge)
+        step.do("mail", lambda _: note(data, "mail"))
         session.commit()
 
 

@@ -7,8 +7,8 @@ from pushonce import dead_letter, once
 def orders(data: Order, step):
     if data.id in ("refused", "rejected"):
         return "", 500, dead_letter("no such article") if data.id == "rejected" else {}
-    step("charge", lambda _: note(data, "charge"))
-    step("mail", lambda _: note(data, "mail"))
+    step.do("charge", lambda _: note(data, "charge"))
+    step.do("mail", lambda _: note(data, "mail"))
     return None
 
 

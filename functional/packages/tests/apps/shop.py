@@ -57,17 +57,17 @@ class Order:
 
     def fulfil(self, headers):
         step = Steps(headers)
-        charging = ThreadPoolExecutor().submit(step, "charge", self.charge, returns=Receipt)
-        step("reserve", lambda _: self.reserve(step.run))
+        charging = ThreadPoolExecutor().submit(step.do, "charge", self.charge)
+        step.do("reserve", lambda _: self.reserve(step.run))
         receipt = charging.result()
         self.pause()
-        step("mail", lambda _: self.note(f"mail {receipt.amount}"))
+        step.do("mail", lambda _: self.note(f"mail {receipt.amount}"))
 
     async def fulfil_async(self, headers):
         step = AsyncSteps(headers)
         receipt, _ = await asyncio.gather(
-            step("charge", lambda id: asyncio.to_thread(self.charge, id), returns=Receipt),
-            step("reserve", lambda _: asyncio.to_thread(self.reserve, step.run)),
+            step.do("charge", lambda id: asyncio.to_thread(self.charge, id)),
+            step.do("reserve", lambda _: asyncio.to_thread(self.reserve, step.run)),
         )
         await asyncio.to_thread(self.pause)
-        await step("mail", lambda _: self.note(f"mail {receipt.amount}"))
+        await step.do("mail", lambda _: self.note(f"mail {receipt.amount}"))

@@ -29,4 +29,4 @@ def job() -> str:
 @app.post("/slack")
 @once
 def command(data: dict[str, Any], step: Steps) -> None:
-    step("reply", lambda _: (LEDGER / "replies").write_text(f"{data['text']}\n{len(data['tag'])}\n"))
+    step.do("reply", lambda _: (LEDGER / "replies").write_text(f"{data['text']}\n{len(data['tag'])}\n"))

@@ -62,7 +62,7 @@ async fn play(down: Down, spacing: u64, attempts: u32, build: fn(Store, Pay) -> 
     });
     let service = build(Store::from(&chaos).with_clock(clock), pay);
     let sizing = Sizing { max_delivery_attempts: attempts, ..Sizing::default() };
-    let mut pubsub = PushSimulator::new(service).sizing(&sizing).real_backoff();
+    let mut pubsub = PushSimulator::new(service).sizing(&sizing);
     let mut orders = Vec::new();
     for pause in [0].into_iter().chain(std::iter::repeat_n(spacing, (HOUR.as_secs() / spacing) as usize)) {
         let id = format!("po-{}", orders.len());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use pushonce::dead_letter::{DeadLetterState, DeadLetters, Source};
+use pushonce::inbox::{DeadLetterState, Inbox, Source};
 use pushonce::store::{Backend as _, Filter, Memory, Page, Status};
 use serde_json::Value;
 
@@ -70,7 +70,7 @@ async fn read_with_expired(memory: &Memory) -> (Vec<RawRequest>, String) {
 impl World {
     /// Notes whether a discard has had its effect, which its caller may not have learnt.
     pub(super) async fn note_discard(&self, row: &Row, started: Duration) {
-        let found = DeadLetters::new(self.memory.clone()).show(&row.id).await.unwrap();
+        let found = Inbox::new(self.memory.clone()).show(&row.id).await.unwrap();
         let (requests, _) = read_raw(&self.memory).await;
         let book = &mut *self.book();
         let (now, account) = (book.now(), &mut book.accounts[row.event]);

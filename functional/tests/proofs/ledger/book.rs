@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::request::Parts;
-use pushonce::store::Record;
+use pushonce::key::Key;
 use pushonce::store::record::{Progress, State};
-use pushonce::{Clock, Delivery, Key, Lease};
+use pushonce::store::{Clock, Record};
+use pushonce::{Delivery, Lease};
 
 use super::excuses::{Excuse, Tally};
 use super::forwarding::Forwarded;

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use pushonce::IntoKey as _;
 use pushonce::inbox::{Cancelled, Inbox};
+use pushonce::key::IntoKey as _;
 
 use super::audit::read_raw;
 use super::process::Process;

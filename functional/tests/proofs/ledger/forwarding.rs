@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pushonce::__private::letters;
+use pushonce::Delivery;
 use pushonce::inbox::Inbox;
-use pushonce::{Clock as _, Delivery};
+use pushonce::store::Clock as _;
 use pushonce_testing::Push;
 
 use super::audit::read_raw;

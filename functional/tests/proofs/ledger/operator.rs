@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Router;
+use pushonce::Store;
 use pushonce::inbox::Inbox;
+use pushonce::key::IntoKey as _;
 use pushonce::publish::Publisher;
 use pushonce::store::Force;
-use pushonce::{IntoKey as _, Store};
 use serde::{Deserialize, Serialize};
 
 use super::route::TOKEN;

@@ -1,8 +1,8 @@
 //! Faults, most of them of earlier releases, planted between pushonce and its store, to show that the search finds them.
 
+use pushonce::key::{Consumer, Key};
 use pushonce::store::record::{Progress, State};
 use pushonce::store::{Backend as _, Listing, Record};
-use pushonce::{Consumer, Key};
 use serde_json::Value;
 
 use super::audit::{RawRequest, read_raw};

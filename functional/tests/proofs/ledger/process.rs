@@ -4,10 +4,11 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use pushonce::Store;
+use pushonce::key::Key;
 use pushonce::store::{
-    Backend, BoxFuture, Filter, Listing, Memory, Page, Record, StoreError, Stored, Swap, Version,
+    Backend, BoxFuture, Clock, Filter, Listing, Memory, Page, Record, StoreError, Stored, Swap, Version,
 };
-use pushonce::{Clock, Key, Store};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 

@@ -15,13 +15,11 @@ use base64::prelude::BASE64_STANDARD;
 use http::request::Parts;
 use http::{Request, StatusCode};
 use pushonce::__private::ServiceDown;
-use pushonce::key::calendar;
+use pushonce::key::{calendar, header, json_pointer, message_id};
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{GitHub, header as id_header};
-use pushonce::{
-    Ack, DeadLetter, Delivery, IdempotentLayer, Lease, RetryAfter, header, json_pointer, message_id,
-};
-use pushonce_testing::own::hmac::signed;
+use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, Lease, RetryAfter};
+use pushonce_testing::support::hmac::signed;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

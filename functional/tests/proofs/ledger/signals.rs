@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::inbox::{Inbox, WaitReason};
-use pushonce::signal::Signalled;
-use pushonce::{IntoKey as _, Lease, StepError};
+use pushonce::Lease;
+use pushonce::error::StepError;
+use pushonce::inbox::{Inbox, Signalled, WaitReason};
+use pushonce::key::IntoKey as _;
 
 use super::book::{Book, Invariant, Run, SLACK};
 use super::excuses::Excuse;

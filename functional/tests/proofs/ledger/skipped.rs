@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use axum::{Router, routing::post};
 use pushonce::inbox::{Cancelled, Inbox, ReplayOutcome, SignalError};
-use pushonce::key::message_id;
-use pushonce::{Ack, IdempotentLayer, IntoKey as _, Lease, Store, json_pointer};
+use pushonce::key::{IntoKey as _, json_pointer, message_id};
+use pushonce::{Ack, IdempotentLayer, Lease, Store};
 use pushonce_core::__private::Mailbox;
 use pushonce_testing::{ManualTimer, Push};
 use serde_json::json;

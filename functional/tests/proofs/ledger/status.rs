@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use pushonce::Store;
 use pushonce::inbox::EventStatus::{self, *};
 use pushonce::inbox::Inbox;
+use pushonce::key::IntoKey as _;
 use pushonce::store::{Backend as _, Filter, Page};
-use pushonce::{IntoKey as _, Store};
 
 use super::audit::RawRequest;
 use super::book::{Book, Invariant, SLACK};

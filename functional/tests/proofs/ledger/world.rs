@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::{FutureExt as _, LocalBoxFuture, join_all};
-use pushonce::store::{Backend as _, Memory};
-use pushonce::{Clock, IntoKey as _};
+use pushonce::key::IntoKey as _;
+use pushonce::store::{Backend as _, Clock, Memory};
 use pushonce_testing::TokioClock;
 use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;

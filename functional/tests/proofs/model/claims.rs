@@ -53,7 +53,7 @@ impl Play<'_> {
         if let (Some(stored), true) = (&mut stored, self.planted(Plant::DoneForALease)) {
             stored.record.ttl = stored.record.lease;
         }
-        match machine::claim(&self.ask(verb, me), stored.as_ref(), self.stamp(me)) {
+        match machine::claim(&self.ask(verb, me), None, stored.as_ref(), self.stamp(me)) {
             Ok(mut next) => {
                 if self.planted(Plant::FenceFromOne) {
                     next.fence = stored.as_ref().map_or(1, |stored| stored.record.fence + 1);

@@ -7,10 +7,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::{Config, TestRunner};
-use pushonce::pubsub::{Trace, attribute, json_pointer, message_id};
+use pushonce::key::{attribute, json_pointer, message_id};
+use pushonce::pubsub::Trace;
 use serde_json::{Value, json};
 
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::payload::Push;
 
 const CASES: u32 = 4000;
 const VALID: [&str; 10] = [

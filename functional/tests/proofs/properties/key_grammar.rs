@@ -3,7 +3,8 @@
 use http::Request;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use pushonce::{KeyRule, attribute, form_field, header, json_pointer, path_param, query_param, sender};
+use pushonce::key::{KeyRule, attribute, form_field, header, json_pointer, path_param, query_param};
+use pushonce::sender;
 use pushonce_core::key::split;
 
 use crate::fuzzed::targets::route::{call, layer};

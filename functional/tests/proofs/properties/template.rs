@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use pushonce::sender::{Encoding, SignedWebhook};
 use pushonce_core::key::hex;
-use pushonce_testing::own::hmac::signature;
+use pushonce_testing::support::hmac::signature;
 use serde_json::json;
 
 use crate::fuzzed::targets::route::{call, layer};

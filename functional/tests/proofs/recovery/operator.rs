@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use pushonce::__private::letters::{self, Hazard, Prediction, StoredMessages};
 use pushonce::Store;
-use pushonce::dead_letter::{DeadLetterEntry, DeadLetterState, DeadLetters, Source};
-use pushonce::inbox::{EventStatus, Inbox};
+use pushonce::inbox::{DeadLetterEntry, DeadLetterState, EventStatus, Inbox, Source};
 use pushonce::publish::{self, PublishError, Publisher};
 use pushonce::pubsub::dead_letter::REDRIVEN_TO;
 use pushonce::store::{BoxError, BoxFuture, Page};
@@ -165,7 +164,7 @@ async fn open_letters(
 ) -> Result<(Vec<DeadLetterEntry>, Arc<StoredMessages>), BoxError> {
     let (mut page, mut letters) = (Page::default(), Vec::new());
     loop {
-        let listed = DeadLetters::new(store).list(&page).await?;
+        let listed = Inbox::new(store).letters(&page).await?;
         letters.extend(listed.found.into_iter().map(Result::unwrap));
         page.after = listed.next;
         if page.after.is_none() {

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use pushonce::Store;
+use pushonce::key::Key;
 use pushonce::store::{
-    Backend, BoxFuture, Filter, Listing, Memory, Page, Record, StoreError, Stored, Swap, Version,
+    Backend, BoxFuture, Clock, Filter, Listing, Memory, Page, Record, StoreError, Stored, Swap, Version,
 };
-use pushonce::{Clock, Key, Store};
 use tokio_util::sync::CancellationToken;
 
 use crate::simulation::rng::Rng;

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pushonce::Clock;
+use pushonce::store::Clock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use pushonce::key::IntoKey as _;
 use pushonce::store::{Memory, Status};
-use pushonce::{IntoKey as _, Lease, Store, lock};
+use pushonce::{Lease, Store, lock};
 use pushonce_testing::TokioClock;
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::{IntoKey as _, Key};
+use pushonce::key::{IntoKey as _, Key};
 use tokio::time::Instant;
 
 use crate::simulation::schedule::{Message, secs};

@@ -1,5 +1,4 @@
 //! The service of an instance: a handler with random behaviour under the real layer or a real verb.
-#![expect(deprecated, reason = "it also covers the former step methods")]
 
 use pushonce::Store;
 use std::convert::Infallible;
@@ -10,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
+use pushonce::error::outcome_of;
+use pushonce::guard::{AtMostOnce, Guarded, Lock, Mutex, RunError, at_most_once, mutex};
+use pushonce::key::attribute;
 use pushonce::store::BoxError;
-use pushonce::{
-    AtMostOnce, Guarded, IdempotentLayer, Lease, Lock, Mutex, RunError, at_most_once, attribute, lock, mutex,
-    outcome_of,
-};
+use pushonce::{IdempotentLayer, Lease, lock};
 use tower::util::{BoxCloneSyncService, service_fn};
 use tower::{Layer as _, ServiceExt as _};
 
@@ -219,7 +218,7 @@ async fn work(
             slice().await;
             continue;
         }
-        let step = lease.step(part.to_string(), async |_| {
+        let step = lease.run_step(part.to_string(), async |_| {
             world.step_begins(&lease, part);
             slice().await;
             Ok::<_, BoxError>(carried.key.clone() + &world.padding)
@@ -232,7 +231,7 @@ async fn work(
             Ok(value) => world.step_ended(&lease, part, &value),
             Err(error) => {
                 world.ends(run, End::Failed);
-                return Err(error);
+                return Err(error.into());
             }
         }
     }

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Record, Standing, StoreError, Stored, Swap, Version};
-use pushonce::{Consumer, Key};
+use pushonce::key::{Consumer, Key};
+use pushonce::store::{Backend, BoxFuture, Record, Standing, StoreError, Stored, Swap, Version};
 use tokio::time::Instant;
 
 use crate::simulation::faults::Plant;

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use pushonce::store::Cached;
-use pushonce::{Key, Lease};
+use pushonce::Lease;
+use pushonce::key::Key;
 use tokio::time::Instant;
 
 use crate::simulation::faults::Plant;
@@ -50,7 +50,6 @@ pub(crate) struct World {
     pub(crate) start: Instant,
     pub(crate) plant: Option<Plant>,
     /// Whether each instance caches its store; true for odd seeds.
-    cached: bool,
     /// Appended to the value of each step.
     pub(crate) padding: String,
     inner: Mutex<Inner>,
@@ -75,14 +74,7 @@ impl World {
         let is_large = seed.is_multiple_of(LARGE_VALUE_PERIOD)
             || matches!(plant, Some(Plant::LosesChunks | Plant::LosesSegments));
         let padding = ".".repeat(if is_large { LARGE_VALUE_BYTES } else { 0 });
-        let world = Self {
-            schedule,
-            start: Instant::now(),
-            plant,
-            cached: seed % 2 == 1,
-            padding,
-            inner: Mutex::new(inner),
-        };
+        let world = Self { schedule, start: Instant::now(), plant, padding, inner: Mutex::new(inner) };
         let world = Arc::new(world);
         (0..world.schedule.instances).for_each(|seat| world.boot(seat));
         world
@@ -124,9 +116,7 @@ impl World {
         let id = inner.instances.len();
         let instance = Arc::new(Instance::boot(id, self.start, &mut inner.rng));
         let wire = Wire { world: self.clone(), instance: instance.clone() };
-        let wire = Store::new(wire).with_clock(instance.clone());
-        let store =
-            if self.cached { Store::new(Cached::new(wire)).with_clock(instance.clone()) } else { wire };
+        let store = Store::new(wire).with_clock(instance.clone());
         let service = service::build(self, &instance, &store);
         inner.instances.push(instance.clone());
         inner.seats[seat] = Some((instance, service));

@@ -1,5 +1,4 @@
-//! The examples in Go and Java, and the single-file clients that users have copied from release 0.1.0. Their vendor must
-//! get each charge once, whatever crashes.
+//! The examples in Go and Java. Their vendor must get each charge once, whatever crashes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use functional::client;
 use functional::process::{Instance, Process, free_port, plain};
 use functional::supplier::{Effect, Supplier};
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce_testing::Push;
 use serde_json::json;
 
@@ -69,8 +68,7 @@ impl Example {
 }
 
 fn folder(language: &str) -> PathBuf {
-    let parent = if matches!(language, "go" | "java") { "examples" } else { "functional/compat/clients" };
-    functional::root().join(parent).join(language)
+    functional::root().join("examples").join(language)
 }
 
 fn stdout(command: &mut Command) -> String {
@@ -97,14 +95,13 @@ fn find_program(language: &str) -> PathBuf {
             stdout(go().args(["build", "-buildvcs=false", "-o"]).arg(&binary));
             binary
         }
-        "java" => {
+        _ => {
             // `java App.java` would compile at each restart, which a busy machine can't do in time.
             let (javac, gson) = (find_tool("javac"), find_tool("gson"));
             let source = folder("java").join("App.java");
             stdout(Command::new(&javac).args(["-cp", &gson, "-d", JAVA_CLASSES]).arg(source));
             Path::new(&javac).with_file_name("java")
         }
-        _ => stdout(Command::new(functional::root().join("functional/interpreter")).arg(language)).into(),
     }
 }
 
@@ -112,8 +109,6 @@ fn service(language: &str, interpreter: &Path, vendor: &Supplier, port: u16) -> 
     let mut command = plain(interpreter);
     command.current_dir(folder(language)).env("VENDOR", vendor.url("")).env("PORT", port.to_string());
     match language {
-        "python" => command.args(["-m", "flask", "run", "--port", &port.to_string()]),
-        "node" => command.arg("app.ts"),
         "java" => command.args(["-cp", &format!("{}:{JAVA_CLASSES}", find_tool("gson")), "App"]),
         _ => &mut command,
     };
@@ -205,14 +200,4 @@ async fn go_charges_once_through_every_crash() {
 #[tokio::test]
 async fn java_charges_once_through_every_crash() {
     ends_a_failed_step(charges_and_mails_once("java").await).await;
-}
-
-#[tokio::test]
-async fn python_charges_once_through_every_crash() {
-    charges_and_mails_once("python").await;
-}
-
-#[tokio::test]
-async fn typescript_charges_once_through_every_crash() {
-    charges_and_mails_once("node").await;
 }

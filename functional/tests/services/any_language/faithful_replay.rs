@@ -3,7 +3,7 @@
 use axum::response::Response;
 use bytes::Bytes;
 use http::Request;
-use pushonce_testing::own::hmac::signed;
+use pushonce_testing::support::hmac::signed;
 use serde_json::{Value, json};
 
 use super::{Pair, header, outcome, request, status};

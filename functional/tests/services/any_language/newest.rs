@@ -41,9 +41,9 @@ async fn a_late_cloudevent_is_stale_until_the_operator_overrides_or_resets(site:
     assert!(refused.out.contains("--allow-stale") && pair.seen().len() == 3, "{}", refused.out);
     assert_eq!(asked.replay(&url, &["--all", "--allow-stale"]).await[0]["outcome"], "succeeded");
 
-    let entity = asked.run(&["keys", "get", "--entity", "users", "users/1"]).await.out;
+    let entity = asked.run(&["show", "--entity", "users:users/1"]).await.out;
     assert!(entity.contains("2024-01-01T00:00:01Z"), "{entity}");
-    assert!(asked.run(&["keys", "reset", "--entity", "users:users/1"]).await.out.contains("has no version"));
+    assert!(asked.run(&["reset", "--entity", "users:users/1"]).await.out.contains("has no version"));
     assert_eq!(send("d", "2024-01-01T00:00:00.9Z").await, "ran");
 }
 
@@ -62,7 +62,7 @@ async fn a_stale_event_whose_handler_may_have_survived_the_proxy_is_listed() {
         assert_eq!(outcome(&pair.send(event(id)).await).1, expected);
     }
     pair.await_log("(entity pushonce-serialize:1.c|3.ada)").await;
-    let entity = asked.run(&["keys", "get", "--entity", "pushonce-serialize:1.c|3.ada"]).await.out;
+    let entity = asked.run(&["show", "--entity", "pushonce-serialize:1.c|3.ada"]).await.out;
     assert!(entity.contains("version"), "{entity}");
 }
 

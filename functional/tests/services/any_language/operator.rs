@@ -180,15 +180,11 @@ async fn each_command_calls_an_event_the_same_and_each_status_is_a_filter() {
     assert_eq!((run(&asked, "discard discarded").await.0, run(&asked, "cancel cancelled").await.0), (0, 0));
     for name in ["failing", "dead-lettered", "discarded", "cancelled", "waiting", "done", "stale"] {
         assert_eq!(status_of(&asked, name).await, name);
-        assert_eq!(run(&asked, &format!("keys find {name}")).await.1[0]["event_status"], name);
         let (_, listed) = run(&asked, &format!("list --status {name}")).await;
         assert_eq!(column(&listed, "key"), [name]);
-        assert!(!run(&asked, &format!("keys list --state {name}")).await.1.is_empty(), "{name}");
     }
     let (_, open) = run(&asked, "list").await;
     assert_eq!(column(&open, "key"), ["dead-lettered", "failing", "waiting"]);
-    assert!(asked.run(&["dead-letters", "list"]).await.out.contains("payments:failing"));
-    assert_eq!(run(&asked, "keys find dead-lettered").await.1[0]["status"], "done", "a released field");
 }
 
 #[tokio::test]
@@ -215,10 +211,8 @@ async fn a_script_can_trust_the_exit_code() {
     for path in ["/orders", "/plain"] {
         pair.send(event(path, "m-1", &json!({ "id": "po-420" }))).await;
     }
-    for line in ["show po-42", "keys find po-42"] {
-        let (code, rows) = run(&asked, line).await;
-        assert_eq!((code, &rows[0]["is_partial"]), (1, &json!(true)), "{line}");
-    }
+    let (code, rows) = run(&asked, "show po-42").await;
+    assert_eq!((code, &rows[0]["is_partial"]), (1, &json!(true)));
     for (line, code) in [
         ("show m-1", 0),
         ("failures --consumer orders", 0),
@@ -238,7 +232,7 @@ async fn a_script_can_trust_the_exit_code() {
     ] {
         assert_eq!(run(&asked, line).await.0, code, "{line}");
     }
-    asked.run(&["keys", "cancel", "other:po-1"]).await.assert_err(0, "knows no consumer `other`");
+    assert_eq!(run(&asked, "cancel other:po-1 --force").await.0, 0);
     assert_eq!(status_of(&asked, "other:po-1").await, "cancelled");
 }
 

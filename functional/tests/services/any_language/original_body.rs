@@ -1,6 +1,6 @@
 //! Webhooks whose service checks the signature again.
 
-use pushonce_testing::own::hmac::signed;
+use pushonce_testing::support::hmac::signed;
 use serde_json::json;
 
 use super::{Pair, header, outcome, request};

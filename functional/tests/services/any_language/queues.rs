@@ -4,7 +4,7 @@ use functional::process::plain;
 use functional::programs::program;
 use functional::pubsub::{Message, PubSub, Push};
 use functional::sql::TestDb;
-use pushonce_testing::own::hmac::signed;
+use pushonce_testing::support::hmac::signed;
 use serde_json::Value;
 use sqlx::Sqlite;
 
@@ -49,8 +49,8 @@ async fn a_dead_letter_is_stored_without_the_service() {
     pubsub.publish("dead", message).await;
     wait_until("the CLI lists the dead letter", async || {
         let mut list = plain(&program("pushonce"));
-        list.args(["dead-letters", "list", "--json", "--store", &db.url]);
-        String::from_utf8_lossy(&list.output().await.unwrap().stdout).contains("north-orders")
+        list.args(["list", "--json", "--store", &db.url]);
+        String::from_utf8_lossy(&list.output().await.unwrap().stdout).contains("dead-lettered")
     })
     .await;
     assert!(pair.seen().is_empty());

@@ -1,7 +1,7 @@
 //! Failures, kept requests and replays behind the proxy, and `pushonce push` as each sender.
 
 use functional::programs;
-use pushonce_testing::own::hmac::signed;
+use pushonce_testing::support::hmac::signed;
 use serde_json::json;
 
 use super::{Pair, call, header, outcome, request, status, wait_until};
@@ -28,11 +28,12 @@ async fn an_event_of_github_survives_a_kill_and_is_replayed_with_its_signed_byte
     assert_eq!(header(&crashing.seen()[0], "pushonce-replay"), "");
     crashing.proxy.process.kill_9().await;
 
-    assert_eq!(asked.lines(&["dead-letters", "list"]).await[0]["route"], "POST /github");
-    wait_until("the lease expires", async || {
-        asked.lines(&["keys", "list", "--state", "stuck", "--scan"]).await.len() == 1
-    })
-    .await;
+    let stored = asked.lines(&["list", "--status", "running,stuck"]).await.remove(0);
+    assert_eq!(
+        asked.lines(&["show", stored["id"].as_str().unwrap()]).await[0]["request"]["route"],
+        "POST /github"
+    );
+    wait_until("the lease expires", async || asked.listed("stuck").await.len() == 1).await;
     let fixed = Pair::responding(200, &variables).await;
     assert_eq!(asked.replay(&fixed.url(), &["--all", "--scan"]).await[0]["outcome"], "succeeded");
     let [run] = &fixed.seen()[..] else { panic!("one run") };
@@ -54,7 +55,7 @@ async fn the_operator_sees_the_failed_step_and_its_error() {
     for expected in [(500, "failed"), (200, "dead-lettered")] {
         assert_eq!(outcome(&pair.send(super::order_request("POST", "/")).await), expected);
     }
-    let (_, key) = asked.json(&["keys", "get", "orders", "po-1"]).await;
+    let key = asked.key("orders:po-1").await;
     let last = &key["attempts"][1];
     assert_fields(last, &json!({ "step": "send-receipt", "error": "SMTPError: no ada@example.com" }));
     pair.await_log("send-receipt").await;

@@ -4,8 +4,8 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use http::Request;
-use pushonce_testing::own::hmac::signed;
-use pushonce_testing::own::payload::Push;
+use pushonce_testing::support::hmac::signed;
+use pushonce_testing::support::payload::Push;
 
 use super::{Pair, outcome};
 
@@ -63,7 +63,11 @@ async fn github_may_send_20_mb() {
 async fn a_route_works_as_a_person_writes_it() {
     let routes = "\u{feff}[[route]]\r\npath = '/aufträge'\r\nconsumer = 'orders'\r\nttl = 3600\r\n\
                   key = ['header: X-Tenant', 'query:shop', 'form:id']\r\nguard-methods = 'put'\r\nduplicate-status = 200";
-    let variables = [("PUSHONCE_ROUTES", routes), ("PUSH_AUTH", "\"none\"\r"), ("LEASE_SECONDS", "'30'")];
+    let variables = [
+        ("PUSHONCE_ROUTES", routes),
+        ("PUSHONCE_PUSH_AUTH", "\"none\"\r"),
+        ("PUSHONCE_LEASE_SECONDS", "'30'"),
+    ];
     let pair = Pair::responding(200, &variables).await;
     for (method, path, tenant, expected) in [
         ("POST", "/auftr%C3%A4ge", "a", "ran"),

@@ -36,14 +36,14 @@ fn a_wrong_setting_is_named_at_start() {
         (consumer(&["--guard-methods", "put,GET"]), r#"the method "GET" can't be guarded"#),
         (consumer(&["--duplicate-status", "409"]), "must be 200"),
         (consumer(&["--dead-letters", "dead"]), r#"the topic "dead" is invalid"#),
-        (consumer(&["--time-limit", "100h"]), "time"),
         (vec!["--routes", &twice], "two routes have the consumer a"),
         (consumer(&["--routes", &file]), "the routes are in a file"),
         (vec!["--routes", &file], "line 3: unknown field `consumr`: did you mean `consumer`?"),
         (vec!["--routes", "no/such/file"], "no/such/file: No such file"),
     ] {
         let arguments = [&["proxy", "--to", "http://127.0.0.1:1"][..], &arguments].concat();
-        let variables = [("RUST_LOG", "error".to_owned()), ("MAX_DELIVERY_ATTEMPTS", "12".to_owned())];
+        let variables =
+            [("RUST_LOG", "error".to_owned()), ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "12".to_owned())];
         let ran = run_with(&arguments, &variables, b"");
         assert!(ran.code == 2 && ran.err.contains(because), "{arguments:?}: {}", ran.err);
         assert!(!ran.err.contains("hidden"), "{}", ran.err);

@@ -84,7 +84,10 @@ async fn a_replay_to_a_new_path_moves_all_sleepers() {
     let moved = start("/new").await;
     let replay = ["replay", "--all", "--path", "/new", "--url", &moved.url()];
     assert_eq!(column(&asked.lines(&replay).await, "outcome"), ["succeeded"; 3]);
-    assert_eq!((asked.lines(&replay).await.len(), asked.lines(&["waiting"]).await.len()), (0, 3));
+    assert_eq!(
+        (asked.lines(&replay).await.len(), asked.lines(&["list", "--status", "waiting"]).await.len()),
+        (0, 3)
+    );
 }
 
 #[tokio::test]
@@ -119,10 +122,14 @@ async fn the_next_waiting_events_of_a_large_inbox_are_those_of_the_whole_list(si
             .for_each(async |answer| assert_eq!(answer.status, 202, "{answer:?}"))
             .await;
     }
-    let first = asked.lines(&["waiting", "--limit", "1", "--consumer", "hours"]).await.remove(0);
-    assert_eq!(asked.run(&["keys", "cancel", first["display"].as_str().unwrap()]).await.code, 0);
-    let all = asked.lines(&["waiting"]).await;
+    let first =
+        asked.lines(&["list", "--status", "waiting", "--limit", "1", "--consumer", "hours"]).await.remove(0);
+    assert_eq!(asked.run(&["cancel", first["display"].as_str().unwrap()]).await.code, 0);
+    let all = asked.lines(&["list", "--status", "waiting"]).await;
     assert_eq!(all.len(), 1114);
-    assert_eq!(asked.lines(&["waiting", "--limit", "20"]).await, all[..20]);
-    assert_eq!(asked.lines(&["waiting", "--limit", "100", "--consumer", "weeks"]).await, all[14..114]);
+    assert_eq!(asked.lines(&["list", "--status", "waiting", "--limit", "20"]).await, all[..20]);
+    assert_eq!(
+        asked.lines(&["list", "--status", "waiting", "--limit", "100", "--consumer", "weeks"]).await,
+        all[14..114]
+    );
 }

@@ -51,14 +51,14 @@ async fn a_sleep_survives_its_instance_and_an_operator_can_end_or_cancel_it(site
     let pair = Pair::start(&variables, sleeper).await;
     wait_until("the sleep is over", async || asked.key("trials:soon").await["status"] == "done").await;
 
-    let waiting = asked.lines(&["waiting"]).await;
-    let listed: Vec<_> = waiting.iter().map(|row| json!([row["key"], row["reason"], row["step"]])).collect();
-    assert_eq!(listed, [json!(["hurried", "sleep", "trial"]), json!(["paid", "sleep", "trial"])]);
+    let waiting = asked.lines(&["list", "--status", "waiting"]).await;
+    let listed: Vec<_> = waiting.iter().map(|row| json!([row["key"], row["step"]])).collect();
+    assert_eq!(listed, [json!(["hurried", "trial"]), json!(["paid", "trial"])]);
     assert_eq!(asked.failed().await, [] as [Value; 0]);
     let replayed = asked.replay(&pair.url(), &["trials:hurried", "--now"]).await;
     assert_eq!(replayed[0]["outcome"], "succeeded");
-    assert_eq!(asked.run(&["keys", "cancel", "trials:paid"]).await.code, 0);
-    assert_eq!(asked.lines(&["waiting"]).await, [] as [Value; 0]);
+    assert_eq!(asked.run(&["cancel", "trials:paid"]).await.code, 0);
+    assert_eq!(asked.lines(&["list", "--status", "waiting"]).await, [] as [Value; 0]);
     for id in ["hurried", "paid"] {
         assert_eq!(outcome(&pair.send(timed_event(id, 0)).await), (204, "duplicate"));
     }
@@ -226,9 +226,9 @@ async fn after_the_longest_retry_is_asked_for_no_step_begins_and_no_dead_letter_
     let began = chrono::Utc::now();
     assert_eq!(outcome(&pair.send(timed_event("busy", 0)).await), WAITING);
     let due: chrono::DateTime<chrono::Utc> =
-        asked.lines(&["waiting"]).await[0]["due_at"].as_str().unwrap().parse().unwrap();
+        asked.lines(&["list", "--status", "waiting"]).await[0]["due_at"].as_str().unwrap().parse().unwrap();
     assert!((due - began).num_seconds() >= 3600 && !pair.proxy.process.log().contains("ERROR"));
-    assert!(asked.run(&["keys", "reset", "trials:busy"]).await.out.contains("pushonce cancel"));
+    assert!(asked.run(&["reset", "trials:busy"]).await.out.contains("pushonce cancel"));
 }
 
 #[tokio::test]

@@ -45,10 +45,10 @@ fn the_manual_shows_the_warning_about_the_backoff() {
 
 #[test]
 fn refused_settings_are_explained_with_code_1() {
-    let ran = run(&["check", "--max-delivery-attempts", "9", "--ttl", "1h"], b"");
+    let ran = run(&["check", "--retention", "2h", "--ttl", "1h"], b"");
     assert_eq!((ran.code, &*ran.err), (1, ""));
-    let first = ran.out.find("\nrefused  attempts: max_delivery_attempts is 9: expected at least 11");
-    let second = ran.out.find("\nwarned   ttl: ttl is 3600s: expected at least the retention, 604800s");
+    let first = ran.out.find("\nrefused  retention: retention is 7200s: expected more than 7808");
+    let second = ran.out.find("\nwarned   ttl: ttl is 3600s: expected at least the retention, 7200s");
     assert!(first.is_some() && second.is_some(), "{}", ran.out);
     assert!(ran.out.ends_with("\n\nRefused.\n"), "{}", ran.out);
 }
@@ -93,9 +93,9 @@ fn invalid_arguments_are_code_2_with_an_empty_stdout() {
 }
 
 #[test]
-fn extreme_numbers_are_refused() {
+fn extreme_numbers_fail_a_strict_check() {
     for wild in [["--lease", "18446744073709551615"], ["--min-backoff", "0"], ["--max-backoff", "0"]] {
-        let ran = run(&["check", wild[0], wild[1]], b"");
+        let ran = run(&["check", "--strict", wild[0], wild[1]], b"");
         assert_eq!((ran.code, &*ran.err), (1, ""), "{wild:?}: {}", ran.out);
     }
 }

@@ -1,10 +1,11 @@
-//! Tests `pushonce dead-letters`: show, redrive to the real emulator, and discard.
+//! Tests the commands for a received dead letter: show, redrive to the real emulator, and discard.
 
 use std::time::Duration;
 
 use functional::listing::all_pages;
+use pushonce::inbox::Inbox;
 use pushonce_submit::Tasks;
-use pushonce_submit::dead_letter::{DeadLetters, receiver};
+use pushonce_submit::dead_letter::receiver;
 use pushonce_testing::Push;
 use serde_json::json;
 
@@ -39,8 +40,9 @@ impl Asked {
     }
 
     async fn ids(&self) -> Vec<String> {
-        let letters = DeadLetters::new(self.store.clone());
-        let listed = all_pages(async |page| letters.list(&page).await.map(|it| (it.found, it.next)).unwrap());
+        let letters = Inbox::new(self.store.clone());
+        let listed =
+            all_pages(async |page| letters.letters(&page).await.map(|it| (it.found, it.next)).unwrap());
         listed.await.into_iter().map(|entry| entry.unwrap().id).collect()
     }
 }
@@ -50,17 +52,15 @@ async fn a_dead_letter_is_shown_without_its_data() {
     let asked = Asked::sqlite().await;
     let id = asked.received(given_up("m-1")).await;
 
-    let (code, shown) = asked.json(&["dead-letters", "show", &id]).await;
+    let (code, shown) = asked.json(&["show", &id]).await;
     assert_eq!(code, 0);
     let expected = json!({
         "id": id, "state": "kept", "source": "attempts", "message_id": "m-1",
         "subscription": "projects/p/subscriptions/orders-push", "attempts": 5,
         "attributes": {"po_id": "po\u{1b}[31m"}, "data_len": DATA.len(), "whole": true, "data": null,
     });
-    assert_fields(&shown, &expected);
-    for arguments in
-        [&["dead-letters", "list"][..], &["dead-letters", "show", &id], &["dead-letters", "list", "--json"]]
-    {
+    assert_fields(&shown["request"], &expected);
+    for arguments in [&["list"][..], &["show", &id], &["list", "--json"]] {
         let out = asked.stdout(arguments).await;
         assert!(out.contains(&id) && !out.contains("visa") && !out.contains('\u{1b}'), "{out}");
     }
@@ -74,22 +74,21 @@ async fn a_dead_letters_data_is_written_only_on_request() {
     let folder = std::env::temp_dir();
     let file = folder.join(format!("{id}-{}", std::process::id()));
     let file_name = file.to_str().unwrap();
-    let out = asked.stdout(&["dead-letters", "show", &id, "--data", file_name]).await;
+    let out = asked.stdout(&["show", &id, "--data", file_name]).await;
     assert!(out.contains(&id) && !out.contains("visa"), "{out}");
     assert_eq!(std::fs::read(&file).unwrap(), DATA);
     std::fs::remove_file(&file).unwrap();
 
-    let mut command =
-        crate::command::program::program(&["dead-letters", "show", &id, "--data", "-"], &asked.variables);
+    let mut command = crate::command::program::program(&["show", &id, "--data", "-"], &asked.variables);
     let output = command.output().unwrap();
     assert_eq!((output.status.code(), &*output.stdout, &*output.stderr), (Some(0), DATA, &b""[..]));
 
-    asked.run(&["dead-letters", "show", &id, "--data", "no/such/folder/file"]).await.assert_error_line(2);
+    asked.run(&["show", &id, "--data", "no/such/folder/file"]).await.assert_error_line(2);
 
     // Discarding deletes the data.
-    assert_eq!(asked.run(&["dead-letters", "discard", &id]).await.code, 0);
+    assert_eq!(asked.run(&["discard", &id]).await.code, 0);
     for to in ["-", file_name] {
-        asked.run(&["dead-letters", "show", &id, "--data", to]).await.assert_error_line(1);
+        asked.run(&["show", &id, "--data", to]).await.assert_error_line(1);
     }
     assert!(!file.exists());
 }
@@ -100,26 +99,13 @@ async fn a_discarded_letter_stays_listed_and_is_not_redriven() {
     let id = asked.received(given_up("m-1")).await;
     let other = asked.received(given_up("m-2")).await;
 
-    let (code, printed) = asked.json(&["dead-letters", "discard", &id]).await;
-    assert_eq!((code, printed), (0, json!({"id": id, "discarded": true, "state": "discarded"})));
-    let (code, printed) = asked.json(&["dead-letters", "discard", "dl-0"]).await;
-    assert_eq!((code, printed), (1, json!({"id": "dl-0", "discarded": false, "state": null})));
-    for (arguments, expected) in [
-        (&["--state", "discarded"][..], &[&id][..]),
-        (&["--state", "kept"], &[&other]),
-        (&["--state", "redriven"], &[]),
-        (&["--state", "kept", "--subscription", "orders-push"], &[&other]),
-        (&["--state", "kept", "--subscription", "projects/p/subscriptions/orders-push"], &[&other]),
-        (&["--subscription", "push"], &[]),
-        (&["--subscription", "projects/q/subscriptions/orders-push"], &[]),
-    ] {
-        let lines = asked.lines(&[&["dead-letters", "list"], arguments].concat()).await;
-        let expected: Vec<_> = expected.iter().map(|id| id.as_str()).collect();
-        assert_eq!(column(&lines, "id"), expected, "{arguments:?}");
-    }
+    assert_eq!(asked.lines(&["discard", &id]).await[0]["outcome"], "changed");
+    let (code, printed) = asked.json(&["discard", "dl-0"]).await;
+    assert_eq!((code, &printed["outcome"]), (1, &json!("refused")));
+    assert_eq!(column(&asked.listed("discarded").await, "id"), [&id]);
+    assert_eq!(column(&asked.listed("dead-lettered").await, "id"), [&other]);
     let topic = ["--topic", "projects/p/topics/t"];
-    let printed =
-        asked.run(&[&["dead-letters", "redrive", &id, "dl-0", "--json"], &topic[..]].concat()).await;
+    let printed = asked.run(&[&["redrive", &id, "dl-0", "--json"], &topic[..]].concat()).await;
     assert_eq!((printed.code, &*printed.err), (1, ""));
     assert_eq!(outcomes(&printed), ["refused", "refused"]);
 }
@@ -141,7 +127,7 @@ pub(crate) async fn a_redrive_publishes_once_and_moves_the_task(site: &Site) {
     let state = async || asked.json(&["tasks", "get", &task]).await.1["state"].clone();
     assert_eq!(state().await, "failed");
 
-    let redrive = ["dead-letters", "redrive", &id, "--topic", &topic];
+    let redrive = ["redrive", &id, "--topic", &topic];
     let (code, would) = asked.json(&[&redrive[..], &["--dry-run"]].concat()).await;
     let expected = json!({
         "id": id, "outcome": "would-publish", "topic": topic, "task": task, "bytes": data.len(),
@@ -157,8 +143,8 @@ pub(crate) async fn a_redrive_publishes_once_and_moves_the_task(site: &Site) {
     let (code, again) = asked.json(&redrive).await;
     assert_eq!((code, &again["outcome"], &again["message_id"]), (0, &json!("before"), &pulled["messageId"]));
     // A redriven letter can't be discarded.
-    let (code, printed) = asked.json(&["dead-letters", "discard", &id]).await;
-    assert_eq!((code, printed), (1, json!({"id": id, "discarded": false, "state": "redriven"})));
+    let (code, printed) = asked.json(&["discard", &id]).await;
+    assert_eq!((code, &printed["outcome"]), (1, &json!("refused")));
     pubsub.delete("s").await;
 }
 
@@ -173,14 +159,13 @@ async fn a_redrive_can_be_limited_to_one_subscription() {
     }
     let other = given_up("m-4").attribute("CloudPubSubDeadLetterSourceSubscription", "mail-push");
     let other = asked.received(other).await;
-    let all =
-        ["dead-letters", "redrive", "--all", "--subscription", "orders-push", "--topic", &topic, "--json"];
+    let all = ["redrive", "--all", "--subscription", "orders-push", "--topic", &topic, "--json"];
     let dry = asked.run(&[&all[..], &["--dry-run"]].concat()).await;
     assert_eq!((dry.code, outcomes(&dry)), (0, vec!["would-publish".to_owned(); 3]));
     let printed = asked.run(&all).await;
     assert_eq!((printed.code, outcomes(&printed)), (0, vec!["published".to_owned(); 3]));
     asked.run(&all).await.assert_prints(0, "");
-    let kept = asked.lines(&["dead-letters", "list", "--state", "kept"]).await;
+    let kept = asked.listed("dead-lettered").await;
     assert_eq!((kept.len(), &kept[0]["id"]), (1, &json!(other)));
 }
 
@@ -190,12 +175,11 @@ async fn a_redrive_stops_when_publishing_fails() {
     let topic = pubsub.resource("topics", "nowhere");
     let asked = Asked::sqlite().await;
     let ids = [asked.received(given_up("m-1")).await, asked.received(given_up("m-2")).await];
-    let printed =
-        asked.run(&["dead-letters", "redrive", &ids[0], &ids[1], "--topic", &topic, "--json"]).await;
+    let printed = asked.run(&["redrive", &ids[0], &ids[1], "--topic", &topic, "--json"]).await;
     assert_eq!((printed.code, outcomes(&printed)), (2, vec!["failed".to_owned()]), "{}", printed.err);
     assert_eq!(printed.err.lines().count(), 1, "{}", printed.err);
     assert!(printed.err.contains(&format!("not published to {topic}")), "{}", printed.err);
-    let kept = asked.lines(&["dead-letters", "list", "--state", "kept"]).await;
+    let kept = asked.listed("dead-lettered").await;
     assert_eq!(kept.len(), 2);
 }
 
@@ -204,9 +188,9 @@ async fn an_invalid_publisher_is_code_2_and_changes_nothing() {
     let asked = Asked::sqlite().await;
     let id = asked.received(given_up("m-1")).await;
     let variables = [asked.variables.clone(), vec![("PUBSUB_EMULATOR_HOST", "no host".to_owned())]].concat();
-    let arguments = ["dead-letters", "redrive", &id, "--topic", "projects/p/topics/t"];
+    let arguments = ["redrive", &id, "--topic", "projects/p/topics/t"];
     run_with(&arguments, &variables, b"").assert_error_line(2);
-    assert_eq!(asked.lines(&["dead-letters", "list", "--state", "kept"]).await.len(), 1);
+    assert_eq!(asked.listed("dead-lettered").await.len(), 1);
 }
 
 #[tokio::test]
@@ -220,7 +204,7 @@ async fn an_unreadable_letter_does_not_stop_a_redrive() {
     let spoilt =
         sqlx::query(spoil).bind(format!("%dead-letters:{}", ids[1])).execute(&asked.file().await).await;
     assert_eq!(spoilt.unwrap().rows_affected(), 1);
-    let all = ["dead-letters", "redrive", "--all", "--subscription", "orders-push", "--dry-run", "--json"];
+    let all = ["redrive", "--all", "--subscription", "orders-push", "--dry-run", "--json"];
     let printed = asked.run(&[&all[..], &["--topic", "projects/p/topics/t"]].concat()).await;
     assert_eq!((printed.code, outcomes(&printed)), (2, vec!["would-publish".to_owned(); 2]));
     assert!(printed.err.contains("is not a record") && printed.err.lines().count() == 1, "{}", printed.err);

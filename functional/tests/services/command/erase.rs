@@ -1,4 +1,4 @@
-//! `keys erase` leaves nothing of a customer in any record, and nothing runs twice.
+//! `erase` leaves nothing of a customer in any record, and nothing runs twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,10 +12,10 @@ use base64::prelude::BASE64_STANDARD;
 use functional::listing::all_pages;
 use http::{Request, StatusCode};
 use pushonce::__private::letters::receive;
-use pushonce::pubsub::json_pointer;
+use pushonce::key::{IntoKey as _, json_pointer};
 use pushonce::sender::{IdempotencyKey, header};
 use pushonce::store::Filter;
-use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, IntoKey as _, Lease, Store, lock};
+use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease, Store, lock};
 use pushonce_core::__private::Blob;
 use pushonce_core::lease::Entry;
 use pushonce_testing::{ManualTimer, Push};
@@ -161,7 +161,7 @@ async fn nothing_of_an_erased_key_is_left(site: &Site) {
     let unerased = Blob::write_for(Some(&other), &request, &GRACE.into(), Duration::from_secs(3600)).await;
     assert!(dump(store).await.contains(ADA));
 
-    let api = asked.lines(&["keys", "list", "api"]).await.remove(0);
+    let api = asked.lines(&["list", "--consumer", "api", "--status", "done", "--scan"]).await.remove(0);
     let keys = [
         "hooks:retried",
         "hooks:failing",
@@ -169,9 +169,8 @@ async fn nothing_of_an_erased_key_is_left(site: &Site) {
         "hooks:asleep",
         api["display"].as_str().unwrap(),
     ];
-    let erased = asked.lines(&[&["keys", "erase"], &keys[..]].concat()).await;
-    let found = column(&erased, "found");
-    assert_eq!(found, ["already-done", "unfinished", "unfinished", "unfinished", "already-done"]);
+    let erased = asked.lines(&[&["erase"], &keys[..]].concat()).await;
+    assert_eq!(column(&erased, "previous_status"), ["done", "failing", "dead-lettered", "waiting", "done"]);
     await_absence(store, ADA).await;
 
     let runs = shop.runs.load(Ordering::SeqCst);
@@ -182,18 +181,17 @@ async fn nothing_of_an_erased_key_is_left(site: &Site) {
     assert_eq!((shop.runs.load(Ordering::SeqCst), call_api(&app).await), (runs, (204, 0)));
     await_absence(store, ADA).await;
 
-    let other = asked.json(&["keys", "get", "hooks:other", "--values"]).await.1;
-    assert_eq!(other["steps"][0]["value"], GRACE.repeat(6000));
+    let other = asked.lines(&["show", "hooks:other", "--values"]).await.remove(0);
+    assert_eq!(other["record"]["steps"][0]["value"], GRACE.repeat(6000));
     assert_eq!(unerased.unwrap().read(&request, Duration::ZERO).await.unwrap(), GRACE);
     assert_eq!(asked.failed().await.len(), 1);
 
-    let forgotten = asked.lines(&["keys", "erase", "--forget", "hooks", "rejected"]).await.remove(0);
+    let forgotten = asked.lines(&["erase", "--forget", "hooks:rejected"]).await.remove(0);
     // A bucket's objects are deleted only by its lifecycle rule.
-    if matches!(site.name, "s3" | "fake-gcs") {
-        assert_eq!(forgotten["has_record"], true);
-    } else {
+    let can_delete = !matches!(site.name, "s3" | "fake-gcs");
+    assert_eq!(forgotten["detail"].as_str().unwrap().contains("can't delete"), !can_delete);
+    if can_delete {
         await_absence(store, "rejected").await;
-        assert_eq!(forgotten["has_record"], false);
     }
     assert_eq!(deliver(&app, "e4", "rejected", "succeeds", GRACE).await, "ran");
 }
@@ -205,7 +203,7 @@ async fn a_run_in_flight_is_reported_and_leaves_nothing() {
     let erase = async {
         shop.has_paused.notified().await;
         for _ in 0..2 {
-            let ran = asked.run(&["keys", "erase", "--forget", "hooks:po-1"]).await;
+            let ran = asked.run(&["erase", "--forget", "hooks:po-1"]).await;
             ran.assert_out(1, "a run may be in flight");
         }
         shop.resume.notify_one();
@@ -224,12 +222,12 @@ async fn an_unknown_or_expired_key_stays_free() {
         lock(("orders", text), &asked.store).ttl(Duration::from_millis(1)).run(async { Ok(()) }).await
     };
     run("expired").await.unwrap();
-    let ran = asked.run(&["keys", "erase", "orders", "expired", "mistyped"]).await;
+    let ran = asked.run(&["erase", "orders:expired", "orders:mistyped"]).await;
     ran.assert_out(1, "orders:mistyped: it has nothing stored");
     assert!(!dump(&asked.store).await.contains("mistyped"));
     run("expired").await.unwrap();
     run("mistyped").await.unwrap();
-    assert_eq!(asked.run(&["keys", "erase", "orders:expired", "no-consumer"]).await.code, 2);
+    assert_eq!(asked.run(&["erase", "orders:expired", "no-consumer"]).await.code, 1);
 }
 
 #[tokio::test]
@@ -243,7 +241,7 @@ async fn a_tasks_result_is_erased_with_its_key() {
     let push = Push::json(&json!({ "order": "po-1" })).attribute("task-id", &id);
     assert_eq!(push.send(&app).await.status, 200);
     assert_eq!(asked.json(&["tasks", "get", &id]).await.1["result"], ADA);
-    asked.lines(&["keys", "erase", "worker", &id]).await;
+    asked.lines(&["erase", &format!("worker:{id}")]).await;
     await_absence(&asked.store, ADA).await;
     assert_eq!(asked.json(&["tasks", "get", &id]).await.1["state"], "completed");
 }
@@ -260,21 +258,21 @@ async fn keys_that_look_alike_must_be_named_exactly() {
     fail(layer().key("/o"), "m-1", json!({ "o": "a | b" })).await;
     fail(layer().key(json_pointer("/t").and(json_pointer("/o"))), "m-2", json!({ "t": "a", "o": "b" })).await;
     for command in ["erase", "cancel"] {
-        let ran = asked.run(&["keys", command, "c:a | b"]).await;
+        let ran = asked.run(&[command, "c:a | b"]).await;
         ran.assert_err(2, r"'c:a \u{7c} b'");
         ran.assert_err(2, "'c:1.a|1.b'");
     }
     for (name, key) in [("c:1.a|1.b", "1.a|1.b"), (r"c:a \u{7c} b", "a | b")] {
-        let erased = asked.lines(&["keys", "erase", name]).await.remove(0);
-        assert_eq!((&erased["key"], &erased["found"]), (&json!(key), &json!("unfinished")));
+        let erased = asked.lines(&["erase", name]).await.remove(0);
+        assert_eq!((&erased["key"], &erased["previous_status"]), (&json!(key), &json!("failing")));
     }
-    assert_eq!(asked.lines(&["keys", "find", "m-1"]).await[0]["status"], "closed");
+    assert_eq!(asked.lines(&["show", "m-1"]).await[0]["event_status"], "cancelled");
 
     asked.done("c", "a\tb").await;
     asked.done("c", r"a\tb").await;
-    assert_eq!(asked.run(&["keys", "erase", r"c:a\tb"]).await.code, 2);
+    assert_eq!(asked.run(&["erase", r"c:a\tb"]).await.code, 2);
     for (name, key) in [(r"c:a\u{9}b", "a\tb"), (r"c:a\u{5c}tb", r"a\tb")] {
-        assert_eq!(asked.lines(&["keys", "erase", name]).await[0]["key"], key);
+        assert_eq!(asked.lines(&["erase", name]).await[0]["key"], key);
     }
 }
 
@@ -284,11 +282,11 @@ async fn the_key_of_an_earlier_rule_is_named() {
     let layer = || IdempotentLayer::without_env("c", &asked.store);
     fail(layer(), "m-1", json!({ "o": "po-1", "who": ADA })).await;
     fail(layer().key("/o"), "m-1", json!({ "o": "po-1", "who": ADA })).await;
-    asked.run(&["keys", "cancel", "c:po-1"]).await;
+    asked.run(&["cancel", "c:po-1"]).await;
     for _ in 0..2 {
-        asked.run(&["keys", "erase", "c:po-1"]).await.assert_out(1, "also erase c:m-1");
+        asked.run(&["erase", "c:po-1"]).await.assert_out(1, "also erase c:m-1");
     }
-    asked.run(&["keys", "erase", "c:m-1"]).await;
+    asked.run(&["erase", "c:m-1"]).await;
     await_absence(&asked.store, ADA).await;
 }
 
@@ -297,6 +295,6 @@ async fn a_cancelled_event_does_not_start_over_under_a_new_rule() {
     let asked = Asked::sqlite().await;
     let layer = || IdempotentLayer::without_env("c", &asked.store);
     assert!(fail(layer(), "m-1", json!({ "o": "po-1" })).await.is_server_error());
-    assert_eq!(asked.run(&["keys", "cancel", "c:m-1"]).await.code, 0);
+    assert_eq!(asked.run(&["cancel", "c:m-1"]).await.code, 0);
     assert_eq!(fail(layer().key("/o"), "m-1", json!({ "o": "po-1" })).await, 204);
 }

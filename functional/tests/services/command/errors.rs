@@ -21,7 +21,7 @@ fn an_invalid_store_address_is_explained() {
         ("postgres://u@host/db?pa55w0rd", "unknown"),
         ("datastore://p?kind=", "a parameter is blank"),
     ] {
-        for noun in [&["keys", "list"][..], &["keys", "get", "a", "b"], &["dead-letters", "list"]] {
+        for noun in [&["list"][..], &["show", "a:b"], &["tasks", "list"]] {
             let by_flag = run(&[noun, &["--store", url]].concat(), b"");
             let by_variable = run_with(noun, &[("PUSHONCE_STORE", url.to_owned())], b"");
             for ran in [by_flag, by_variable] {
@@ -30,7 +30,7 @@ fn an_invalid_store_address_is_explained() {
             }
         }
     }
-    refused(&run(&["keys", "list"], b""), "no store: ");
+    refused(&run(&["list"], b""), "no store: ");
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn an_unreachable_store_is_code_2_without_its_password() {
         "postgres://u:pa55w0rd@127.0.0.1:1/db",
         "mysql://u:pa55w0rd@127.0.0.1:1/db",
     ] {
-        let ran = run_with(&["keys", "list", "--json"], &[("PUSHONCE_STORE", url.to_owned())], b"");
+        let ran = run_with(&["list", "--json"], &[("PUSHONCE_STORE", url.to_owned())], b"");
         refused(&ran, "the store is unavailable");
         if url.starts_with("redis") {
             assert_eq!(ran.err.matches("Connection refused").count(), 1, "{}", ran.err);
@@ -53,8 +53,8 @@ fn an_unreachable_store_is_code_2_without_its_password() {
 #[tokio::test]
 async fn help_does_not_show_the_address_from_the_environment() {
     let variables = [("PUSHONCE_STORE", "redis://u:pa55w0rd@host/0".to_owned())];
-    for noun in ["keys", "tasks", "dead-letters"] {
-        for arguments in [&[noun, "--help"][..], &[noun, "-h"], &[noun], &[noun, "help"]] {
+    for noun in ["show", "tasks", "redrive"] {
+        for arguments in [&[noun, "--help"][..], &[noun, "-h"], &[noun]] {
             let printed = run_with(arguments, &variables, b"");
             let all = printed.out + &printed.err;
             assert!(!all.is_empty() && !all.contains("pa55w0rd"), "{all}");
@@ -71,24 +71,21 @@ async fn wrong_arguments_are_code_2_and_change_nothing() {
     asked.done("orders", "po-1").await;
     let topic = "projects/p/topics/t";
     for arguments in [
-        &["keys"][..],
-        &["keys", "get", "orders"],
-        &["keys", "get", "or ders", "po-1"],
-        &["keys", "get", "orders", "  "],
-        &["keys", "reset", "pushonce-tasks", "po-1"],
-        &["keys", "list", "--state", "broken"],
-        &["keys", "list", "--limit", "-1"],
+        &["show"][..],
+        &["show", "  "],
+        &["list", "--status", "broken"],
+        &["list", "--limit", "-1"],
         &["tasks", "get", "po-1"],
-        &["dead-letters", "redrive", "--topic", topic],
-        &["dead-letters", "redrive", "dl-1"],
-        &["dead-letters", "redrive", "dl-1", "--topic", "t"],
-        &["dead-letters", "redrive", "--all", "--topic", topic],
-        &["dead-letters", "redrive", "dl-1", "--all", "--subscription", "s", "--topic", topic],
+        &["redrive", "--topic", topic],
+        &["redrive", "dl-1"],
+        &["redrive", "dl-1", "--topic", "t"],
+        &["redrive", "--all", "--topic", topic],
+        &["redrive", "dl-1", "--all", "--subscription", "s", "--topic", topic],
         &["nothing"],
     ] {
         let ran = asked.run(arguments).await;
         assert_eq!((ran.code, &*ran.out), (2, ""), "{arguments:?} {}", ran.err);
         assert!(!ran.err.is_empty());
     }
-    assert_eq!(asked.lines(&["keys", "list", "--state", "done"]).await.len(), 1);
+    assert_eq!(asked.listed("done").await.len(), 1);
 }

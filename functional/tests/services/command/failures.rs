@@ -1,10 +1,11 @@
-//! `pushonce failures`, `keys list --state failed` and `keys find`.
+//! `pushonce failures`, `list`, and the search of `show`.
 
 use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::{DeadLetter, Failure, IdempotentLayer, IntoKey as _, KeyInLogs, PubSub, json_pointer, lock};
+use pushonce::key::{IntoKey as _, KeyInLogs, json_pointer};
+use pushonce::{DeadLetter, Failure, IdempotentLayer, PubSub, lock};
 use pushonce_testing::Push;
 use serde_json::{Value, json};
 
@@ -34,28 +35,27 @@ async fn open_failures_are_listed_by_kind_newest_first() {
     order(&asked, |layer| layer, "po-4", "success").await;
     asked.await_failures(3).await;
     let failed = asked.failed().await;
-    assert_eq!(column(&failed, "kind"), ["lost", "dead-lettered", "failing"]);
+    assert_eq!(column(&failed, "event_status"), ["lost", "dead-lettered", "failing"]);
     assert_eq!(
         column(&failed, "display"),
         ["orders:acme | po-3", "orders:acme | po-2", "orders:acme | po-1"]
     );
-    assert_eq!(column(&failed, "error"), ["SMTP 535", "no such article", "the warehouse is down"]);
+    assert_eq!(column(&failed, "detail"), ["SMTP 535", "no such article", "the warehouse is down"]);
     for (filter, count) in [
-        (&["--state", "dead-lettered"][..], 1),
-        (&["--state", "failed", "--since", "1h"], 3),
-        (&["--state", "failed", "--until", "1h"], 0),
-        (&["--state", "failed", "--since", "2999-01-31 12:00:00 UTC"], 0),
-        (&["--state", "failed", "--error", "warehouse"], 1),
-        (&["--state", "failed", "mail"], 0),
+        (&["--status", "dead-lettered"][..], 1),
+        (&["--since", "1h"], 3),
+        (&["--until", "1h"], 0),
+        (&["--since", "2999-01-31 12:00:00 UTC"], 0),
+        (&["--error", "warehouse"], 1),
     ] {
-        assert_eq!(asked.lines(&[&["keys", "list"], filter].concat()).await.len(), count, "{filter:?}");
+        assert_eq!(asked.lines(&[&["list"], filter].concat()).await.len(), count, "{filter:?}");
     }
-    let letter = failed[1]["dead_letter"]["id"].as_str().unwrap();
-    assert_eq!(asked.json(&["dead-letters", "discard", letter]).await.0, 0);
-    assert_eq!(asked.json(&["keys", "reset", "orders:acme | po-3"]).await.1["reset"], "freed");
+    let letter = failed[1]["id"].as_str().unwrap();
+    assert_eq!(asked.json(&["discard", letter]).await.0, 0);
+    assert_eq!(asked.json(&["reset", "orders:acme | po-3"]).await.1["outcome"], "changed");
     for scan in [&[][..], &["--scan"]] {
-        let open = asked.lines(&[&["keys", "list", "--state", "failed"], scan].concat()).await;
-        assert_eq!(column(&open, "kind"), ["failing"]);
+        let open = asked.lines(&[&["list"], scan].concat()).await;
+        assert_eq!(column(&open, "event_status"), ["failing"]);
     }
 }
 
@@ -68,9 +68,9 @@ async fn a_scan_finds_crashes_and_records_without_a_marker() {
     asked.execute(age).await;
     lock(("orders", "older"), &asked.store).run(async { Err::<(), _>("no".into()) }).await.unwrap_err();
     assert!(asked.run(&["failures"]).await.out.contains("--scan also finds"));
-    let lines = asked.lines(&["keys", "list", "--state", "failed", "--scan", "--progress"]).await;
+    let lines = asked.lines(&["list", "--scan", "--progress"]).await;
     assert_eq!(lines[..6], [500, 1000, 1500, 2000, 2500, 2502].map(|count| json!({ "scanned": count })));
-    assert_eq!(column(&lines[6..], "kind"), ["failing", "stuck"]);
+    assert_eq!(column(&lines[6..], "event_status"), ["failing", "stuck"]);
     assert_eq!(asked.key("orders:crashed").await["attempts"][0]["outcome"], "crashed");
 }
 
@@ -93,22 +93,13 @@ async fn a_key_is_found_as_it_is_displayed_logged_or_known() {
         ("done-1", true, "orders:acme | done-1"),
         (&hashed, true, "mail:ada@example.com"),
     ] {
-        for command in [&["keys", "find"][..], &["show"]] {
-            let ran =
-                asked.run(&[command, &[text, "--json"], &["--scan"][..usize::from(scan)]].concat()).await;
-            let found: serde_json::Value = serde_json::from_str(&ran.out).expect(text);
-            let is_partial = ["acme po-77", "done-1"].contains(&text);
-            assert_eq!((&found["display"], ran.code), (&json!(expected), is_partial.into()), "{text}");
-        }
+        let ran = asked.run(&[&["show", text, "--json"], &["--scan"][..usize::from(scan)]].concat()).await;
+        let found: Value = serde_json::from_str(&ran.out).expect(text);
+        let is_partial = ["acme po-77", "done-1"].contains(&text);
+        assert_eq!((&found["display"], ran.code), (&json!(expected), is_partial.into()), "{text}");
     }
-    assert_eq!(asked.run(&["keys", "find", "nothing"]).await.code, 1);
-    for arguments in [
-        &["failures"][..],
-        &["keys", "list", "--state", "failed"],
-        &["keys", "get", failed],
-        &["list"],
-        &["show", failed],
-    ] {
+    assert_eq!(asked.run(&["show", "nothing"]).await.code, 1);
+    for arguments in [&["failures"][..], &["list"], &["show", failed]] {
         let printed = asked.run(arguments).await.out;
         assert!(printed.contains("\\u{1b}[") && !printed.contains(['\u{1b}', '\u{202e}']), "{printed}");
     }
@@ -129,7 +120,7 @@ async fn the_first_screen_reads_only_the_failures(site: &Site) {
     assert_eq!(asked.failed().await.len(), 5);
     // A stored request and a key for each.
     assert_eq!(relay.take_counted(), 10);
-    assert_eq!(asked.lines(&["keys", "list", "--state", "failed", "--scan"]).await.len(), 5);
+    assert_eq!(asked.lines(&["list", "--scan"]).await.len(), 5);
     assert!(relay.take_counted() > 200);
 }
 

@@ -1,9 +1,10 @@
-//! `keys find` says whether an event has arrived, or that it doesn't know.
+//! `show` says whether an event has arrived, or that it doesn't know.
 
 use axum::Router;
 use axum::routing::post;
 use http::StatusCode;
-use pushonce::{Delivery, IdempotentLayer, Key};
+use pushonce::key::Key;
+use pushonce::{Delivery, IdempotentLayer};
 use pushonce_testing::Push;
 use serde_json::{Value, json};
 
@@ -36,13 +37,13 @@ async fn start_proxy(site: &Site) -> Pair {
 async fn a_server_registers_its_consumers(site: &Site) {
     let _proxy = start_proxy(site).await;
     assert_eq!(site.store().consumers().await.unwrap()[0].as_str(), "payments");
-    assert_eq!(Asked::of(site).lines(&["keys", "list"]).await, [Value::Null; 0]);
+    assert_eq!(Asked::of(site).listed("done").await, [Value::Null; 0]);
 }
 
 /// Of many keys, the one that a listing shows last.
 fn last_in_storage(consumer: &str) -> Key {
     let keys =
-        (0..500).map(|number| pushonce::IntoKey::into_key((consumer, format!("evt_{number}"))).unwrap());
+        (0..500).map(|number| pushonce::key::IntoKey::into_key((consumer, format!("evt_{number}"))).unwrap());
     keys.max_by_key(|key| key.stored_name(100)).unwrap()
 }
 
@@ -50,20 +51,20 @@ fn last_in_storage(consumer: &str) -> Key {
 async fn a_quiet_consumers_key_is_found_and_a_miss_is_unknown_until_a_scan() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
-    asked.run(&["keys", "find", "evt_x"]).await.assert_out(1, "every record was read");
+    asked.run(&["show", "evt_x"]).await.assert_out(1, "every record was read");
 
     let site = Site::sqlite().await;
     let (asked, key) = (Asked::of(&site), last_in_storage("payments"));
     asked.many(MANY).await;
     let _proxy = start_proxy(&site).await;
     asked.done("payments", key.text()).await;
-    assert_eq!(asked.lines(&["keys", "find", key.text()]).await[0]["display"], key.to_string());
-    let ran = asked.run(&["keys", "find", "evt_x"]).await;
+    assert_eq!(asked.lines(&["show", key.text()]).await[0]["display"], key.to_string());
+    let ran = asked.run(&["show", "evt_x"]).await;
     ran.assert_out(1, "orders, payments");
     assert!(ran.out.starts_with("Unknown."), "{}", ran.out);
-    let ran = asked.run(&["keys", "find", "evt_x", "--json"]).await;
+    let ran = asked.run(&["show", "evt_x", "--json"]).await;
     assert!(ran.out.is_empty() && ran.err.starts_with("Unknown."), "{}", ran.err);
-    assert!(asked.run(&["keys", "find", "evt_x", "--scan"]).await.out.starts_with("No record"));
+    assert!(asked.run(&["show", "evt_x", "--scan"]).await.out.starts_with("No record"));
 }
 
 #[tokio::test]
@@ -88,15 +89,15 @@ async fn an_event_under_a_business_key_is_found_by_its_id() {
         Push::json(&data).id(id).send(app).await;
     }
     asked.await_failures(3).await;
-    let find = async |arguments: &[&str]| asked.lines(&[&["keys", "find"], arguments].concat()).await;
+    let find = async |arguments: &[&str]| asked.lines(&[&["show"], arguments].concat()).await;
     let failing = find(&["m-1"]).await;
-    assert_eq!((&failing[0]["status"], &failing[0]["event_id"]), (&json!("failing"), &json!("m-1")));
-    assert_eq!(failing[1]["display"], "kept:o1");
+    assert_eq!((&failing[0]["event_status"], &failing[0]["event_id"]), (&json!("failing"), &json!("m-1")));
+    assert_eq!(failing[0]["display"], "kept:o1");
     let keyless = find(&["m-2"]).await.remove(0);
-    assert_eq!((&keyless["key"], &keyless["status"]), (&Value::Null, &json!("failing")));
+    assert_eq!((&keyless["key"], &keyless["event_status"]), (&Value::Null, &json!("failing")));
     for id in ["m-3", "m-4"] {
         assert_eq!(find(&[id]).await[0]["display"], marked.to_string(), "{id}");
     }
-    assert!(asked.run(&["keys", "find", "m-5"]).await.out.starts_with("Unknown."));
+    assert!(asked.run(&["show", "m-5"]).await.out.starts_with("Unknown."));
     assert_eq!(find(&["m-5", "--scan"]).await[0]["display"], done.to_string());
 }

@@ -104,7 +104,7 @@ async fn show_has_a_late_signal_and_the_steps_of_a_cancelled_key() {
 async fn an_early_signal_is_gone_once_it_is_erased() {
     let asked = Asked::sqlite().await;
     let _proxy = Proxy::start(&program("pushonce"), &[], &asked.env(&[("PUSHONCE_ROUTES", ROUTES)])).await;
-    let key = pushonce::IntoKey::into_key(("orders", "typo")).unwrap();
+    let key = pushonce::key::IntoKey::into_key(("orders", "typo")).unwrap();
     pushonce::inbox::Inbox::new(&asked.store).signal(&key, "paid", &()).await.unwrap();
     assert!(asked.stdout(&["show", "orders:typo"]).await.contains("`pushonce erase orders:typo` removes it"));
     asked.stdout(&["erase", "orders:typo"]).await;

@@ -3,10 +3,11 @@
 use pushonce::Store;
 use std::time::Duration;
 
+use pushonce::key::IntoKey as _;
+use pushonce::lock;
 use pushonce::store::{Force, Reset};
-use pushonce::{IntoKey as _, lock};
 use pushonce_submit::Submitter;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use sqlx::SqlitePool;
 
@@ -73,14 +74,25 @@ impl Asked {
         ran.json_lines()
     }
 
-    /// The JSON of `keys get`.
+    /// The record that `show` prints.
     pub(crate) async fn key(&self, name: &str) -> Value {
-        self.json(&["keys", "get", name]).await.1
+        self.run(&["show", name, "--json"])
+            .await
+            .json_lines()
+            .first()
+            .map_or(Value::Null, |page| page["record"].clone())
     }
 
     /// The open failures.
     pub(crate) async fn failed(&self) -> Vec<Value> {
-        self.lines(&["keys", "list", "--state", "failed"]).await
+        let mut events = self.lines(&["list"]).await;
+        events.retain(|event| event.get("pattern").is_some());
+        events
+    }
+
+    /// The events with these statuses, which are separated by commas.
+    pub(crate) async fn listed(&self, statuses: &str) -> Vec<Value> {
+        self.lines(&["list", "--status", statuses, "--scan"]).await
     }
 
     /// Runs `replay` against the service at `url`. It must succeed.

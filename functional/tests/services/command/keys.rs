@@ -1,4 +1,4 @@
-//! Tests `pushonce keys`: the output for a key, a reset and a purge.
+//! Tests `show`, `reset` and `purge` on a key.
 
 use std::time::Duration;
 
@@ -14,8 +14,7 @@ async fn a_key_is_shown_with_its_record() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
 
-    let (code, shown) = asked.json(&["keys", "get", "orders", "po-1"]).await;
-    assert_eq!(code, 0);
+    let shown = asked.key("orders:po-1").await;
     let fields: Vec<_> = shown.as_object().unwrap().keys().map(String::as_str).collect();
     let promised = [
         "age_seconds",
@@ -26,7 +25,6 @@ async fn a_key_is_shown_with_its_record() {
         "ended",
         "event_status",
         "expires_at",
-        "failure",
         "fence",
         "key",
         "lease_seconds",
@@ -51,18 +49,16 @@ async fn a_key_is_shown_with_its_record() {
     assert_eq!(shown["receipt"]["progress"], "finished");
     assert!(shown["receipt"]["at"].as_str().unwrap().ends_with('Z'), "{shown}");
 
-    let out = asked.stdout(&["keys", "get", "orders", "po-1"]).await;
+    let out = asked.stdout(&["show", "orders:po-1"]).await;
     let start = "key      orders:po-1\nstatus   done: it has succeeded; duplicates are skipped until ";
     assert!(out.starts_with(start), "{out}");
 }
 
 #[tokio::test]
-async fn an_unknown_key_is_code_1_and_null() {
+async fn an_unknown_key_is_code_1() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
-    assert_eq!(asked.json(&["keys", "get", "orders", "po-2"]).await, (1, json!(null)));
-    let printed = asked.run(&["keys", "get", "orders", "po-2"]).await;
-    printed.assert_prints(1, "There is no record of orders:po-2.\n");
+    asked.run(&["show", "orders:po-9"]).await.assert_out(1, "No record has this key");
 }
 
 #[tokio::test]
@@ -70,12 +66,9 @@ async fn after_a_reset_the_work_runs_again() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
 
-    let out = asked.stdout(&["keys", "reset", "orders", "po-1"]).await;
+    let out = asked.stdout(&["reset", "orders:po-1"]).await;
     assert!(out.starts_with("orders:po-1: reset (it was done). It runs with its next delivery"), "{out}");
-    let again = asked.json(&["keys", "reset", "orders", "po-1"]).await;
-    let free =
-        json!({"reset": "free", "consumer": "orders", "key": "po-1", "left_seconds": null, "steps": []});
-    assert_eq!(again, (0, free));
+    assert_eq!(asked.run(&["reset", "orders:po-1"]).await.code, 0);
     let ran = lock(("orders", "po-1"), &asked.store).run_with(|lease| async move { Ok(lease.history()) });
     assert_eq!(ran.await.unwrap(), History::Unknown { runs: 1 });
 }
@@ -89,17 +82,17 @@ async fn a_reset_names_the_steps_that_it_keeps() {
     });
     charges.await.unwrap_err();
 
-    let (_, shown) = asked.json(&["keys", "get", "orders", "po-1"]).await;
+    let shown = asked.key("orders:po-1").await;
     assert_fields(&shown["steps"][0], &json!({ "name": "charge", "finished": true, "value": null }));
-    let printed = asked.run(&["keys", "get", "orders", "po-1"]).await;
+    let printed = asked.run(&["show", "orders:po-1"]).await;
     assert!(printed.out.contains("charge, ") && !printed.out.contains("receipt 7"), "{}", printed.out);
-    let printed = asked.run(&["keys", "get", "orders", "po-1", "--values"]).await;
+    let printed = asked.run(&["show", "orders:po-1", "--values"]).await;
     assert!(printed.out.contains(": \"receipt 7\""), "{}", printed.out);
 
-    let printed = asked.run(&["keys", "reset", "orders", "po-1"]).await;
+    let printed = asked.run(&["reset", "orders:po-1"]).await;
     assert!(printed.out.contains("skips the step `charge`"), "{}", printed.out);
-    let (code, printed) = asked.json(&["keys", "reset", "orders", "po-1", "--from-start"]).await;
-    assert_eq!((code, &printed["reset"], &printed["steps"]), (0, &json!("freed"), &json!([])));
+    let (code, printed) = asked.json(&["reset", "orders:po-1", "--drop-steps"]).await;
+    assert_eq!((code, &printed["deleted_steps"]), (0, &json!(["charge"])));
 }
 
 #[tokio::test]
@@ -107,19 +100,17 @@ async fn a_held_key_is_reset_only_by_force() {
     let asked = Asked::sqlite().await;
     asked.held("orders", "po-1", HOUR).await;
 
-    let (code, printed) = asked.json(&["keys", "reset", "orders", "po-1"]).await;
-    assert_eq!((code, &printed["reset"]), (1, &json!("held")));
-    let left = printed["left_seconds"].as_f64().unwrap();
-    assert!(left > 0.0 && left <= 3600.0, "{left}");
-    let printed = asked.run(&["keys", "reset", "orders", "po-1"]).await;
+    let (code, printed) = asked.json(&["reset", "orders:po-1"]).await;
+    assert_eq!((code, &printed["outcome"]), (1, &json!("refused")));
+    let printed = asked.run(&["reset", "orders:po-1"]).await;
     assert_eq!((printed.code, &*printed.err), (1, ""));
     printed.assert_out(1, "--force");
     assert!(printed.out.starts_with("orders:po-1: it is running"), "{printed:?}");
-    assert_eq!(asked.json(&["keys", "get", "orders", "po-1"]).await.1["status"], "held");
+    assert_eq!(asked.key("orders:po-1").await["status"], "held");
 
-    let (code, printed) = asked.json(&["keys", "reset", "orders", "po-1", "--force"]).await;
-    assert_eq!((code, &printed["reset"]), (0, &json!("freed")));
-    assert_eq!(asked.json(&["keys", "get", "orders", "po-1"]).await.1["status"], "released");
+    let (code, printed) = asked.json(&["reset", "orders:po-1", "--force"]).await;
+    assert_eq!((code, &printed["outcome"]), (0, &json!("changed")));
+    assert_eq!(asked.key("orders:po-1").await["status"], "released");
 }
 
 #[tokio::test]
@@ -128,11 +119,11 @@ async fn a_purge_deletes_expired_records_up_to_its_limit() {
     for at in 0..5 {
         asked.done("orders", &format!("po-{at}")).await;
     }
-    assert_eq!(asked.json(&["keys", "purge"]).await, (0, json!({"purged": 0})));
+    assert_eq!(asked.json(&["purge"]).await, (0, json!({"purged": 0})));
     // The server now sees these records as expired.
     let past = "UPDATE pushonce SET expires_at = '2001-01-01 00:00:00.000' WHERE name NOT LIKE '%po-4'";
     assert_eq!(asked.execute(past).await, 4);
-    assert_eq!(asked.json(&["keys", "purge", "--limit", "1"]).await, (0, json!({"purged": 1})));
-    asked.run(&["keys", "purge"]).await.assert_prints(0, "Deleted: 3.\n");
-    assert_eq!(asked.lines(&["keys", "list"]).await.len(), 1);
+    assert_eq!(asked.json(&["purge", "--limit", "1"]).await, (0, json!({"purged": 1})));
+    asked.run(&["purge"]).await.assert_prints(0, "Deleted: 3.\n");
+    assert_eq!(asked.listed("done").await.len(), 1);
 }

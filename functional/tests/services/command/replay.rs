@@ -105,7 +105,7 @@ async fn a_replay_that_fails_shows_the_error_and_keeps_the_request() {
     );
     let key = asked.key("hooks:e1").await;
     assert_eq!(key["attempts"][1]["replay"], true);
-    assert_eq!(key["failure"]["dead_letter"]["can_replay"], true);
+    assert_eq!(asked.failed().await[0]["can_replay"], true);
 }
 
 #[tokio::test]

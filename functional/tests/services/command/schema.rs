@@ -20,7 +20,7 @@ async fn the_printed_schema_makes_the_table_of_the_url(site: &Site) {
         sqlx::MySqlPool::connect(server).await.unwrap().execute(AssertSqlSafe(ddl)).await.unwrap();
     }
     // A listing fails without the table, and creates none.
-    assert!(asked.lines(&["keys", "list"]).await.is_empty());
+    assert!(asked.failed().await.is_empty());
     asked.done("orders", "po-1").await;
 }
 
@@ -39,7 +39,7 @@ fn a_schema_needs_only_the_name_of_a_sql_database() {
 async fn the_store_of_run_is_the_default_in_its_folder() {
     let folder = std::env::temp_dir().join(format!("pushonce-default-{}", pushonce_core::random::id()));
     std::fs::create_dir(&folder).unwrap();
-    let get = || program(&["keys", "get", "orders:po-1"], &[]).current_dir(&folder).output().unwrap();
+    let get = || program(&["show", "orders:po-1"], &[]).current_dir(&folder).output().unwrap();
     assert!(String::from_utf8(get().stderr).unwrap().contains("no store"));
     let site = Site::file(folder.join("pushonce.db"));
     Asked::of(&site).done("orders", "po-1").await;

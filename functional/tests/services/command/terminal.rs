@@ -49,7 +49,7 @@ async fn shown(asked: &Asked, arguments: &[&str], out: bool, err: bool, no_color
 async fn a_table_head_is_bold_only_on_a_terminal() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
-    for arguments in [&["keys", "list"][..], &["keys", "get", "orders", "po-1"]] {
+    for arguments in [&["list", "--status", "done"][..], &["show", "orders:po-1"]] {
         let (terminal, _) = shown(&asked, arguments, true, false, false).await;
         assert!(terminal.contains(BOLD) && terminal.contains("po-1"), "{terminal:?}");
         let (terminal, _) = shown(&asked, arguments, true, false, true).await;
@@ -63,10 +63,10 @@ async fn a_table_head_is_bold_only_on_a_terminal() {
 async fn a_purge_shows_progress_only_on_a_terminal() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
-    let (terminal, piped) = shown(&asked, &["keys", "purge"], false, true, false).await;
+    let (terminal, piped) = shown(&asked, &["purge"], false, true, false).await;
     assert!(terminal.contains("deleted 0"), "{terminal:?}");
     assert_eq!(piped, "Deleted: 0.\n");
-    let (terminal, piped) = shown(&asked, &["keys", "purge"], true, false, false).await;
+    let (terminal, piped) = shown(&asked, &["purge"], true, false, false).await;
     assert_eq!((terminal.trim_end(), &*piped), ("Deleted: 0.", ""));
 }
 
@@ -74,11 +74,13 @@ async fn a_purge_shows_progress_only_on_a_terminal() {
 async fn progress_does_not_break_the_lines_of_a_list() {
     let asked = Asked::sqlite().await;
     asked.many(520).await;
-    let (terminal, piped) = shown(&asked, &["keys", "list", "--json"], false, true, false).await;
-    assert!(terminal.contains("found 500"), "{terminal:?}");
+    let (terminal, piped) =
+        shown(&asked, &["list", "--status", "done", "--scan", "--json"], false, true, false).await;
+    assert!(terminal.contains("scanned"), "{terminal:?}");
     assert_eq!(piped.lines().count(), 520);
     // Both on one terminal: the progress is erased before lines are written.
-    let (terminal, _) = shown(&asked, &["keys", "list", "--json"], true, true, false).await;
-    let whole = |line: &&str| line.trim_end().ends_with('}') && line.contains(r#"{"consumer":"orders""#);
+    let (terminal, _) =
+        shown(&asked, &["list", "--status", "done", "--scan", "--json"], true, true, false).await;
+    let whole = |line: &&str| line.trim_end().ends_with('}') && line.contains(r#"{"event_status":"done""#);
     assert_eq!(terminal.lines().filter(whole).count(), 520);
 }

@@ -41,11 +41,11 @@ fn a_short_name_is_refused_with_its_full_form() {
 }
 
 #[test]
-fn a_form_with_two_readings_is_warned_of() {
+fn a_form_with_two_readings_is_refused_or_warned_of() {
     let push = |option| run(&["push", "projects/p/topics/t", option]).err;
     assert!(push("--attribute=a=1,b=2").contains("repeat --attribute"));
-    assert!(push("--at=0900").contains("read as seconds ago"));
-    for plain in ["--attribute=a=1,2", "--at=900", "--at=3600", "--at=now"] {
+    assert!(push("--at=0900").contains("expected a time"));
+    for plain in ["--attribute=a=1,2", "--at=900s", "--at=now"] {
         assert_eq!(push(plain).lines().count(), 1, "{plain}");
     }
 }

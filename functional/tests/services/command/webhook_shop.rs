@@ -19,7 +19,7 @@ use pushonce::__private::Signing;
 use pushonce::oidc::PushAuthLayer;
 use pushonce::sender::{GitHub, Sender as _, Stripe};
 use pushonce::{Ack, Delivery, IdempotentLayer, Lease, Store};
-use pushonce_testing::own::hmac::signed;
+use pushonce_testing::support::hmac::signed;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

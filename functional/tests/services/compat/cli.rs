@@ -1,21 +1,24 @@
-//! The subcommands, flags, exit codes and JSON output of each release. `routes.rs` has the flags of a route.
+//! What the commands of the last release say about the rows of each release, and its flags. `routes.rs` has the flags of a route.
 
-use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use functional::client;
 use functional::fake_pubsub::{Answer, FakePubSub};
 use functional::process::{Process, free_port, plain};
 use functional::programs::program;
-use functional::sql::TestDb;
+use functional::sql::{Server as _, TestDb};
 use functional::supplier::Supplier;
+use pushonce::key::{Consumer, Key};
+use pushonce::store::Backend as _;
+use pushonce::store::record::{Record, State, Verb};
 use serde_json::{Value, json};
 use sqlx::Sqlite;
 
 use super::proxy::{Proxy, TIMEOUT, outcome, post, push};
 use super::recording::{Flag, Invocation, invoke, read_lines, restore};
 use super::shop::Shop;
-use super::{FULLY_RECORDED, RELEASES, TempDir, find_breaks, recordings, run, split};
+use super::{LAST, RELEASES, TempDir, find_breaks, recordings, run, split};
 
 /// Prose, and times that come from the clock.
 const VOLATILE: &[&str] = &[
@@ -33,47 +36,32 @@ const VOLATILE: &[&str] = &[
     "failed.stdout[].updated_at",
 ];
 
+/// The recorded commands have written times of this day. The rows' own times are older.
+const RECORDED_ON: &str = "was \"2027-01-05T";
+
+/// Whether the difference is in the changelog, or comes from the clock.
+fn is_expected(difference: &str) -> bool {
+    // `check` has only the real backoff, and warns of too few attempts.
+    let too_few = ["--time-limit 1h.", "--max-backoff 60.", "--max-delivery-attempts 5."];
+    let is_of_backoff =
+        difference.contains("].attempts_") || too_few.iter().any(|it| difference.contains(it));
+    (difference.starts_with("check ") && is_of_backoff)
+        // It was always null.
+        || difference.ends_with("record.failure is missing")
+        || [".since", ".last_at"].iter().any(|time| difference.contains(&format!("{time} {RECORDED_ON}")))
+}
+
 #[tokio::test]
 async fn commands_print_the_recorded_json_for_old_records() {
     for folder in RELEASES.map(recordings) {
         let (db, pubsub) = (restore::<Sqlite>(&folder).await, FakePubSub::start([Answer::Id("1")]).await);
         let (shop, mut breaks) = (Shop::start(db.store()).await, Vec::new());
-        for mut recorded in read_lines::<Invocation>(&folder.join("commands.jsonl")) {
-            // A duplicate's reason is pushonce's own prose, whereas that of a rejected event is the handler's.
-            for request in recorded.stdout.iter_mut().filter(|printed| printed["source"] == "duplicate") {
-                request.as_object_mut().unwrap().remove("reason");
-            }
-            // 0.1.2 has reported a success although the event slept on.
-            if recorded.arguments == "replay trials:to-wake --json" {
-                recorded.stdout[0]["outcome"] = "waiting".into();
-            }
-            // 0.1.5 has warned that other subscriptions run a redriven copy. They now skip it.
-            let actions =
-                recorded.stdout.iter_mut().filter_map(|printed| printed.get_mut("actions")?.as_array_mut());
-            for action in actions.flatten().filter(|action| action["arguments"] == json!(["redrive"])) {
-                action.as_object_mut().unwrap().remove("consequence");
-            }
-            let mut current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
-            // A crash now names its last step. The recorded pattern is a prefix, so `--error` still matches it.
-            let both = current.stdout.iter_mut().chain(&mut recorded.stdout);
-            for pattern in both.filter_map(|printed| printed.get_mut("pattern")) {
-                if let Some((start, _)) =
-                    pattern.as_str().and_then(|text| text.split_once(" after the step `"))
-                {
-                    *pattern = start.into();
-                }
-            }
-            // 0.1.3 has listed a replaced event as waiting. It is now stale, and a listing closes it.
-            let is_replaced = |printed: &Value| printed["key"] == "bookings:moved:1";
-            if recorded.arguments.contains("--status stale") {
-                assert!(current.stdout.iter().any(|it| is_replaced(it) && it["event_status"] == "stale"));
-            }
-            for invocation in [&mut recorded, &mut current] {
-                invocation.stdout.retain(|printed| !is_replaced(printed));
-            }
+        for recorded in read_lines::<Invocation>(&folder.join("commands.jsonl")) {
+            let current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
             assert_eq!(current.effects, recorded.effects, "{}", recorded.arguments);
             breaks.extend(find_breaks(&recorded.arguments, &json!(recorded), &json!(current), VOLATILE));
         }
+        breaks.retain(|difference| !is_expected(difference));
         assert!(breaks.is_empty(), "{}:\n{}", folder.display(), breaks.join("\n"));
         let [redriven] = &pubsub.asked()[..] else { panic!("expected one redriven message") };
         assert!(String::from_utf8_lossy(&redriven.message).contains(r#"{"b":[1.50,"é"],"a":1}"#));
@@ -83,8 +71,7 @@ async fn commands_print_the_recorded_json_for_old_records() {
 /// The parser reports a wrong flag or value before it reaches `-h`.
 #[tokio::test]
 async fn each_recorded_flag_value_and_variable_is_known() {
-    let recorded = FULLY_RECORDED.map(|release| read_lines::<Flag>(&recordings(release).join("flags.jsonl")));
-    for flag in recorded.into_iter().flatten().collect::<BTreeSet<_>>() {
+    for flag in read_lines::<Flag>(&recordings(LAST).join("flags.jsonl")) {
         let Flag { command, name, takes_value, values, variable } = flag;
         let help = async |flag: &str| run("pushonce", &split(&format!("{command} {flag} -h")), &[]).await;
         let output = help(&name).await;
@@ -105,7 +92,7 @@ async fn each_recorded_flag_value_and_variable_is_known() {
 
 #[tokio::test]
 async fn help_and_version_succeed_and_an_error_exits_with_2() {
-    for (arguments, code) in [("--version", 0), ("-V", 0), ("-h", 0), ("help keys", 0), ("keys list", 2)] {
+    for (arguments, code) in [("--version", 0), ("-V", 0), ("-h", 0), ("help list", 0), ("list", 2)] {
         assert_eq!(run("pushonce", &split(arguments), &[]).await.code, code, "{arguments}");
     }
 }
@@ -155,7 +142,7 @@ async fn console_takes_a_port_and_write_access() {
     console.await_log(TIMEOUT, &origin).await;
     let log = console.log();
     let headers = [("origin", &*origin), ("pushonce-token", log.rsplit('#').next().unwrap().trim())];
-    let reset = post("/run", &headers, r#"["keys", "reset", "orders", "po-1"]"#);
+    let reset = post("/run", &headers, r#"["reset", "orders:po-1"]"#);
     assert_eq!(client::send(client::local(port), reset).await.unwrap().status(), 200);
 }
 
@@ -186,4 +173,28 @@ async fn proxy_takes_its_settings_from_flags_or_variables() {
             assert_eq!((response.status().as_u16(), &response.body()[..]), (200, &b"ok"[..]), "{path}");
         }
     }
+}
+
+/// The golden ledger entries of 81f5436.
+const LEDGER: [&str; 2] = [
+    r#"{"consumer":"orders","key":"po-1","why":"unrecorded","at_us":1767484800000000,"fence":7,"message":"m-1","delivery":"projects/p/subscriptions/s","settled":{"how":"recorded","at_us":1767484801000000}}"#,
+    r#"{"consumer":"orders","key":"po-1","why":"fenced-out","at_us":1,"fence":7}"#,
+];
+
+#[tokio::test]
+async fn a_scan_reports_the_ledger_of_uncertain_keys() {
+    let db = TestDb::<Sqlite>::ready().await;
+    for (name, entry) in ["a", "b"].into_iter().zip(LEDGER) {
+        let blank = Record::blank(Verb::Lock, Duration::ZERO, Duration::from_secs(3600));
+        let record = Record { state: State::Done, data: entry.into(), ..blank };
+        let key = Key::new(Consumer::reserved("uncertain"), name).unwrap();
+        functional::sql::written(db.store().swap(&key, None, &record).await.unwrap());
+    }
+    let scan = async || run("pushonce", &["list", "--scan"], &[("PUSHONCE_STORE", &db.url)]).await.stderr;
+    let listed = scan().await;
+    let first = "orders:po-1 was uncertain at 2026-01-04 00:00:00 UTC: recorded later (fence 7, message m-1)";
+    assert!(listed.contains(first) && listed.contains("fenced out"), "{listed}");
+
+    db.run(&format!("UPDATE {{table}} SET written_at = {}", Sqlite::from_now(-7200))).await;
+    assert_eq!(scan().await, "");
 }

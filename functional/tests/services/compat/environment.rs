@@ -1,4 +1,4 @@
-//! The environment variables of 0473ef0 have their effect on a service. `cli.rs` has those of the CLI.
+//! The environment variables have their effect on a service. `cli.rs` has those of the CLI.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use functional::process::Instance;
 use functional::site::Site;
 use functional::supplier::Supplier;
 use http::{Request, Response};
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce_testing::{Claims, KeyServer, Push};
 
 use super::proxy::{TIMEOUT, outcome};
@@ -30,7 +30,8 @@ fn order() -> Push {
 async fn store_lease_ttl_and_supplier_are_used() {
     let (site, supplier) = (Site::datastore_emulator().await, Supplier::start().await);
     let (store, url) = (site.variables(), supplier.url("/supply"));
-    let mut variables = vec![("LEASE_SECONDS", "45"), ("TTL_SECONDS", "700000"), ("SUPPLIER_URL", &*url)];
+    let mut variables =
+        vec![("PUSHONCE_LEASE_SECONDS", "45"), ("PUSHONCE_TTL_SECONDS", "700000"), ("SUPPLIER_URL", &*url)];
     variables.extend(store.iter().map(|(name, value)| (*name, value.as_str())));
     assert_eq!(outcome(&send(&start(&variables).await, order().request()).await), (200, "ran"));
     let record = site.store().inspect(&("orders", "po-1").into_key().unwrap()).await.unwrap().unwrap().record;
@@ -40,21 +41,17 @@ async fn store_lease_ttl_and_supplier_are_used() {
 }
 
 #[tokio::test]
-async fn the_times_of_the_subscription_decide_whether_the_service_starts() {
-    for (cause, remedy) in [
-        (("TIME_LIMIT_SECONDS", "3600"), ("MAX_DELIVERY_ATTEMPTS", "20")),
-        (("MAX_BACKOFF_SECONDS", "60"), ("TIME_LIMIT_SECONDS", "60")),
-        (("MAX_DELIVERY_ATTEMPTS", "6"), ("MIN_BACKOFF_SECONDS", "600")),
-        (("RETENTION_SECONDS", "7200"), ("ACK_DEADLINE_SECONDS", "10")),
-    ] {
-        assert_eq!(run("orders", &[], &[("PORT", "0"), cause]).await.code, 1, "{cause:?}");
-        start(&[cause, remedy]).await;
-    }
+async fn only_a_retention_that_the_attempts_outlast_fails_startup() {
+    let short = ("PUSHONCE_RETENTION_SECONDS", "7200");
+    assert_eq!(run("orders", &[], &[("PORT", "0"), short]).await.code, 1);
+    start(&[short, ("PUSHONCE_ACK_DEADLINE_SECONDS", "10")]).await;
+    start(&[("PUSHONCE_TIME_LIMIT_SECONDS", "3600"), ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "5")]).await;
 }
 
 #[tokio::test]
 async fn disabling_runs_duplicates_except_on_cloud_run() {
-    let disabled = [("PUSHONCE_DISABLED", "1"), ("PUSHONCE_STORE", "memory:"), ("PUSH_AUTH", "none")];
+    let disabled =
+        [("PUSHONCE_DISABLED", "1"), ("PUSHONCE_STORE", "memory:"), ("PUSHONCE_PUSH_AUTH", "none")];
     let service = start(&disabled).await;
     for _ in 0..2 {
         assert_eq!(send(&service, order().request()).await.status(), 200);
@@ -70,10 +67,10 @@ async fn push_auth_admits_the_listed_audiences_and_callers() {
     let keys = KeyServer::start().await;
     for mode in ["verify", "platform"] {
         let service = start(&[
-            ("PUSH_AUTH", mode),
-            ("PUSH_AUDIENCE", "shop, orders"),
-            ("PUSH_SERVICE_ACCOUNT", "a@example.com,b@example.com"),
-            ("PUSH_KEYS_URL", &keys.url()),
+            ("PUSHONCE_PUSH_AUTH", mode),
+            ("PUSHONCE_PUSH_AUDIENCE", "shop, orders"),
+            ("PUSHONCE_PUSH_SERVICE_ACCOUNT", "a@example.com,b@example.com"),
+            ("PUSHONCE_PUSH_KEYS_URL", &keys.url()),
         ])
         .await;
         for (audience, caller, status) in [

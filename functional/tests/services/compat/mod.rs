@@ -1,6 +1,5 @@
-//! What users of earlier releases rely on. Additions pass these tests; if one fails, fix the product.
+//! The data of every release, and the interfaces of the last one. Additions pass these tests; if one fails, fix the product.
 
-mod aliases;
 mod cli;
 mod environment;
 mod proxied;
@@ -17,10 +16,11 @@ use functional::process::plain;
 use functional::programs::program;
 use serde_json::Value;
 
-const RELEASES: [&str; 6] = ["0473ef0", "bbd02d8", "49ea012", "20d8865", "8dfcfdd", "e563411"];
-/// The releases whose flags, routes, packages and Firestore documents are recorded too.
-const FULLY_RECORDED: [&str; 5] = ["bbd02d8", "49ea012", "20d8865", "8dfcfdd", "e563411"];
-const WITH_TIMERS: [&str; 4] = ["49ea012", "20d8865", "8dfcfdd", "e563411"];
+const RELEASES: [&str; 7] = ["0473ef0", "bbd02d8", "49ea012", "20d8865", "8dfcfdd", "e563411", LAST];
+/// The release whose programs must keep working. Its flags, routes and clients are recorded too.
+const LAST: &str = "4531b16";
+const WITH_FIRESTORE: [&str; 6] = ["bbd02d8", "49ea012", "20d8865", "8dfcfdd", "e563411", LAST];
+const WITH_TIMERS: [&str; 5] = ["49ea012", "20d8865", "8dfcfdd", "e563411", LAST];
 
 fn recordings(release: &str) -> PathBuf {
     functional::root().join("tests/records").join(release)

@@ -1,19 +1,20 @@
-//! Each route option of a release has its effect. Those of 0473ef0 are tried as flags too.
+//! Each route option of the last release has its effect. Some are tried as flags too.
 
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use functional::programs::program;
 use functional::sql::TestDb;
-use pushonce::{IntoKey as _, Store};
-use pushonce_testing::own::hmac::{signature, signed};
+use pushonce::Store;
+use pushonce::key::IntoKey as _;
+use pushonce_testing::support::hmac::{signature, signed};
 use serde_json::{Value, json};
 use sqlx::Sqlite;
 
 use super::proxied::{self, Proxied};
 use super::proxy::{Proxy, TIMEOUT, outcome, post, push};
 use super::recording::{Exchange, Request, read_lines};
-use super::{FULLY_RECORDED, TempDir, find_breaks, recordings, shop};
+use super::{LAST, TempDir, find_breaks, recordings, shop};
 
 /// Starts one proxy with these options as flags, and one with a file. The consumer is `orders` by default.
 async fn start_both(mut options: Value, variables: &[(&str, &str)]) -> [Proxy; 2] {
@@ -41,13 +42,11 @@ async fn start_both(mut options: Value, variables: &[(&str, &str)]) -> [Proxy; 2
 #[tokio::test]
 async fn the_routes_and_the_step_protocol_respond_as_recorded() {
     let volatile = [".pushonce-fence", ".pushonce-steps", ".pushonce-received-at"];
-    for folder in FULLY_RECORDED.map(recordings) {
-        let (proxy, mut breaks) = (proxied::start(&folder).await, Vec::new());
-        for call in read_lines::<Proxied>(&folder.join("proxy.jsonl")) {
-            breaks.extend(find_breaks(&call.name, &call.observed, &call.observe(&proxy).await, &volatile));
-        }
-        assert!(breaks.is_empty(), "{}:\n{}", folder.display(), breaks.join("\n"));
+    let (proxy, mut breaks) = (proxied::start(&recordings(LAST)).await, Vec::new());
+    for call in read_lines::<Proxied>(&recordings(LAST).join("proxy.jsonl")) {
+        breaks.extend(find_breaks(&call.name, &call.observed, &call.observe(&proxy).await, &volatile));
     }
+    assert!(breaks.is_empty(), "{}", breaks.join("\n"));
 }
 
 #[tokio::test]

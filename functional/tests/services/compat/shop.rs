@@ -12,18 +12,15 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use http::StatusCode;
 use http::request::Parts;
-use pushonce::key::calendar;
+use pushonce::key::{attribute, calendar, json_pointer};
 use pushonce::layer::PayloadCheck;
 use pushonce::publish::{Message, PublishError, Publisher, Topic};
 use pushonce::sender::{
     CloudScheduler, CloudTasks, EventBridge, EventGrid, EventarcAdvanced, GitHub, IdempotencyKey, SendGrid,
     Shopify, Slack, Sns, StandardWebhooks, Stripe, header,
 };
-use pushonce::store::{Backend, BoxError, BoxFuture};
-use pushonce::{
-    Ack, Clock, DeadLetter, Delivery, Failure, IdempotentLayer, Lease, Outcome, RetryAfter, Store,
-    SystemClock, attribute, json_pointer,
-};
+use pushonce::store::{Backend, BoxError, BoxFuture, Clock, SystemClock};
+use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease, Outcome, RetryAfter, Store};
 use pushonce_core::key::spaces::hash;
 use pushonce_submit::{Submitter, dead_letter, routes};
 use pushonce_testing::ManualTimer;

@@ -1,4 +1,4 @@
-//! The step protocol: on the wire as 0473ef0 spoke it, and with the clients of each release.
+//! The step protocol: on the wire, and with the clients of the last release.
 
 use functional::programs::program;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use tokio::process::Command;
 
 use super::proxy::{Proxy, header, outcome, push};
 use super::recording::{Exchange, read_lines};
-use super::{FULLY_RECORDED, TempDir, WITH_TIMERS, recordings, split};
+use super::{LAST, TempDir, recordings, split};
 
 // Both handlers take the URL of the steps and the number of the run. They print each step's value or error.
 const PYTHON_HANDLER: &str = r#"
@@ -88,18 +88,11 @@ async fn find_node() -> String {
     path.trim_end().to_owned()
 }
 
-/// The single file that users of 0473ef0 have copied into their services.
-fn copy_client(client: &str, extension: &str) -> TempDir {
-    let folder = TempDir::new();
-    std::fs::copy(recordings("0473ef0").join(client), folder.path(&format!("pushonce.{extension}"))).unwrap();
-    folder
-}
-
-/// The packages of a release. Node runs the TypeScript source, so its imports name that.
-fn unpack_clients(release: &str) -> TempDir {
+/// The packages of the last release. Node runs the TypeScript source, so its imports name that.
+fn unpack_clients() -> TempDir {
     let folder = TempDir::new();
     std::fs::create_dir(folder.path("pushonce")).unwrap();
-    for (path, text) in read_lines::<(String, String)>(&recordings(release).join("clients.jsonl")) {
+    for (path, text) in read_lines::<(String, String)>(&recordings(LAST).join("clients.jsonl")) {
         let (name, text) = match path.strip_prefix("node/src/") {
             Some(name) => {
                 (name.replace("index", "pushonce").replace(".ts", ".mts"), text.replace(".js\";", ".mts\";"))
@@ -133,25 +126,16 @@ async fn resumes_steps(interpreter: &str, folder: TempDir, extension: &str, hand
 
 #[tokio::test]
 async fn the_python_client_resumes_steps() {
-    for client in
-        FULLY_RECORDED.map(unpack_clients).into_iter().chain([copy_client("python-client.txt", "py")])
-    {
-        resumes_steps("python3", client, "py", PYTHON_HANDLER).await;
-    }
+    resumes_steps("python3", unpack_clients(), "py", PYTHON_HANDLER).await;
 }
 
 #[tokio::test]
 async fn the_typescript_client_resumes_steps() {
-    let node = find_node().await;
-    for client in
-        FULLY_RECORDED.map(unpack_clients).into_iter().chain([copy_client("typescript-client.txt", "mts")])
-    {
-        resumes_steps(&node, client, "mts", NODE_HANDLER).await;
-    }
+    resumes_steps(&find_node().await, unpack_clients(), "mts", NODE_HANDLER).await;
 }
 
-async fn publishes_and_waits(release: &str, interpreter: &str, extension: &str, handler: &str) {
-    let folder = unpack_clients(release);
+async fn publishes_and_waits(interpreter: &str, extension: &str, handler: &str) {
+    let folder = unpack_clients();
     let script = folder.path(&format!("handler.{extension}"));
     std::fs::write(&script, handler).unwrap();
     let flags = split("--consumer orders --key /id --timers --publish paid=projects/p/topics/paid");
@@ -169,16 +153,12 @@ async fn publishes_and_waits(release: &str, interpreter: &str, extension: &str, 
 
 #[tokio::test]
 async fn the_python_client_publishes_and_waits() {
-    for release in WITH_TIMERS {
-        publishes_and_waits(release, "python3", "py", WAITING_PYTHON_HANDLER).await;
-    }
+    publishes_and_waits("python3", "py", WAITING_PYTHON_HANDLER).await;
 }
 
 #[tokio::test]
 async fn the_typescript_client_publishes_and_waits() {
-    for release in WITH_TIMERS {
-        publishes_and_waits(release, &find_node().await, "mts", WAITING_NODE_HANDLER).await;
-    }
+    publishes_and_waits(&find_node().await, "mts", WAITING_NODE_HANDLER).await;
 }
 
 #[tokio::test]

@@ -2,17 +2,17 @@
 
 use functional::firestore::Native;
 use functional::sql::{Server, TestDb};
-use pushonce::IntoKey as _;
 use pushonce::inbox::Inbox;
+use pushonce::key::IntoKey as _;
 use pushonce::store::{Page, Store};
+use pushonce_core::store::document;
 use pushonce_datastore::firestore::v1::{self, value::ValueType, write::Operation};
-use pushonce_submit::dead_letter::DeadLetters;
 use serde_json::json;
 use sqlx::{MySql, Postgres, Sqlite};
 
 use super::recording::{Document, Exchange, ON_FIRESTORE, Row, Wakes, read_lines, restore};
 use super::shop::Shop;
-use super::{FULLY_RECORDED, RELEASES, WITH_TIMERS, find_breaks, recordings};
+use super::{LAST, RELEASES, WITH_FIRESTORE, WITH_TIMERS, find_breaks, recordings};
 
 /// In 0473ef0 all callers shared this key, and got each other's responses. The changelog lists the correction.
 const SHARED_KEY: &str = "caller with a key rule";
@@ -39,7 +39,7 @@ async fn check_wakes<DB: Server>(release: &str) {
         let mut current = shop.wake(handler).await;
         // Two of its routes have timers for the same instant, which fire in either order.
         for wakes in
-            [&mut observed, &mut current].into_iter().filter(|_| ["8dfcfdd", "e563411"].contains(&release))
+            [&mut observed, &mut current].into_iter().filter(|_| !["49ea012", "20d8865"].contains(&release))
         {
             wakes["effects"]
                 .as_array_mut()
@@ -55,7 +55,7 @@ async fn old_records_are_honoured<DB: Server>() {
     for release in WITH_TIMERS {
         check_wakes::<DB>(release).await;
     }
-    for release in FULLY_RECORDED {
+    for release in WITH_FIRESTORE {
         let db = restore::<DB>(&recordings(release)).await;
         replay(&Shop::start(db.store()).await, read_exchanges(release, "retries.jsonl").1).await;
     }
@@ -67,7 +67,7 @@ async fn old_records_are_honoured<DB: Server>() {
     let refused = shop.send(&shared[0].request).await;
     assert_eq!((&refused["status"], &refused["effects"]), (&json!(409), &json!([])));
 
-    let letters = DeadLetters::new(shop.store).list(&Page::default()).await.unwrap().found;
+    let letters = Inbox::new(shop.store).letters(&Page::default()).await.unwrap().found;
     let whole: Vec<_> = letters.into_iter().map(|letter| letter.unwrap().is_whole()).collect();
     assert_eq!(whole, [true, true], "a redelivered dead letter keeps its id");
     functional::report::test(DB::SHORT, "old_records_are_honoured");
@@ -94,7 +94,7 @@ async fn an_old_link_leads_a_forwarded_message_to_its_key() {
     let mut retries = read_exchanges("e563411", "retries.jsonl").1;
     retries.retain(|exchange| exchange.name == "linked letter, unreceived");
     replay(&Shop::start(db.store()).await, retries).await;
-    let failures = Inbox::new(db.store()).failures().await.unwrap().found;
+    let failures = Inbox::new(Store::new(db.store())).failures().await.unwrap().found;
     let mut requests = failures.into_iter().filter_map(|failure| failure.request);
     let letter = requests.find(|request| request.source_message_id.as_deref() == Some("unreceived")).unwrap();
     assert_eq!((letter.consumer.as_deref(), letter.key.as_deref()), (Some("linked"), Some("unreceived")));
@@ -102,7 +102,7 @@ async fn an_old_link_leads_a_forwarded_message_to_its_key() {
 
 #[tokio::test]
 async fn old_documents_are_honoured_on_firestore() {
-    for release in FULLY_RECORDED {
+    for release in WITH_FIRESTORE {
         check_documents(release).await;
     }
 }
@@ -134,12 +134,22 @@ async fn first_deliveries_get_the_same_keys_and_effect_ids() {
         let db = TestDb::<Sqlite>::ready().await;
         let shop = Shop::start(db.store()).await;
         // From 20d8865 on, this signal came before its event.
-        let (inbox, key) = (Inbox::new(db.store()), ("approvals", "taken").into_key().unwrap());
+        let (inbox, key) = (Inbox::new(Store::new(db.store())), ("approvals", "taken").into_key().unwrap());
         let _ = inbox.signal(&key, "paid", &json!({ "by": "taken" })).await.unwrap();
         replay(&shop, read_exchanges(release, "first.jsonl").1).await;
         // No handler sees the key of an entity, but both releases must lock the same one.
         let rows = read_lines::<Row>(&recordings(release).join("rows.jsonl"));
         let (entity, ..) = rows.iter().find(|(name, ..)| name.contains("entity")).unwrap();
         assert_eq!(db.run(&format!("DELETE FROM {{table}} WHERE name = '{entity}'")).await, 1);
+    }
+}
+
+#[test]
+fn every_recorded_row_is_written_back_byte_for_byte() {
+    for (name, _, written) in read_lines::<Row>(&recordings(LAST).join("rows.jsonl")) {
+        let (key, record) = document::parse(&written).unwrap();
+        let members = String::from_utf8(record.encode().unwrap()).unwrap();
+        assert_eq!(format!(r#"{{"key":{},{}"#, json!(key), &members[1..]), written, "{name}");
+        assert!(record.unknown.is_empty(), "{name}");
     }
 }

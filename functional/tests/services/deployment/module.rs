@@ -145,7 +145,7 @@ async fn orders_run_once_with_the_modules_defaults() {
 
 #[tokio::test]
 async fn orders_run_once_behind_the_modules_sidecar() {
-    let example = root().join("functional/compat/clients/python");
+    let example = root().join("examples/python");
     let routes = format!("proxy_routes={}", std::fs::read_to_string(example.join("routes.toml")).unwrap());
     let image = format!("proxy_image=example.com/pushonce@sha256:{:064}", 0);
     let plan = Plan::with(&["sidecar=true", "path=/orders", &image, &routes]).await;
@@ -155,7 +155,9 @@ async fn orders_run_once_behind_the_modules_sidecar() {
 
     let python = stdout(Command::new(root().join("functional/interpreter")).arg("python")).await;
     let mut app = container(spec, Path::new(python.trim()), &[("VENDOR", vendor.url(""))]);
-    app.current_dir(example).args(["-B", "-m", "flask", "run", "--port", &port.to_string()]);
+    app.current_dir(root().join("functional/tests/services/deployment"))
+        .env("PYTHONPATH", root().join("packages/python"));
+    app.args(["-B", "-m", "flask", "run", "--port", &port.to_string()]);
     let app = Process::start("the app", app);
     app.await_log(TIMEOUT, &client::local(port).to_string()).await;
     let to = variable(&plan.containers[0], "PUSHONCE_TO").replace(planned_port, &port.to_string());

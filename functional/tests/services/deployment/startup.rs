@@ -54,7 +54,7 @@ async fn a_fresh_grant_is_waited_out_on_cloud_run() {
     let store = format!("s3://keys/{}?region=us-east-1&endpoint=http://{}", fresh("grant"), iam.host());
     let variables = [
         ("K_SERVICE", "orders"),
-        ("PUSH_AUTH", "none"),
+        ("PUSHONCE_PUSH_AUTH", "none"),
         ("PUSHONCE_STORE", &store),
         ("AWS_ACCESS_KEY_ID", "test"),
         ("AWS_SECRET_ACCESS_KEY", "test"),

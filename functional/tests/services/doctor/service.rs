@@ -18,7 +18,7 @@ async fn only_verify_is_safe_on_a_public_service() {
         setup.google.bind(&format!("/v2/{SERVICE}"), "roles/run.invoker", member);
         setup.google.service()["invokerIamDisabled"] = check_disabled.into();
         for (mode, status) in [("platform", "failed"), ("none", "warning"), ("verify", "passed")] {
-            setup.set_variable("PUSH_AUTH", mode);
+            setup.set_variable("PUSHONCE_PUSH_AUTH", mode);
             setup.check().await.assert("service.auth", status, "verify").assert(
                 "service.invoker",
                 "passed",
@@ -44,18 +44,23 @@ async fn the_push_account_must_be_an_invoker() {
 #[tokio::test]
 async fn the_variables_are_checked_against_the_subscription() {
     for (name, value, id, status, words) in [
-        ("PUSH_AUTH", "verify", "service.auth", "passed", ""),
+        ("PUSHONCE_PUSH_AUTH", "verify", "service.auth", "passed", ""),
         ("PUSHONCE_PUSH_AUTH", "on", "service.auth", "failed", "invalid"),
         ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "20", "service.sizing", "warning", "has 26"),
-        ("PUSH_AUTH", "on", "service.auth", "failed", "invalid"),
-        ("PUSH_AUTH", "", "service.auth", "not_checked", "image"),
-        ("PUSH_AUDIENCE", "other", "service.audience", "failed", "PUSH_AUDIENCE"),
-        ("PUSH_SERVICE_ACCOUNT", "a@example.com", "service.account", "failed", "add orders-push@"),
-        ("MAX_DELIVERY_ATTEMPTS", "20", "service.sizing", "warning", "has 26"),
-        ("TIME_LIMIT_SECONDS", "7200", "subscription.attempts", "failed", "at least 32"),
-        ("TIME_LIMIT_SECONDS", "5000", "subscription.backoff", "warning", "at least 29"),
-        ("LEASE_SECONDS", "30s", "subscription.attempts", "failed", "LEASE_SECONDS is invalid"),
-        ("TTL_SECONDS", "3600", "subscription.ttl", "warning", "raise the ttl"),
+        ("PUSHONCE_PUSH_AUTH", "on", "service.auth", "failed", "invalid"),
+        ("PUSHONCE_PUSH_AUTH", "", "service.auth", "not_checked", "image"),
+        ("PUSHONCE_PUSH_AUDIENCE", "other", "service.audience", "failed", "PUSHONCE_PUSH_AUDIENCE"),
+        ("PUSHONCE_PUSH_SERVICE_ACCOUNT", "a@example.com", "service.account", "failed", "add orders-push@"),
+        ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "20", "service.sizing", "warning", "has 26"),
+        ("PUSHONCE_TIME_LIMIT_SECONDS", "5000", "subscription.attempts", "warning", "at least 29"),
+        (
+            "PUSHONCE_LEASE_SECONDS",
+            "30s",
+            "subscription.attempts",
+            "failed",
+            "PUSHONCE_LEASE_SECONDS is invalid",
+        ),
+        ("PUSHONCE_TTL_SECONDS", "3600", "subscription.ttl", "warning", "raise the ttl"),
     ] {
         let mut setup = Setup::new().await;
         setup.set_variable(name, value);
@@ -93,7 +98,7 @@ async fn the_default_audience_is_the_whole_endpoint() {
     setup.subscription["pushConfig"]["oidcToken"]["audience"].take();
     setup.check().await.assert("service.audience", "failed", "whole endpoint");
     let endpoint = setup.subscription["pushConfig"]["pushEndpoint"].clone();
-    setup.set_variable("PUSH_AUDIENCE", endpoint.as_str().unwrap());
+    setup.set_variable("PUSHONCE_PUSH_AUDIENCE", endpoint.as_str().unwrap());
     setup.check().await.assert("service.audience", "not_checked", "query");
 }
 
@@ -101,7 +106,7 @@ async fn the_default_audience_is_the_whole_endpoint() {
 async fn what_cannot_be_read_is_not_checked() {
     let mut setup = Setup::new().await;
     setup.google.deny(&format!("/v2/{SERVICE}:getIamPolicy"));
-    setup.set_variable("PUSH_AUDIENCE", "")["valueSource"] =
+    setup.set_variable("PUSHONCE_PUSH_AUDIENCE", "")["valueSource"] =
         json!({ "secretKeyRef": { "secret": "audience" } });
     setup
         .check()

@@ -60,10 +60,10 @@ impl Setup {
             },
         });
         let mut setup = Self { pubsub, subscription, google };
-        setup.set_variable("PUSH_AUTH", "platform");
-        setup.set_variable("PUSH_AUDIENCE", &format!("other, {AUDIENCE}"));
-        setup.set_variable("PUSH_SERVICE_ACCOUNT", ACCOUNT);
-        setup.set_variable("MAX_DELIVERY_ATTEMPTS", "26");
+        setup.set_variable("PUSHONCE_PUSH_AUTH", "platform");
+        setup.set_variable("PUSHONCE_PUSH_AUDIENCE", &format!("other, {AUDIENCE}"));
+        setup.set_variable("PUSHONCE_PUSH_SERVICE_ACCOUNT", ACCOUNT);
+        setup.set_variable("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "26");
         setup.set_variable("PUSHONCE_STORE", &format!("postgres://app:{SECRET}@127.0.0.1/orders"));
         setup
     }

@@ -1,11 +1,11 @@
 //! Each error type through each kind of step, with work that succeeds, fails or rejects its message.
-#![expect(deprecated, reason = "it covers the former step methods too")]
 
 use anyhow::Context as _;
 use axum::response::{IntoResponse, Response};
 use functional::site::Site;
-use pushonce::{Ack, DeadLetter, Failure, Lease, Outcome, StepError, Store};
-use pushonce_sql::{CommitExt as _, Sql, TryCommitExt as _};
+use pushonce::error::StepError;
+use pushonce::{Ack, DeadLetter, Failure, Lease, Outcome, Store};
+use pushonce_sql::{CommitExt as _, Sql};
 use sqlx::{Sqlite, SqlitePool, Transaction};
 
 use super::{assert_outcomes, reject, time_out};
@@ -91,14 +91,8 @@ macro_rules! call {
     (fallible_step, $lease:ident, $pool:ident, $work:expr) => {
         $lease.fallible_step("charge", |_| $work, |_| false).await?.unwrap()
     };
-    (commit_step, $lease:ident, $pool:ident, $work:expr) => {
-        $lease.commit_step("charge", |_| in_transaction(&$pool, $work)).await?
-    };
     (run_step_in_transaction, $lease:ident, $pool:ident, $work:expr) => {
         $lease.run_step_in_transaction("charge", |_| in_transaction(&$pool, $work)).await?
-    };
-    (try_commit_step, $lease:ident, $pool:ident, $work:expr) => {
-        $lease.try_commit_step("charge", |_| in_transaction(&$pool, $work)).await?
     };
     ($method:ident, $lease:ident, $pool:ident, $work:expr) => {
         $lease.$method("charge", |_| $work).await?
@@ -151,22 +145,17 @@ async fn open_database() -> (Site, SqlitePool, Store) {
 
 matrix! {
     anyhow_passes_through_steps: plain::<anyhow::Error> => anyhow::Error => Failure
-        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step try_step try_step_at_most_once try_commit_step]
+        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step]
     anyhow_with_context_passes_through_steps: with_context => anyhow::Error => AppError
-        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step try_step try_step_at_most_once try_commit_step]
+        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step]
     thiserror_passes_through_steps: plain::<Described> => Described => Failure
-        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step try_step try_step_at_most_once try_commit_step]
+        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step]
     a_transparent_error_passes_through_steps: plain::<Transparent> => Transparent => Failure
-        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step try_step try_step_at_most_once try_commit_step]
+        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step]
     anyhow_in_a_transparent_error_passes_through_steps: around_anyhow => AppError => AppError
-        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step try_step]
+        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step]
     a_failure_passes_through_steps: plain::<Failure> => Failure => Failure
-        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step try_step try_step_at_most_once try_commit_step]
+        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step]
     an_app_error_passes_through_steps: plain::<AppError> => AppError => AppError
-        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step try_step try_step_at_most_once try_commit_step]
-    anyhow_passes_through_boxing_steps: plain::<anyhow::Error> => Failure => Failure
-        [step step_at_most_once commit_step]
-    a_failure_passes_through_boxing_steps: plain::<Failure> => Failure => Failure [step step_at_most_once]
-    a_transparent_error_passes_through_boxing_steps: plain::<Transparent> => Failure => Failure
-        [step step_at_most_once commit_step]
+        [directly run_step run_step_at_most_once run_step_in_transaction fallible_step]
 }

@@ -9,7 +9,7 @@ use axum::{Router, routing::post};
 use pushonce::publish::Message;
 use pushonce::{DeadLetter, IdempotentLayer, Outcome, Store};
 use pushonce_testing::Push;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 const REASON: &str = "no such customer";
 

@@ -1,5 +1,4 @@
 //! A retry or a rejection inside an error that the layer can't see into.
-#![expect(deprecated, reason = "it covers the former step methods too")]
 
 use std::time::Duration;
 
@@ -29,24 +28,16 @@ async fn call(outcome: Outcome) -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_retry_and_a_rejection_work_from_each_step_method_and_outside_of_steps() {
     for wanted in [Outcome::Waiting, Outcome::DeadLettered] {
-        for method in [
-            "run_step",
-            "run_step_at_most_once",
-            "try_step",
-            "try_step_at_most_once",
-            "fallible_step",
-            "step_each",
-            "none",
-        ] {
+        for method in ["run_step", "run_step_at_most_once", "fallible_step", "step_batch", "none"] {
             let handler = async move |lease: Lease| -> Result<(), AppError> {
                 let work = async |_| call(wanted).await;
                 match method {
                     "run_step" => lease.run_step("call", work).await?,
                     "run_step_at_most_once" => drop(lease.run_step_at_most_once("call", work).await?),
-                    "try_step" => lease.try_step("call", work).await?,
-                    "try_step_at_most_once" => drop(lease.try_step_at_most_once("call", work).await?),
                     "fallible_step" => drop(lease.fallible_step("call", work, |_| false).await?),
-                    "step_each" => drop(lease.step_each("call", [1], |id| *id, 1, |_, id| work(id)).await?),
+                    "step_batch" => {
+                        drop(lease.step_batch("call", [1], |id| *id, 1, |_, id| work(id), |_| false).await?);
+                    }
                     _ => call(wanted).await?,
                 }
                 Ok(())

@@ -1,5 +1,4 @@
 //! An `AppError` that builds its own response, so that the layer never sees its cause.
-#![expect(deprecated, reason = "`Lease::dead_letter` and `try_step` must keep working")]
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -7,11 +6,12 @@ use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
 use axum::{Router, body::Body, routing::post};
 use http::{Request, StatusCode};
+use pushonce::layer::Retryable;
 use pushonce::sender::IdempotencyKey;
-use pushonce::{IdempotentLayer, Lease, Outcome, Retryable, Store};
+use pushonce::{IdempotentLayer, Lease, Store};
 use tower::ServiceExt as _;
 
-use super::{REASON, assert_outcomes, time_out};
+use super::time_out;
 
 pub(super) struct AppError(anyhow::Error);
 
@@ -53,21 +53,6 @@ async fn statuses<T: 'static>(handler: impl Handler<T, ()>) -> [u16; 3] {
         app.clone().oneshot(request).await.unwrap().status().as_u16()
     };
     [send().await, send().await, send().await]
-}
-
-#[tokio::test]
-async fn the_lease_rejects_a_message_directly_and_in_a_step() {
-    async fn directly(lease: Lease) -> Result<(), AppError> {
-        "x".parse::<u32>().map_err(|_| lease.dead_letter(REASON))?;
-        Ok(())
-    }
-    async fn in_a_step(lease: Lease) -> Result<(), AppError> {
-        lease.try_step("charge", |_| directly(lease.clone())).await?;
-        Ok(())
-    }
-    let rejected = [Outcome::DeadLettered, Outcome::Duplicate];
-    assert_outcomes("directly", &Store::memory(), directly, rejected).await;
-    assert_outcomes("step", &Store::memory(), in_a_step, rejected).await;
 }
 
 #[tokio::test]

@@ -39,7 +39,7 @@ async fn crash_during(held: &'static str, first_shipment: StatusCode, services: 
     let shop = Shop::new(FakeServices { held, first_shipment, ..FakeServices::default() }).await;
     let silent_pubsub = TcpListener::bind(client::local(0)).await.unwrap();
     let silent_host = silent_pubsub.local_addr().unwrap().to_string();
-    let mut variables = vec![("LEASE_SECONDS", "3")];
+    let mut variables = vec![("PUSHONCE_LEASE_SECONDS", "3")];
     variables.extend((held == PUBLISH).then_some(("PUBSUB_EMULATOR_HOST", &*silent_host)));
     let mut killed = shop.start(&variables).await;
     // On a busy machine, the short lease can fail a delivery.

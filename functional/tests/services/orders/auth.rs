@@ -32,10 +32,10 @@ async fn verify_admits_only_the_expected_caller() {
     let keys = KeyServer::start().await;
     let url = keys.url();
     let service = orders(&[
-        ("PUSH_AUTH", "verify"),
-        ("PUSH_AUDIENCE", "orders, https://orders.example.run.app"),
-        ("PUSH_SERVICE_ACCOUNT", CALLER),
-        ("PUSH_KEYS_URL", &url),
+        ("PUSHONCE_PUSH_AUTH", "verify"),
+        ("PUSHONCE_PUSH_AUDIENCE", "orders, https://orders.example.run.app"),
+        ("PUSHONCE_PUSH_SERVICE_ACCOUNT", CALLER),
+        ("PUSHONCE_PUSH_KEYS_URL", &url),
     ])
     .await;
     let expected = Claims::new(AUDIENCE, CALLER);
@@ -52,10 +52,10 @@ async fn platform_admits_signed_and_stripped_tokens() {
     let keys = KeyServer::start().await;
     let (url, expected) = (keys.url(), Claims::new(AUDIENCE, CALLER));
     let settings = [
-        ("PUSH_AUTH", "platform"),
-        ("PUSH_AUDIENCE", AUDIENCE),
-        ("PUSH_SERVICE_ACCOUNT", CALLER),
-        ("PUSH_KEYS_URL", &url),
+        ("PUSHONCE_PUSH_AUTH", "platform"),
+        ("PUSHONCE_PUSH_AUDIENCE", AUDIENCE),
+        ("PUSHONCE_PUSH_SERVICE_ACCOUNT", CALLER),
+        ("PUSHONCE_PUSH_KEYS_URL", &url),
     ];
     for token in [keys.token(&expected), keys.stripped(&expected)] {
         assert_eq!(answer(&orders(&settings).await, Some(&token)).await, (200, "ran".to_owned()));
@@ -66,9 +66,9 @@ async fn platform_admits_signed_and_stripped_tokens() {
 async fn a_disabled_layer_still_checks_tokens() {
     let settings = [
         ("PUSHONCE_DISABLED", "1"),
-        ("PUSH_AUTH", "platform"),
-        ("PUSH_AUDIENCE", AUDIENCE),
-        ("PUSH_SERVICE_ACCOUNT", CALLER),
+        ("PUSHONCE_PUSH_AUTH", "platform"),
+        ("PUSHONCE_PUSH_AUDIENCE", AUDIENCE),
+        ("PUSHONCE_PUSH_SERVICE_ACCOUNT", CALLER),
     ];
     assert_eq!(answer(&orders(&settings).await, None).await, unauthorized(401));
 }

@@ -100,6 +100,6 @@ async fn a_terminal_shows_lines_for_people() {
     assert!(line.contains("\u{1b}[32m INFO") && line.contains("pushonce::serve"), "{line:?}");
     let line = on_a_terminal(&[("NO_COLOR", "1")]).await;
     assert!(line.contains("INFO pushonce::serve: listening on ") && !line.contains('\u{1b}'), "{line:?}");
-    let cloud_run = &[("K_SERVICE", "orders"), ("PUSHONCE_STORE", "memory:"), ("PUSH_AUTH", "none")];
+    let cloud_run = &[("K_SERVICE", "orders"), ("PUSHONCE_STORE", "memory:"), ("PUSHONCE_PUSH_AUTH", "none")];
     assert!(on_a_terminal(cloud_run).await.starts_with("{\"severity\":\"INFO\""));
 }

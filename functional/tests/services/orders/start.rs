@@ -30,7 +30,7 @@ async fn refused(program: &Path, variables: &[(&str, &str)], because: &str) {
 #[tokio::test]
 async fn a_wrong_setting_ends_the_start_with_one_line() {
     let orders = built("orders").await;
-    let verify = ("PUSH_AUTH", "verify");
+    let verify = ("PUSHONCE_PUSH_AUTH", "verify");
     let cases: &[(&[(&str, &str)], &str)] = &[
         (
             &[("PUSHONCE_STORE", "mongodb://u:pa55w0rd@h/d")],
@@ -41,9 +41,9 @@ async fn a_wrong_setting_ends_the_start_with_one_line() {
         (&[CLOUD_RUN, ("PUSHONCE_STORE", " ")], "`PUSHONCE_STORE` is not set"),
         (&[CLOUD_RUN, MEMORY, ("PUSHONCE_DISABLED", "1")], "`PUSHONCE_DISABLED`"),
         (&[("PUSHONCE_DISABLED", "maybe")], "`PUSHONCE_DISABLED` is \"maybe\""),
-        (&[("LEASE_SECONDS", "15m")], "`LEASE_SECONDS` is \"15m\""),
-        (&[("MAX_DELIVERY_ATTEMPTS", "0")], "`MAX_DELIVERY_ATTEMPTS` is \"0\""),
-        (&[("MAX_DELIVERY_ATTEMPTS", "10")], "max_delivery_attempts is 10: expected at least 11"),
+        (&[("PUSHONCE_LEASE_SECONDS", "15m")], "`PUSHONCE_LEASE_SECONDS` is \"15m\""),
+        (&[("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "0")], "`PUSHONCE_MAX_DELIVERY_ATTEMPTS` is \"0\""),
+        (&[("PUSHONCE_RETENTION_SECONDS", "3600")], "retention is 3600s: expected more than"),
         (&[("PUSHONCE_BIND", "here")], "`PUSHONCE_BIND` is \"here\""),
         (&[("PORT", "http")], "`PORT` is \"http\""),
         (&[("SUPPLIER_URL", "supplier")], "`SUPPLIER_URL` is not a URL"),
@@ -51,17 +51,20 @@ async fn a_wrong_setting_ends_the_start_with_one_line() {
         (&[("RUST_LOG", "pushonce=loud")], "`RUST_LOG`"),
         (&[CLOUD_RUN, MEMORY], "`PUSHONCE_PUSH_AUTH` is not set"),
         (
-            &[CLOUD_RUN, MEMORY, verify, AUDIENCE, CALLER, ("PUSH_KEYS_URL", "http://127.0.0.1:1/")],
-            "`PUSH_KEYS_URL` is for tests only",
+            &[CLOUD_RUN, MEMORY, verify, AUDIENCE, CALLER, ("PUSHONCE_PUSH_KEYS_URL", "http://127.0.0.1:1/")],
+            "`PUSHONCE_PUSH_KEYS_URL` is for tests only",
         ),
         (&[AUDIENCE, CALLER], "`PUSHONCE_PUSH_AUTH` is not set, but"),
-        (&[("PUSH_AUTH", "off")], "(or `PUSH_AUTH`) is \"off\""),
-        (&[verify, CALLER], "(or `PUSH_AUDIENCE`), in mode `verify`"),
-        (&[("PUSH_AUTH", "platform"), AUDIENCE], "(or `PUSH_SERVICE_ACCOUNT`), in mode `platform`"),
-        (&[verify, AUDIENCE, ("PUSH_SERVICE_ACCOUNT", "pusher")], "\"pusher\""),
+        (&[("PUSHONCE_PUSH_AUTH", "off")], "`PUSHONCE_PUSH_AUTH` is \"off\""),
+        (&[verify, CALLER], "`PUSHONCE_PUSH_AUDIENCE`, in mode `verify`"),
         (
-            &[verify, AUDIENCE, CALLER, ("PUSH_KEYS_URL", "https://u:pa55w0rd@keys.example.com/")],
-            "`PUSH_KEYS_URL`",
+            &[("PUSHONCE_PUSH_AUTH", "platform"), AUDIENCE],
+            "`PUSHONCE_PUSH_SERVICE_ACCOUNT`, in mode `platform`",
+        ),
+        (&[verify, AUDIENCE, ("PUSHONCE_PUSH_SERVICE_ACCOUNT", "pusher")], "\"pusher\""),
+        (
+            &[verify, AUDIENCE, CALLER, ("PUSHONCE_PUSH_KEYS_URL", "https://u:pa55w0rd@keys.example.com/")],
+            "`PUSHONCE_PUSH_KEYS_URL`",
         ),
     ];
     for (variables, because) in cases {
@@ -78,8 +81,8 @@ async fn good_settings_start_without_a_warning() {
         AUDIENCE,
         CALLER,
         ("PUSHONCE_LEASE_SECONDS", "60"),
-        ("LEASE_SECONDS", "60"),
-        ("TTL_SECONDS", ""),
+        ("PUSHONCE_LEASE_SECONDS", "60"),
+        ("PUSHONCE_TTL_SECONDS", ""),
         ("SUPPLIER_URL", "https://supplier.example.com/orders"),
     ];
     let service = orders(&settings).await;
@@ -88,11 +91,11 @@ async fn good_settings_start_without_a_warning() {
 
 #[tokio::test]
 async fn doubtful_settings_start_with_a_warning() {
-    let open = [CLOUD_RUN, MEMORY, ("PUSH_AUTH", "none")];
+    let open = [CLOUD_RUN, MEMORY, ("PUSHONCE_PUSH_AUTH", "none")];
     let misspelt = [("PUSHONCE_STORE", ""), ("PUSHONCE_STROE", "redis://127.0.0.1")];
     for (settings, warning) in [
-        (&open[..], "`PUSH_AUTH` is `none`"),
-        (&[("TTL_SECONDS", "600")], "ttl is 600s"),
+        (&open[..], "`PUSHONCE_PUSH_AUTH` is `none`"),
+        (&[("PUSHONCE_TTL_SECONDS", "600")], "ttl is 600s"),
         (&misspelt, "Is `PUSHONCE_STROE` misspelt?"),
     ] {
         let log = orders(settings).await.process.log();

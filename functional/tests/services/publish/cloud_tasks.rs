@@ -125,7 +125,7 @@ async fn a_delay_beyond_the_keys_ttl_gets_a_warning() {
     let fake = FakeCloudTasks::start().await;
     let (_listener, publisher) = service(&fake).await;
     for (ttl, warnings) in [(DAY, 1), (3 * DAY, 0)] {
-        let (log, _guard) = pushonce_testing::own::log::Log::capture();
+        let (log, _guard) = pushonce_testing::support::log::Log::capture();
         let submitter = Submitter::new(Store::memory(), Arc::new(publisher.clone().delay(2 * DAY)), QUEUE)
             .idempotency_ttl(ttl);
         for key in ["a", "b"] {

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce::store::Backend as _;
 use pushonce::store::record::State;
 use pushonce_sql::Sql;

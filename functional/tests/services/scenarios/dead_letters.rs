@@ -10,7 +10,7 @@ use http::StatusCode;
 use pushonce::publish::Publisher;
 use pushonce::store::record::{Progress, State};
 use pushonce::{DeadLetter, Failure, IdempotentLayer};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::Value;
 
 use crate::scenarios::pubsub::{Message, PubSub, Push};

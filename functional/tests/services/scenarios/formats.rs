@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::Record;
 use pushonce::store::record::State;
 use serde_json::{Value, json};

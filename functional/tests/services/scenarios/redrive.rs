@@ -7,11 +7,10 @@ use axum::Router;
 use axum::routing::post;
 use functional::listing::all_pages;
 use functional::{local_server, wait};
+use pushonce::inbox::{DeadLetterEntry, DeadLetterState, Inbox, Redriven, Source};
 use pushonce::publish::Publisher;
 use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer};
-use pushonce_submit::dead_letter::{
-    DeadLetterEntry, DeadLetterState, DeadLetters, Redriven, Source, receiver,
-};
+use pushonce_submit::dead_letter::receiver;
 use pushonce_submit::publish::CloudPubSub;
 use pushonce_submit::{Submitter, TaskId, TaskState, Tasks};
 use serde_json::json;
@@ -29,7 +28,7 @@ scenarios! {
 struct World<'a> {
     stage: &'a Stage,
     tasks: Tasks,
-    letters: DeadLetters,
+    letters: Inbox,
     publisher: Arc<dyn Publisher>,
     repaired: Arc<AtomicBool>,
     runs: Arc<AtomicUsize>,
@@ -60,7 +59,7 @@ impl<'a> World<'a> {
         let policy = Push::new().dead_letter("dead", 5);
         stage.subscribe("charge", "tasks", &format!("{url}/charge"), policy).await;
         stage.subscribe("dead-push", "dead", &format!("{url}/dead"), Push::new()).await;
-        let letters = DeadLetters::new(stage.site.store());
+        let letters = Inbox::new(stage.site.store());
         Self { stage, tasks, letters, publisher, repaired, runs }
     }
 
@@ -88,7 +87,7 @@ impl<'a> World<'a> {
     /// Waits for the only dead letter, which can arrive after its task has failed.
     async fn only(&self) -> DeadLetterEntry {
         let listed = wait::poll(SOON, POLL, async || {
-            let list = async |page| self.letters.list(&page).await.map(|it| (it.found, it.next)).unwrap();
+            let list = async |page| self.letters.letters(&page).await.map(|it| (it.found, it.next)).unwrap();
             let listed = all_pages(list).await;
             (!listed.is_empty()).then_some(listed)
         });

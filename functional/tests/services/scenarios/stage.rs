@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Request;
+use pushonce::key::{IntoKey, Key};
 use pushonce::store::Stored;
 use pushonce::store::record::State;
-use pushonce::{IntoKey, Key};
 
 use crate::scenarios::client::InFlight;
 use crate::scenarios::front::Front;
@@ -52,8 +52,8 @@ impl Stage {
         let mut variables = self.site.variables();
         variables.extend([
             ("SUPPLIER_URL", self.supplier.url("/supply")),
-            ("LEASE_SECONDS", lease_seconds.to_string()),
-            ("TTL_SECONDS", "600".to_owned()),
+            ("PUSHONCE_LEASE_SECONDS", lease_seconds.to_string()),
+            ("PUSHONCE_TTL_SECONDS", "600".to_owned()),
             // The tests search the logs.
             ("NO_COLOR", "1".to_owned()),
         ]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce::store::record::{Record, State};
 
 use crate::storm::crash_plan::Deck;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::store::Backend;
-use pushonce::store::{BoxError, BoxFuture, Record, StoreError, Stored, Swap, Version};
-use pushonce::{Ack, Failure, Key, Lease};
+use pushonce::key::Key;
+use pushonce::store::{Backend, BoxError, BoxFuture, Record, StoreError, Stored, Swap, Version};
+use pushonce::{Ack, Failure, Lease};
 use pushonce_core::store::{Commits, Completes};
 
 use crate::storm::crash_plan::{Own, Point};

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
+use pushonce::key::attribute;
 use pushonce::store::record::State;
 use pushonce::store::{BoxError, BoxFuture, Swap};
-use pushonce::{Ack, Failure, History, IdempotentLayer, Lease, Outcome, attribute};
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce::{Ack, Failure, History, IdempotentLayer, Lease, Outcome};
+use pushonce_testing::support::faulty_store::FaultyStore;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

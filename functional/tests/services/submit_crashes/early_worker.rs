@@ -12,7 +12,7 @@ use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
 use crate::submit_crashes::work;
 use functional::on_servers;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 on_servers! {
     all {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use pushonce::publish::Publisher;
 use pushonce::store::Swap;
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::faulty_store::FaultyStore;
 
 /// The consumers of the records of keys and tasks.
 pub(crate) const KEYS: &str = "pushonce-idempotency";

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use pushonce::Outcome;
+use pushonce::key::IntoKey as _;
 use pushonce::store::record::State;
-use pushonce::{IntoKey as _, Outcome};
 use pushonce_submit::{SubmitError, Submitted, Task, TaskId, TaskState, Tasks};
 
 use crate::submit_crashes::caller::{Answers, Caller};

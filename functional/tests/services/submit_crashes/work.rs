@@ -13,7 +13,7 @@ use pushonce::publish::{PublishError, Publisher};
 use pushonce::{Ack, Failure, IdempotentLayer, Lease};
 use pushonce_submit::{SubmitError, Submitted, Submitter, Tasks};
 use pushonce_testing::Push;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 
 use crate::submit_crashes::client;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use functional::wait;
+use pushonce::key::IntoKey as _;
+use pushonce::store;
 use pushonce::store::Version;
-use pushonce::{IntoKey as _, store};
 use pushonce_testing::Push;
 use pushonce_testing::support::deadline::Deadline;
 use tokio::task::JoinHandle;
@@ -46,7 +47,7 @@ impl Fleet {
 
     pub(crate) async fn instance(&self, name: &str, lease: &str, variables: &[(&str, &str)]) -> Instance {
         let (store, vendor) = (self.redis.url(), self.vendor.url("/"));
-        let own = [("PUSHONCE_STORE", &*store), ("SUPPLIER_URL", &vendor), ("LEASE_SECONDS", lease)];
+        let own = [("PUSHONCE_STORE", &*store), ("SUPPLIER_URL", &vendor), ("PUSHONCE_LEASE_SECONDS", lease)];
         let variables = [&own[..], variables].concat();
         Instance::start("orders", name, &variables).await
     }

@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use functional::temp_dir::TempDir;
+use pushonce::inbox::{DeadLetterState, Inbox};
 use pushonce::store::{self, Page};
-use pushonce_submit::dead_letter::{DeadLetterState, DeadLetters, receiver};
+use pushonce_submit::dead_letter::receiver;
 use pushonce_testing::Push;
 
 use functional::programs::program;
@@ -31,8 +32,13 @@ fn nothing_starts_on_cloud_run_with_a_variable_for_tests() {
             ("orders", "PUSHONCE_DISABLED", "1", ("PUSHONCE_STORE", "memory:")),
             ("orders", "DATASTORE_EMULATOR_HOST", "localhost:8081", ("PUSHONCE_STORE", "datastore://p1")),
         ] {
-            let variables =
-                [(cloud_run, "orders"), (variable, value), variables, ("PUSH_AUTH", "none"), ("PORT", "0")];
+            let variables = [
+                (cloud_run, "orders"),
+                (variable, value),
+                variables,
+                ("PUSHONCE_PUSH_AUTH", "none"),
+                ("PORT", "0"),
+            ];
             let (code, printed) = run(name, &[], &variables);
             let expected = format!(
                 "`{variable}` is for tests only, and `{cloud_run}` shows that this is Cloud Run: unset `{variable}`"
@@ -53,11 +59,11 @@ async fn a_redrive_uses_an_emulator_only_if_asked() {
     let store = store::connect(&address).unwrap();
     let given_up = Push::json("order").attribute("CloudPubSubDeadLetterSourceSubscription", "orders-push");
     assert_eq!(given_up.send(&receiver(store.clone()).router()).await.status, 204);
-    let letters = DeadLetters::new(store);
-    let kept = async || letters.list(&Page::default()).await.unwrap().found.remove(0).unwrap();
+    let letters = Inbox::new(store);
+    let kept = async || letters.letters(&Page::default()).await.unwrap().found.remove(0).unwrap();
     let id = kept().await.id;
 
-    let redrive = ["dead-letters", "redrive", &id, "--topic", "projects/production/topics/orders"];
+    let redrive = ["redrive", &id, "--topic", "projects/production/topics/orders"];
     let left_over = [("PUSHONCE_STORE", &*address), ("PUBSUB_EMULATOR_HOST", "localhost:8085")];
     let (code, printed) = run("pushonce", &redrive, &left_over);
     let expected = "pushonce: PUBSUB_EMULATOR_HOST names an emulator at localhost:8085: unset it to use Google \
@@ -69,7 +75,7 @@ async fn a_redrive_uses_an_emulator_only_if_asked() {
 #[test]
 fn the_program_uses_an_emulator_only_if_asked() {
     let get = |more: &[&str], variables: &[(&str, &str)]| {
-        run("pushonce", &[&["keys", "get", "orders", "po-1"], more].concat(), variables)
+        run("pushonce", &[&["show", "orders:po-1"], more].concat(), variables)
     };
     let emulator = crate::surroundings::emulator::Emulator::datastore();
     let address = format!("datastore://p1?namespace={}", emulator.namespace);
@@ -83,7 +89,7 @@ fn the_program_uses_an_emulator_only_if_asked() {
     let (code, printed) = get(&["--emulator"], &left_over);
     let named = format!("pushonce: Datastore is the emulator at {}\n", emulator.host);
     assert!(
-        code == Some(1) && printed.contains(&named) && printed.contains("There is no record"),
+        code == Some(1) && printed.contains(&named) && printed.contains("No record has this key"),
         "{printed}"
     );
     let (code, printed) = get(&["--emulator"], &left_over[..1]);
@@ -96,7 +102,7 @@ fn a_bucket_uses_only_the_emulator_in_its_address() {
     for (address, variable) in [("s3://orders", "AWS_ENDPOINT_URL"), ("gs://orders", "GOOGLE_BASE_URL")] {
         let left_over =
             [("PUSHONCE_STORE", address), (variable, "http://localhost:9000"), ("AWS_ALLOW_HTTP", "true")];
-        let (code, printed) = run("pushonce", &["keys", "list"], &left_over);
+        let (code, printed) = run("pushonce", &["list"], &left_over);
         let expected =
             format!("`{variable}` names an emulator: unset it, or add `endpoint=http://host:port`");
         assert!(code == Some(2) && printed.contains(&expected), "{printed}");

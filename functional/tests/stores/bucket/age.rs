@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
-use pushonce::store::Backend as _;
-use pushonce::{Clock, RunError, Skip, lock};
+use pushonce::guard::{RunError, Skip};
+use pushonce::lock;
+use pushonce::store::{Backend as _, Clock};
 use pushonce_bucket::Bucket;
 
 use crate::bucket::s3::{S3, name};

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
 use object_store::path::Path;
-use pushonce::store::Backend as _;
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::record::{Record, State};
-use pushonce::store::{Filter, Page, StoreError};
-use pushonce::{IntoKey as _, Key};
+use pushonce::store::{Backend as _, Filter, Page, StoreError};
 use pushonce_bucket::Bucket;
 
 use crate::bucket::s3::{S3, name};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
-use pushonce::store::Backend as _;
-use pushonce::store::{StoreError, connect};
-use pushonce::{RunError, lock};
+use pushonce::guard::RunError;
+use pushonce::lock;
+use pushonce::store::{Backend as _, StoreError, connect};
 use pushonce_bucket::{Bucket, InvalidBucket};
 use serde_json::Value;
 

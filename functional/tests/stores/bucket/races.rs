@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::future::join_all;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
+use pushonce::guard::RunError;
+use pushonce::key::Key;
+use pushonce::lock;
 use pushonce::store::Backend;
-use pushonce::{Key, RunError, lock};
 use pushonce_testing::support::deadline::Deadline;
 use tokio::sync::oneshot;
 

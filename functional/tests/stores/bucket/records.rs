@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use http::Method;
 use object_store::{Attribute, ObjectStore as _, ObjectStoreExt as _};
-use pushonce::store::Backend as _;
-use pushonce::store::StoreError;
-use pushonce::{Consumer, Key, lock};
+use pushonce::key::{Consumer, Key};
+use pushonce::lock;
+use pushonce::store::{Backend as _, StoreError};
 use serde_json::{Value, json};
 
 use crate::bucket::fake_answers::FakeAnswers;

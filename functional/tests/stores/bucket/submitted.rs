@@ -15,7 +15,7 @@ use pushonce::store::Filter;
 use pushonce_bucket::Bucket;
 use pushonce_submit::{Scope, Submission, SubmitError, Submitter, TaskId};
 use pushonce_testing::ManualClock;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 
 use crate::bucket::report;

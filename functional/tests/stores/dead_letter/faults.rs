@@ -3,9 +3,8 @@
 use pushonce::Store;
 use std::sync::Arc;
 
-use pushonce_submit::dead_letter::{
-    DeadLetterState, Discarded, NotKept, Received, RedriveError, Redriven, receiver,
-};
+use pushonce::inbox::{DeadLetterState, Discarded, NotKept, RedriveError, Redriven};
+use pushonce_submit::dead_letter::{Received, receiver};
 use pushonce_testing::chaos::{Chaos, Fault, On};
 
 use crate::dead_letter::fixture::{

@@ -4,14 +4,16 @@ use pushonce::Store;
 use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
 
+use pushonce::inbox::{DeadLetterEntry, Inbox, Redriven, Republished};
+use pushonce::key::Key;
 use pushonce::publish::Publisher;
 use pushonce::store::record::{Id, Progress, Record};
 use pushonce::store::{Page, Swap};
-use pushonce::{Delivery, Key, lock};
-use pushonce_submit::dead_letter::{DeadLetterEntry, DeadLetters, Redriven, Republished, receiver};
+use pushonce::{Delivery, lock};
+use pushonce_submit::dead_letter::receiver;
 use pushonce_testing::Push;
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::faulty_store::FaultyStore;
 
 use crate::dead_letter::site::Site;
 use crate::support::key;
@@ -54,23 +56,23 @@ pub(crate) async fn keep(store: &Store, push: &Push) -> String {
 }
 
 /// The dead letters of a site, with new connections.
-pub(crate) fn letters(site: &Site) -> DeadLetters {
-    DeadLetters::new(site.store())
+pub(crate) fn letters(site: &Site) -> Inbox {
+    Inbox::new(site.store())
 }
 
 /// The dead letters of a store that can't list.
-pub(crate) fn plain(store: Store) -> DeadLetters {
-    DeadLetters::new(FaultyStore::over(store).listing_nothing().build())
+pub(crate) fn plain(store: Store) -> Inbox {
+    Inbox::new(FaultyStore::over(store).listing_nothing().build())
 }
 
 /// Lists all dead letters, in pages.
-pub(crate) async fn all(letters: &DeadLetters) -> Vec<DeadLetterEntry> {
+pub(crate) async fn all(letters: &Inbox) -> Vec<DeadLetterEntry> {
     let mut page = Page { after: None, limit: 2 };
     let mut all = Vec::new();
     let deadline = Deadline::until("the listing ends");
     loop {
         deadline.check();
-        let listed = letters.list(&page).await.unwrap();
+        let listed = letters.letters(&page).await.unwrap();
         all.extend(listed.found.into_iter().map(Result::unwrap));
         match listed.next {
             Some(next) => page.after = Some(next),
@@ -81,7 +83,7 @@ pub(crate) async fn all(letters: &DeadLetters) -> Vec<DeadLetterEntry> {
     all
 }
 
-pub(crate) async fn shown(letters: &DeadLetters, id: &str) -> DeadLetterEntry {
+pub(crate) async fn shown(letters: &Inbox, id: &str) -> DeadLetterEntry {
     letters.show(id).await.unwrap().expect("the dead letter is kept")
 }
 

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::{Router, routing::post};
 use base64::Engine as _;
 use http::HeaderMap;
+use pushonce::inbox::{Inbox, RedriveError, Redriven};
+use pushonce::key::{KeyRule, attribute, message_id};
 use pushonce::store::record::State;
 use pushonce::store::{Memory, Page};
-use pushonce::{
-    Ack, DeadLetter, Delivery, Failure, IdempotentLayer, KeyRule, Outcome, attribute, message_id,
-};
+use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Outcome};
 use pushonce_core::verbs::DEFAULT_LEASE;
-use pushonce_submit::dead_letter::{DeadLetters, RedriveError, Redriven, receiver};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_submit::dead_letter::receiver;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{ManualClock, Push};
 
 use crate::dead_letter::fixture::{TOPIC, fake_topic, forwarded, keep, plain, published, rejected_key};
@@ -45,7 +45,7 @@ async fn redriven(rule: KeyRule) -> ([Option<Outcome>; 2], usize) {
         assert_eq!(first.send(&app).await.outcome, Some(Outcome::Failed));
     }
 
-    let letters = DeadLetters::new(store.clone());
+    let letters = Inbox::new(store.clone());
     let (topics, publisher) = fake_topic();
     for id in ["10950000123412341", "10950000123412342"] {
         let received = receiver(store.clone()).keep(&payload(id)).await.unwrap();
@@ -100,7 +100,7 @@ async fn a_redrive_waits_until_the_rejection_is_recorded() {
     assert_eq!((answer.status.as_u16(), answer.outcome), (200, Some(Outcome::DeadLettered)), "{answer:?}");
 
     let letters = plain(store.clone().into());
-    let listed = DeadLetters::new(store.clone()).list(&Page::default()).await.unwrap().found;
+    let listed = Inbox::new(store.clone()).letters(&Page::default()).await.unwrap().found;
     let id = &listed[0].as_ref().unwrap().id;
     published(letters.redrive(id).to(&again, TOPIC).await.unwrap());
     let second: Router = Router::new().route("/", post(async || Ack).layer(layer()));

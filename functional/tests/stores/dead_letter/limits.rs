@@ -1,13 +1,13 @@
 //! Size limits of dead letters, and how long they are kept.
 
-use pushonce::{Consumer, Key, Store};
+use pushonce::Store;
+use pushonce::key::{Consumer, Key};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pushonce::inbox::{DeadLetterState, Discarded, Inbox, RedriveError};
 use pushonce::store::{Memory, Swap};
-use pushonce_submit::dead_letter::{
-    DeadLetterState, DeadLetters, Discarded, Received, RedriveError, receiver,
-};
+use pushonce_submit::dead_letter::{Received, receiver};
 use pushonce_testing::{ManualClock, Push};
 
 use crate::dead_letter::fixture::{TOPIC, all, delivery, fake_topic, forwarded, keep, published};
@@ -29,7 +29,7 @@ async fn a_dead_letter_of_any_size_is_kept_and_redriven() {
         sizes.map(|bytes| (large(bytes), bytes, 1)).chain([(with_attributes(large(1)), 1, 100)])
     {
         let store = Store::memory();
-        let (letters, (topics, publisher)) = (DeadLetters::new(&store), fake_topic());
+        let (letters, (topics, publisher)) = (Inbox::new(&store), fake_topic());
         let id = keep(&store, &push).await;
         assert!(matches!(receiver(store).keep(&delivery(&push)).await, Ok(Received::Copy(_))));
         published(letters.redrive(&id).to(&publisher, &topic).await.unwrap());
@@ -42,7 +42,7 @@ async fn a_dead_letter_of_any_size_is_kept_and_redriven() {
 #[tokio::test]
 async fn an_older_entry_without_its_data_is_completed_by_the_redelivery() {
     let store = Store::memory();
-    let (letters, (_, publisher)) = (DeadLetters::new(&store), fake_topic());
+    let (letters, (_, publisher)) = (Inbox::new(&store), fake_topic());
     let id = keep(&store, &large(100_000)).await;
     // As release 0.1.0 has written it.
     let key = Key::new(Consumer::reserved("dead-letters"), &id).unwrap();
@@ -62,7 +62,7 @@ async fn a_dead_letter_is_kept_for_thirty_days() {
     let clock = ManualClock::new();
     let memory = Arc::new(Memory::with_clock(Arc::new(clock.clone())));
     let store = Store::from(memory).with_clock(Arc::new(clock.clone()));
-    let letters = DeadLetters::new(&store);
+    let letters = Inbox::new(&store);
     let (_, publisher) = fake_topic();
     let [redriven, discarded] =
         [keep(&store, &forwarded("d-1")).await, keep(&store, &forwarded("d-2")).await];
@@ -85,7 +85,7 @@ async fn a_dead_letter_is_kept_for_thirty_days() {
 #[tokio::test]
 async fn a_redrive_never_exceeds_a_hundred_attributes() {
     let memory = Arc::new(Memory::new());
-    let letters = DeadLetters::new(memory.clone());
+    let letters = Inbox::new(memory.clone());
     let store: Store = memory.into();
     let (topics, publisher) = fake_topic();
     let with = |count: usize, id: &str| {

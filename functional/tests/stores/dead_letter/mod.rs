@@ -1,7 +1,7 @@
 //! Receiving, listing, discarding and redriving dead letters, on every store.
 
 use functional::site;
-use pushonce_testing::own::log;
+use pushonce_testing::support::log;
 
 mod faults;
 mod fixture;

@@ -1,6 +1,7 @@
 //! Receiving and listing dead letters, and recognizing copies.
 
-use pushonce_submit::dead_letter::{DeadLetterState, Received, Source, receiver};
+use pushonce::inbox::{DeadLetterState, Source};
+use pushonce_submit::dead_letter::{Received, receiver};
 use pushonce_testing::Push;
 
 use crate::dead_letter::fixture::{all, delivery, forwarded, keep, letters, rejected, shown};

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use pushonce_submit::dead_letter::{DeadLetterState, Discarded, Received, RedriveError, Redriven, receiver};
+use pushonce::inbox::{DeadLetterState, Discarded, RedriveError, Redriven};
+use pushonce_submit::dead_letter::{Received, receiver};
 
 use crate::dead_letter::fixture::{
     TOPIC, all, delivery, done, fake_topic, forwarded, keep, letters, published, rejected, rejected_key,

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use axum::Router;
 use bytes::Bytes;
 use http::{Request, StatusCode};
+use pushonce::inbox::Inbox;
 use pushonce::store::Memory;
-use pushonce_submit::dead_letter::{DeadLetters, receiver};
+use pushonce_submit::dead_letter::receiver;
 use pushonce_testing::chaos::{Chaos, Fault, On};
 use pushonce_testing::{Push, Spelling};
 use tower::ServiceExt as _;
@@ -15,9 +16,9 @@ use tracing::Level;
 use crate::dead_letter::fixture::{all, forwarded, rejected};
 use crate::dead_letter::log::Log;
 
-fn world() -> (Router, DeadLetters) {
+fn world() -> (Router, Inbox) {
     let store = Arc::new(Memory::new());
-    (receiver(store.clone()).router(), DeadLetters::new(store))
+    (receiver(store.clone()).router(), Inbox::new(store))
 }
 
 async fn sent(app: &Router, body: impl Into<Bytes>) -> StatusCode {

@@ -2,9 +2,10 @@
 
 use pushonce::Store;
 
+use pushonce::inbox::{NotKept, RedriveError, Redriven};
 use pushonce::layer::{End, Follow, Wanted};
 use pushonce::store::{BoxError, BoxFuture};
-use pushonce_submit::dead_letter::{NotKept, Received, RedriveError, Redriven, receiver};
+use pushonce_submit::dead_letter::{Received, receiver};
 use pushonce_submit::{Submitter, Task, TaskState, Tasks, Why};
 use pushonce_testing::Push;
 use pushonce_testing::chaos::{Chaos, Fault, On};
@@ -12,7 +13,7 @@ use pushonce_testing::chaos::{Chaos, Fault, On};
 use crate::dead_letter::fixture::{TOPIC, delivery, fake_topic, forwarded, letters, plain, published};
 use crate::dead_letter::site::Site;
 use functional::on_servers;
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 
 on_servers! {
     all {

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use pushonce::guard::{RunError, Skip};
+use pushonce::key::Key;
 use pushonce::store::Stored;
 use pushonce::store::record::State;
-use pushonce::{Key, Lease, RunError, Skip, lock};
+use pushonce::{Lease, lock};
 
 use crate::support::{WAIT_TIMEOUT, poll};
 

@@ -1,6 +1,8 @@
 //! Keys that some servers fold, cut, trim or normalise stay distinct on every store.
 
-use pushonce::{IntoKey, InvalidKey, Key, RunError, Skip, lock};
+use pushonce::guard::{RunError, Skip};
+use pushonce::key::{IntoKey, InvalidKey, Key};
+use pushonce::lock;
 
 use crate::faults::site::Site;
 use functional::on_servers;

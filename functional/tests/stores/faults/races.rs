@@ -4,7 +4,8 @@ use pushonce::Store;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pushonce::{RunError, Skip, lock};
+use pushonce::guard::{RunError, Skip};
+use pushonce::lock;
 
 use crate::faults::fixture::Runs;
 use crate::faults::site::Site;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::BoxFuture;
 use pushonce_bucket::Bucket;
 use pushonce_testing::laws::{Law, Subject};

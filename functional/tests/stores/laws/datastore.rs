@@ -4,7 +4,7 @@ use pushonce::Store;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::BoxFuture;
 use pushonce_datastore::Datastore;
 use pushonce_testing::laws::{LAWS, Law, Subject, Waiver};

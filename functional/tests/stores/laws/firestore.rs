@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use functional::firestore::Native;
+use pushonce::Store;
+use pushonce::key::Key;
 use pushonce::store::BoxFuture;
-use pushonce::{Key, Store};
 use pushonce_datastore::firestore::Firestore;
 use pushonce_testing::laws::{Law, Subject};
 

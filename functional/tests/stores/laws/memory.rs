@@ -4,7 +4,7 @@ use pushonce::Store;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::{BoxFuture, Memory};
 use pushonce_testing::laws::{Law, Reports, Subject, Waiver};
 

@@ -8,7 +8,6 @@ use functional::{
 use pushonce_testing::laws::{LAWS, Opened, check};
 
 mod bucket;
-mod cached;
 mod datastore;
 mod firestore;
 mod memory;

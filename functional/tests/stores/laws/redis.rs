@@ -3,9 +3,8 @@
 use pushonce::Store;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use pushonce::store::Backend;
-use pushonce::store::BoxFuture;
-use pushonce::{IntoKey, Key};
+use pushonce::key::{IntoKey, Key};
+use pushonce::store::{Backend, BoxFuture};
 use pushonce_redis::Redis;
 use pushonce_testing::laws::{LAWS, Law, Reports, Subject, Waiver};
 use tokio::runtime::Runtime;

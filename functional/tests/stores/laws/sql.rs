@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use pushonce::Store;
 
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::{self, BoxFuture, Swap};
-use pushonce::{IntoKey as _, Key};
 use pushonce_sql::Sql;
 use pushonce_testing::laws::{Law, Reports, Subject, Waiver};
 use sqlx::{MySql, Postgres, Sqlite};

@@ -13,7 +13,7 @@ use sqlx::{MySql, Pool, Postgres};
 use super::sql::{Scene, Transactional};
 use crate::cutting_proxy::{Cut, Proxy};
 use crate::support::wait_until;
-use pushonce_testing::own::reported::{DUPLICATE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
+use pushonce_testing::support::reported::{DUPLICATE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
 
 /// A database that can be reached through a proxy.
 trait Reached: Transactional {

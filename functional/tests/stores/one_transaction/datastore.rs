@@ -13,17 +13,19 @@ use gcloud_sdk::google::datastore::v1::read_options::ConsistencyType;
 use gcloud_sdk::google::datastore::v1::run_query_request::QueryType;
 use gcloud_sdk::google::datastore::v1::transaction_options;
 use gcloud_sdk::tonic::transport::Channel;
-use pushonce::store::Backend as _;
-use pushonce::store::BoxError;
+use pushonce::error::CommitError;
+use pushonce::key::IntoKey as _;
 use pushonce::store::record::{Ended, State};
-use pushonce::{CommitError, Completion, IdempotentLayer, IntoKey as _, Lease, lock};
+use pushonce::store::{Backend as _, BoxError};
+use pushonce::{IdempotentLayer, Lease, lock};
+use pushonce_core::lease::Completion;
 use pushonce_datastore::{CommitExt as _, Datastore};
 use tokio::sync::oneshot;
 
 use super::emulator::{Emulator, PROJECT};
 use crate::cutting_proxy::{Cut, Proxy};
 use functional::on_both_emulators;
-use pushonce_testing::own::reported::{DUPLICATE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
+use pushonce_testing::support::reported::{DUPLICATE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
 
 const LEASE: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,16 +1,16 @@
 //! On Firestore, the handler's writes and the key's completion are one commit.
-#![expect(deprecated, reason = "it also covers the former step methods")]
 
 use std::sync::Arc;
 
 use axum::Router;
 use functional::firestore::{DATABASE, Native};
+use pushonce::error::CommitError;
 use pushonce::store::{Backend as _, BoxError};
-use pushonce::{CommitError, IdempotentLayer, Lease};
+use pushonce::{IdempotentLayer, Lease};
 use pushonce_datastore::firestore::v1::precondition::ConditionType;
 use pushonce_datastore::firestore::v1::write::Operation;
-use pushonce_datastore::firestore::{CommitExt as _, Firestore, TryCommitExt as _, v1};
-use pushonce_testing::own::reported::{DUPLICATE, RAN, ROLLED_BACK, push};
+use pushonce_datastore::firestore::{CommitExt as _, Firestore, v1};
+use pushonce_testing::support::reported::{DUPLICATE, RAN, ROLLED_BACK, push};
 
 use crate::cutting_proxy::{Cut, Proxy};
 
@@ -62,7 +62,7 @@ async fn each_step_is_committed_once() {
         if run == 0 {
             return Err("later".into());
         }
-        lease.try_commit_step("b", async |_| Ok::<_, BoxError>((native.increment("b"), ()))).await?;
+        lease.run_step_in_transaction("b", async |_| Ok::<_, BoxError>((native.increment("b"), ()))).await?;
         Ok(lease.commit(native.increment("c")).await?)
     });
     assert_eq!((push(&app, "m").await, counts(&native).await), (ROLLED_BACK, vec![1]));

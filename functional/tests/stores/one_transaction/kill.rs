@@ -11,9 +11,9 @@ use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use pushonce::store::Backend;
-use pushonce::store::{BoxError, BoxFuture, Record, StoreError, Stored, Swap, Version};
-use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Key, Lease};
+use pushonce::key::Key;
+use pushonce::store::{Backend, BoxError, BoxFuture, Record, StoreError, Stored, Swap, Version};
+use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Lease};
 use pushonce_core::store::{Commits, Completes};
 use pushonce_sql::Sql;
 use rustix::process::{Signal, getpid, kill_process};
@@ -21,9 +21,8 @@ use sqlx::pool::PoolOptions;
 use sqlx::{Connection, Pool, Postgres, Sqlite, Transaction};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::client;
-use super::report;
 use super::sql::{Scene, Transactional};
+use super::{client, report};
 use crate::support::wait_until;
 
 /// Set in the child process: the URL and the table of its database.

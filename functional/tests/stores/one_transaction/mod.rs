@@ -9,7 +9,7 @@ use pushonce::store::record::State;
 use pushonce::store::{BoxError, Record, Swap};
 use pushonce::{Ack, Failure, IdempotentLayer, Lease, Store};
 use pushonce_core::random::id;
-use pushonce_testing::own::reported::Runs;
+use pushonce_testing::support::reported::Runs;
 
 /// Makes one test per server of each named function, and reports those that pass.
 macro_rules! on_databases {

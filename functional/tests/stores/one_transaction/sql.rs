@@ -1,5 +1,4 @@
 //! One transaction on real databases: PostgreSQL, SQLite and MariaDB.
-#![expect(deprecated, reason = "it also covers the former step methods")]
 
 use pushonce::Store;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,18 +6,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
-use pushonce::store::Force;
 use pushonce::store::record::{Ended, Id, State};
-use pushonce::store::{BoxError, Record, Swap};
-use pushonce::{Completion, IdempotentLayer, Lease, lock};
-use pushonce_sql::{CommitExt as _, Sql, TryCommitExt as _};
+use pushonce::store::{BoxError, Force, Record, Swap};
+use pushonce::{IdempotentLayer, Lease, lock};
+use pushonce_core::lease::Completion;
+use pushonce_sql::{CommitExt as _, Sql};
 use pushonce_testing::Push;
 use sqlx::{MySql, Pool, Postgres, Sqlite, Transaction};
 use tokio::sync::oneshot;
 
 use super::sql_server::{Server, TestDb};
 use crate::support::key;
-use pushonce_testing::own::reported::{DUPLICATE, MISUSE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
+use pushonce_testing::support::reported::{
+    DUPLICATE, MISUSE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push,
+};
 
 /// A third of the lease must be enough for a claim on a busy machine.
 const LEASE: Duration = Duration::from_secs(3);
@@ -265,7 +266,7 @@ async fn a_large_value_is_committed_with_its_step<DB: Transactional>() {
     let scene = Scene::<DB>::of(TestDb::new(), 1, &[]).await;
     let app = scene.app(scene.layer().lease(PATIENCE), |scene, lease, run| async move {
         let work = async |_| scene.begin_effect(&lease).await.map(|tx| (tx, "€".repeat(100_000)));
-        assert!(lease.try_commit_step("large", work).await? == "€".repeat(100_000));
+        assert!(lease.run_step_in_transaction("large", work).await? == "€".repeat(100_000));
         if run == 0 { Err("later".into()) } else { effect(scene.clone(), lease.clone()).await }
     });
     assert_eq!(push(&app, "m").await, ROLLED_BACK);

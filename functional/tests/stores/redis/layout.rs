@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pushonce::store::Backend as _;
-use pushonce::store::{Standing, StoreError, Swap, Version};
-use pushonce::{Skip, lock};
+use pushonce::guard::Skip;
+use pushonce::lock;
+use pushonce::store::{Backend as _, Standing, StoreError, Swap, Version};
 
 use crate::redis::redis_server::RedisServer;
 use crate::redis::{at, existing, key, name, record, report, shared, store_and_prefix, store_at, written};
@@ -160,7 +160,7 @@ async fn every_call_is_one_round_trip() {
     lock("first", &store).run(async { Ok(()) }).await.unwrap();
     assert_eq!(asked() - before, 2, "a first message");
     let again = lock("first", &store).run(async { Ok(()) }).await.unwrap_err();
-    assert!(matches!(again, pushonce::RunError::Skipped(Skip::Duplicate { .. })));
+    assert!(matches!(again, pushonce::guard::RunError::Skipped(Skip::Duplicate { .. })));
     assert_eq!(asked() - before, 3, "its duplicate");
     report::test("redis", "every_call_is_one_round_trip");
 }

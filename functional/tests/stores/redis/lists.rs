@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use pushonce::IntoKey;
-use pushonce::store::Backend as _;
+use pushonce::key::IntoKey;
 use pushonce::store::record::{Record, State};
-use pushonce::store::{Filter, Page, StoreError};
+use pushonce::store::{Backend as _, Filter, Page, StoreError};
 use pushonce_redis::Redis;
 
 use crate::redis::redis_server::RedisServer;

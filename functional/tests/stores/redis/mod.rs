@@ -18,7 +18,7 @@ mod timers;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::record::{Id, Record};
 use pushonce::store::{StoreError, Swap, Version};
 use pushonce_redis::{Redis, RedisBuilder};

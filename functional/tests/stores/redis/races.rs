@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
-use pushonce::{RunError, Skip, lock};
+use pushonce::guard::{RunError, Skip};
+use pushonce::lock;
 use pushonce_redis::Redis;
 
 use crate::redis::redis_server::RedisServer;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use pushonce::IntoKey as _;
-use pushonce::store::Backend as _;
+use pushonce::key::IntoKey as _;
 use pushonce::store::record::Id;
-use pushonce::store::{Standing, StoreError, Swap, Version};
+use pushonce::store::{Backend as _, Standing, StoreError, Swap, Version};
 
 use crate::sql::server::{Server, TestDb, key, record, written};
 

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::{Backend as _, Standing, Swap, Version};
-use pushonce::{IntoKey as _, Key};
 use pushonce_core::store::Completes as _;
 use pushonce_sql::Sql;
 use pushonce_testing::support::deadline::Deadline;

@@ -8,10 +8,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::{join_all, poll_fn};
-use pushonce::store::Backend;
+use pushonce::guard::{RunError, Skip};
+use pushonce::key::IntoKey as _;
+use pushonce::lock;
 use pushonce::store::record::Id;
-use pushonce::store::{self, StoreError, Stored};
-use pushonce::{IntoKey as _, RunError, Skip, lock};
+use pushonce::store::{self, Backend, StoreError, Stored};
 use pushonce_sql::Sql;
 use sqlx::{Executor as _, MySql, Pool, Sqlite};
 use tokio::net::TcpListener;

@@ -5,9 +5,10 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pushonce::store::Backend;
-use pushonce::store::{self, Swap};
-use pushonce::{IntoKey as _, RunError, Skip, lock};
+use pushonce::guard::{RunError, Skip};
+use pushonce::key::IntoKey as _;
+use pushonce::lock;
+use pushonce::store::{self, Backend, Swap};
 use pushonce_sql::Sql;
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::{MySql, Postgres, Sqlite};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce::store;
 use pushonce::store::Backend as _;
 use pushonce_testing::support::deadline::Deadline;

@@ -2,9 +2,8 @@
 
 use std::collections::HashSet;
 
-use pushonce::Key;
-use pushonce::store::Backend as _;
-use pushonce::store::Filter;
+use pushonce::key::Key;
+use pushonce::store::{Backend as _, Filter};
 
 use crate::sql::server::{Server, TestDb, record, written};
 use crate::support::{assert_round_trips, key, list_keys};

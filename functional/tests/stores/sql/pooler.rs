@@ -1,11 +1,9 @@
 //! The store behind a pooler in transaction mode, where nothing may outlive a statement.
 
-use pushonce::IntoKey as _;
-use pushonce::store::Backend as _;
-use pushonce::store::{Filter, Page, Standing, Swap};
+use pushonce::key::IntoKey as _;
+use pushonce::store::{Backend as _, Filter, Page, Standing, Swap};
 use pushonce_core::store::{Commits as _, Completes as _};
-use pushonce_sql::Pooler;
-use pushonce_sql::Sql;
+use pushonce_sql::{Pooler, Sql};
 use sqlx::Postgres;
 
 use crate::cutting_proxy::Proxy;

@@ -5,10 +5,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::{join_all, poll_fn};
-use pushonce::IntoKey as _;
-use pushonce::store::Backend;
+use pushonce::key::IntoKey as _;
 use pushonce::store::record::State;
-use pushonce::store::{Filter, Page, Standing, StoreError, Swap};
+use pushonce::store::{Backend, Filter, Page, Standing, StoreError, Swap};
 use pushonce_core::store::{Commits as _, Completes as _};
 use pushonce_sql::Sql;
 use pushonce_testing::support::deadline::Deadline;

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use pushonce::store::Backend;
-use pushonce::store::{Standing, StoreError, Swap};
-use pushonce::{IntoKey as _, Key, RunError, lock};
+use pushonce::guard::RunError;
+use pushonce::key::{IntoKey as _, Key};
+use pushonce::lock;
+use pushonce::store::{Backend, Standing, StoreError, Swap};
 use pushonce_core::store::Completes as _;
 use pushonce_sql::Sql;
 

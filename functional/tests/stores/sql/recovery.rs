@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use functional::forwarder::Forwarder;
 use futures_util::future::join_all;
+use pushonce::Store;
+use pushonce::key::IntoKey as _;
 use pushonce::store::{self, Filter, Page};
-use pushonce::{IntoKey as _, Store};
 use pushonce_testing::support::deadline::Deadline;
 use sqlx::Postgres;
 use tokio::time::{Instant, sleep, timeout};
@@ -94,7 +95,9 @@ async fn a_dead_connection_costs_no_message<DB: Server>(db: TestDb<DB>) {
             let work = async move { Ok(runs.fetch_add(1, std::sync::atomic::Ordering::SeqCst)) };
             match pushonce::lock(&*key, &store).run(work).await {
                 Ok(earlier_runs) => assert!(is_first && earlier_runs == 0, "{cut:?}"),
-                Err(pushonce::RunError::Skipped(pushonce::Skip::Duplicate { .. })) => assert!(!is_first),
+                Err(pushonce::guard::RunError::Skipped(pushonce::guard::Skip::Duplicate { .. })) => {
+                    assert!(!is_first);
+                }
                 Err(error) => panic!("{cut:?}: {error:?}"),
             }
             assert!(proxy.was_cut());

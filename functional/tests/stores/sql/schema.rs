@@ -1,10 +1,9 @@
 //! The table: missing, outdated, created by several stores at once, and used without DDL rights.
 
 use futures_util::future::join_all;
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::Backend as _;
-use pushonce::{IntoKey as _, Key};
-use pushonce_sql::Sql;
-use pushonce_sql::schema;
+use pushonce_sql::{Sql, schema};
 use sqlx::Sqlite;
 
 use crate::sql::server::{Server, TestDb, key, record, written};

@@ -1,7 +1,7 @@
 //! Grants, character sets and modes of a server that the store must not depend on.
 
 use pushonce::store::{Backend as _, Record};
-use pushonce_testing::own::log::Log;
+use pushonce_testing::support::log::Log;
 use sqlx::{MySql, Postgres};
 
 use crate::sql::server::{TestDb, fresh, key, record, with_query, written};
@@ -41,7 +41,7 @@ async fn the_charset_of_a_url_does_not_change_a_record(db: TestDb<MySql>) {
     let url = with_query(&db.url, "charset=latin1&collation=latin1_bin");
     let (store, next) =
         (pushonce::store::connect(&url).unwrap(), Record { data: "\"Zoë 🙂\"".into(), ..record(1) });
-    let key = pushonce::IntoKey::into_key(("orders", "🙂")).unwrap();
+    let key = pushonce::key::IntoKey::into_key(("orders", "🙂")).unwrap();
     let _ = written(store.swap(&key, None, &next).await.unwrap());
     assert_eq!(store.read(&key).await.unwrap().unwrap().record, next);
 }
@@ -50,7 +50,8 @@ async fn the_modes_of_a_session_do_not_break_writes(db: TestDb<MySql>) {
     for setting in [&["SET sql_mode = 'ORACLE'"], &["SET completion_type = 'CHAIN'"]] {
         let store = db.store_on(db.pool_with(1, setting));
         store.check().await.unwrap();
-        let keys = ["a", "b", "c", "d", "e"].map(|name| pushonce::IntoKey::into_key(fresh(name)).unwrap());
+        let keys =
+            ["a", "b", "c", "d", "e"].map(|name| pushonce::key::IntoKey::into_key(fresh(name)).unwrap());
         let next = record(1);
         for swap in futures_util::future::join_all(keys.iter().map(|key| store.swap(key, None, &next))).await
         {

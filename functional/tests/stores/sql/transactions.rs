@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use pushonce::IntoKey as _;
-use pushonce::store::Backend as _;
-use pushonce::store::{StoreError, Version};
+use pushonce::key::IntoKey as _;
+use pushonce::store::{Backend as _, StoreError, Version};
 use pushonce_core::store::{Commits as _, Completes as _};
 use pushonce_sql::Sql;
 use pushonce_testing::support::deadline::Deadline;

@@ -1,8 +1,8 @@
 //! Messages that share their statements, and do each other no harm.
 
 use futures_util::future::join_all;
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::{Backend as _, Standing, Swap};
-use pushonce::{IntoKey as _, Key};
 use sqlx::Postgres;
 
 use crate::sql::server::{Server as _, TestDb, record, written};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pushonce::layer::{End, Follow as _};
 use pushonce_submit::{SubmitError, TaskId};
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 
 use crate::submit::fixture::{World, crash_after, eventually, in_progress, is_conflict, replayed};
 use crate::submit::site::Site;

@@ -10,7 +10,7 @@ use pushonce::store::record::State;
 use pushonce::{Drained, drain};
 use pushonce_core::__private::isolate_background;
 use pushonce_testing::chaos::{Chaos, Fault, On};
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 
 use crate::submit::fixture::{World, eventually, in_progress};
 

@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
+use pushonce::Outcome;
+use pushonce::key::Key;
 use pushonce::store::Memory;
-use pushonce::{Key, Outcome};
 use pushonce_submit::{Submission, SubmitError, Submitted, Submitter, TaskId};
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use serde_json::json;
 use tokio::runtime::Builder;
 use tokio::sync::Notify;

@@ -11,7 +11,7 @@ use pushonce::store::Memory;
 use pushonce_submit::SubmitError;
 use pushonce_testing::TokioClock;
 use pushonce_testing::chaos::{Chaos, Fault, On};
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 
 use crate::submit::fixture::{Answer, World, in_progress, replayed};
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pushonce::{RunError, Skip, at_most_once};
+use pushonce::guard::{RunError, Skip, at_most_once};
 use tokio::sync::oneshot;
 
 use crate::submit::fixture::{crash_after, eventually};

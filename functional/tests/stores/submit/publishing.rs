@@ -8,7 +8,7 @@ use pushonce_submit::{SubmitError, TaskState};
 use crate::submit::fixture::{World, in_progress, is_conflict};
 use crate::submit::site::Site;
 use functional::on_servers;
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 
 on_servers! {
     all {

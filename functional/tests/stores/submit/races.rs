@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use pushonce_submit::Submitter;
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
 use crate::submit::fixture::{World, eventually, in_progress, is_conflict, tasks_of};

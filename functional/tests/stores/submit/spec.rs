@@ -3,9 +3,10 @@
 use pushonce::Store;
 
 use axum::{Router, routing::post};
-use pushonce::{IdempotentLayer, Outcome, attribute};
+use pushonce::key::attribute;
+use pushonce::{IdempotentLayer, Outcome};
 use pushonce_submit::{SubmitError, Tasks};
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 
 use crate::submit::fixture::World;
 

@@ -9,9 +9,9 @@ use pushonce::layer::{End, Follow as _, Wanted};
 use pushonce::store::Memory;
 use pushonce_submit::{Cancelled, Submitter, TaskState, Tasks, Why};
 use pushonce_testing::chaos::{Chaos, Fault, On};
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::fake_topic::PublishFault;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::PublishFault;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use serde_json::{Value, json};
 
 use crate::submit::fixture::{CHARGE, Watched, World, in_progress, replayed};

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use axum::{Router, routing::post};
+use pushonce::key::{KeyRule, attribute, json_pointer, message_id};
 use pushonce::store::{Record, Swap};
-use pushonce::{IdempotentLayer, KeyRule, Outcome, attribute, json_pointer, message_id};
+use pushonce::{IdempotentLayer, Outcome};
 use pushonce_submit::{Cancelled, TaskId, TaskState, Why};
 use pushonce_testing::Push;
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 use serde_json::json;
 
 use crate::submit::fixture::World;

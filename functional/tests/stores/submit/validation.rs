@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pushonce::store::Memory;
 use pushonce_submit::{InvalidSubmission, Scope, Submission, SubmitError, Submitter};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 
 use crate::submit::fixture::{World, tasks_of};
 

@@ -10,8 +10,8 @@ use pushonce::store::Backend;
 use pushonce::store::{Memory, Standing, Swap};
 use pushonce_submit::Submitter;
 use pushonce_testing::ManualClock;
-use pushonce_testing::own::fake_topic::FakeTopic;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::fake_topic::FakeTopic;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use serde_json::{Value, json};
 
 use crate::submit::fixture::{World, in_progress, replayed};

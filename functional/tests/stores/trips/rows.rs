@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use axum::body::Body;
 use axum::{Router, routing::post};
-use pushonce::{Ack, Failure, IdempotentLayer, RunError, Skip, lock};
+use pushonce::guard::{RunError, Skip};
+use pushonce::{Ack, Failure, IdempotentLayer, lock};
 use tower::ServiceExt as _;
 
 use crate::trips::counted::Counted;

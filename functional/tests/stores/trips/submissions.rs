@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use pushonce::layer::{End, Follow as _};
 use pushonce_submit::{SubmitError, Submitted, Submitter};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
 use crate::trips::counted::Counted;

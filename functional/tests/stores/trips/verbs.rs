@@ -4,9 +4,11 @@ use pushonce::Store;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use pushonce::guard::{RunError, at_most_once, mutex};
+use pushonce::key::{IntoKey, Key};
+use pushonce::lock;
 use pushonce::store::BoxError;
 use pushonce::store::record::State;
-use pushonce::{IntoKey, Key, RunError, at_most_once, lock, mutex};
 use tokio::sync::oneshot;
 
 use crate::support::{existing, poll};

@@ -13,11 +13,12 @@ use tower::ServiceExt as _;
 use crate::document::read_key;
 use crate::inbox::storage::records::Space;
 use crate::inbox::storage::request::StoredRequest;
+use crate::key::{IntoKey as _, Key};
 use crate::layer::PayloadCheck;
-use crate::store::{BoxError, BoxFuture, Force, Memory, Page, Stored};
+use crate::store::{BoxError, BoxFuture, Clock, Force, Memory, Page, Stored};
 use crate::timer::queue::Queue;
 use crate::timer::wake::Timer;
-use crate::{Ack, Clock, DeadLetter, IdempotentLayer, IntoKey as _, Key, Lease, Store, sender};
+use crate::{Ack, DeadLetter, IdempotentLayer, Lease, Store, sender};
 
 pub(super) const TTL: Duration = Duration::from_secs(3600);
 

@@ -3,7 +3,6 @@
 /** @import { View } from './types.ts' */
 import { byId, fill } from './dom.js';
 import { installShortcuts } from './keyboard.js';
-import { translateLink } from './old-links.js';
 import { adoptToken, currentRoute, href } from './router.js';
 import { refresh, show } from './screen.js';
 import { settings } from './settings.js';
@@ -33,8 +32,6 @@ const query = /** @type {HTMLInputElement} */ (byId('query'));
 function navigate() {
   adoptToken();
   const { path, params } = currentRoute();
-  const current = translateLink(path, params);
-  if (current) return location.replace(current);
   const [view, section] = ROUTES.get(path) ?? [notFound, path];
   if (section === 'tasks') byId('tasks').hidden = false;
   for (const link of document.querySelectorAll('.bar nav a')) {

@@ -3,6 +3,7 @@
 //! It talks only to its parent, in lines of JSON on stdin and stdout, and ends when stdin closes. The parent starts it with
 //! an empty environment. The proxy's README has the protocol.
 
+mod fake;
 mod message;
 mod parent;
 mod routes;
@@ -28,7 +29,11 @@ use crate::BoxError;
 
 /// Internal to the clients.
 #[derive(Debug, Args)]
-pub(crate) struct Rehearse;
+pub(crate) struct Rehearse {
+    /// Serves the messages of `FakeProxy` instead.
+    #[arg(long)]
+    fake: bool,
+}
 
 /// The arguments of the parent's `rehearse`. Its first line is a list, with one of these for each event.
 #[derive(Deserialize)]
@@ -58,10 +63,13 @@ struct Start {
 
 impl Rehearse {
     pub(crate) fn run(self) -> Result<ExitCode, BoxError> {
-        let mut line = String::new();
-        io::stdin().read_line(&mut line)?;
         // One thread handles the parent's requests in their order, so each rehearsal of a handler plays the same way.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        if self.fake {
+            return runtime.block_on(fake::serve()).map(|()| ExitCode::SUCCESS);
+        }
+        let mut line = String::new();
+        io::stdin().read_line(&mut line)?;
         // As a task, it takes its turn among the steps. The future of `block_on` would be polled after them.
         let end = match runtime.block_on(runtime.spawn(async move { Box::pin(rehearse(&line)).await }))? {
             Ok(passed) => json!({ "ask": "end", "passed": passed }),
@@ -83,6 +91,6 @@ async fn rehearse(line: &str) -> Result<Value, BoxError> {
     let stage = Client::new(Parent::listen(), starts)?;
     Ok(match names {
         Ok(names) => json!(Together { stage, language, names, tolerated, allows_duplicate }.run().await?),
-        Err(_) => json!(Rehearsal { stage, language, signals, tolerated }.run_with_note().await?),
+        Err(_) => json!(Rehearsal { stage, language, signals, tolerated }.run().await?),
     })
 }

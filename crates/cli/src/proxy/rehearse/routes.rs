@@ -10,10 +10,11 @@ use bytes::Bytes;
 use chrono::Utc;
 use http::{Request, Uri};
 use pushonce::__private::letters::FUNCTION_PATH;
+use pushonce::Store;
 use pushonce::inbox::Inbox;
+use pushonce::key::Consumer;
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::BoxFuture;
-use pushonce::{Consumer, Store};
 use pushonce_core::__private::startup::key_parts;
 
 use super::{Start, message};
@@ -100,6 +101,15 @@ fn find(start: &Start) -> Result<(Vec<Route>, Option<usize>), BoxError> {
             let hint = similar.map(|path| format!(", but one for {path}")).unwrap_or_default();
             Err(NoRoute(format!("{} has no route for {}{hint}", file.display(), uri.path())).into())
         }
+    }
+}
+
+/// The route of a path, without the checks that need its secrets.
+pub(super) fn find_in_file(file: &Path, path: &str) -> Result<Route, BoxError> {
+    let mut routes = Settings::parse_file(file)?.routes;
+    match path_table(&routes)?.find(message::parse_path(path)?.path()) {
+        Match::Route(index) => Ok(routes.swap_remove(index)),
+        _ => Err(format!("{} has no route for {path}", file.display()).into()),
     }
 }
 

@@ -22,6 +22,7 @@ use super::routes::{NoRoute, Routes, build_parts};
 use super::steps::Steps;
 use crate::BoxError;
 use crate::proxy::forward::{Call, Caller};
+use crate::proxy::route::example_period;
 use crate::proxy::steps::lock;
 
 const PERIOD: &str = "pushonce-period";
@@ -184,12 +185,13 @@ impl From<AppResponse> for Response<Bytes> {
     }
 }
 
-/// The same kind of period on 15 January 2026, so that a test's effects don't depend on the day on which it runs.
+/// The same kind of period on a fixed day.
 fn fixed_period(real: &str) -> &'static str {
-    match real {
-        _ if real.contains('T') => "2026-01-15T03+00:00",
-        _ if real.contains('W') => "2026-W03",
-        _ if real.len() == "2026-01".len() => "2026-01",
-        _ => "2026-01-15",
-    }
+    let unit = match real {
+        _ if real.contains('T') => "hour",
+        _ if real.contains('W') => "week",
+        _ if real.len() == "2026-01".len() => "month",
+        _ => "day",
+    };
+    example_period(unit).unwrap_or_default()
 }

@@ -27,11 +27,11 @@ const YEAR_SECONDS: f64 = 366.0 * 86_400.0;
 #[derive(Deserialize)]
 pub(super) struct StepRequest {
     /// That of the run, or `/signals`.
-    url: String,
-    method: String,
-    name: String,
-    query: String,
-    body: String,
+    pub(super) url: String,
+    pub(super) method: String,
+    pub(super) name: String,
+    pub(super) query: String,
+    pub(super) body: String,
 }
 
 #[derive(Clone)]

@@ -3,10 +3,11 @@
 use std::sync::{Arc, LazyLock};
 
 use http::StatusCode;
+use pushonce::key::KeyInLogs;
 use pushonce::layer::PayloadCheck;
 use pushonce::publish::Publisher;
 use pushonce::sender::Sender;
-use pushonce::{IdempotentLayer, KeyInLogs, Store};
+use pushonce::{IdempotentLayer, Store};
 use pushonce_submit::Tasks;
 use pushonce_submit::publish::{CloudPubSub, InvalidPublisher};
 

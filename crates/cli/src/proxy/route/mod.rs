@@ -19,7 +19,7 @@ pub(super) use self::endpoint::Endpoint;
 pub(super) use self::function::Trigger;
 pub(super) use self::layer::Parts;
 use self::parse::{deserialize_duration, one_or_more, path_parameter, paths};
-pub(super) use self::rehearsed::{ANY_TOPIC, TestMessage};
+pub(super) use self::rehearsed::{ANY_TOPIC, TestMessage, example_period};
 use self::sender::{AlgorithmName, EncodingName, TimeUnit};
 use super::path;
 use crate::{BoxError, duration};

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use http::Method;
-use pushonce::KeyRule;
-use pushonce::pubsub::KeyRuleError;
+use pushonce::key::{KeyRule, KeyRuleError};
 use serde::{Deserialize, Deserializer};
 
 use super::Route;

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::routing::{MethodRouter, any};
 use http::Uri;
 use pushonce::__private::PushAuth;
-use pushonce::KeyRule;
+use pushonce::key::KeyRule;
 use pushonce::sender::{Sender, enqueue_with_attributes};
 use pushonce_submit::dead_letter::{Receiver, receiver};
 use tower_service::Service as _;

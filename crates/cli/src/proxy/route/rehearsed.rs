@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pushonce::Delivery;
 use pushonce::sender::{Content, Sender};
@@ -25,6 +26,13 @@ pub(in crate::proxy) struct TestMessage {
     pub(in crate::proxy) attributes: BTreeMap<String, String>,
 }
 
+/// A calendar period on 15 January 2026, so that a test's effects don't depend on the day on which it runs.
+pub(in crate::proxy) fn example_period(unit: &str) -> Option<&'static str> {
+    let periods =
+        [("hour", "2026-01-15T03+00:00"), ("day", "2026-01-15"), ("week", "2026-W03"), ("month", "2026-01")];
+    periods.iter().find(|(name, _)| *name == unit).map(|(_, period)| *period)
+}
+
 impl Route {
     /// For a test that has no route. It allows sleeps and any topic.
     pub(in crate::proxy) fn permissive() -> Self {
@@ -39,6 +47,26 @@ impl Route {
 
     pub(in crate::proxy) fn rehearsed(self, message: &TestMessage, strict: Option<bool>) -> Self {
         Self { message: Some(message.clone()), strict: strict.unwrap_or(self.strict), ..self }
+    }
+
+    /// For a `FakeProxy`, which has no sender and no key rule, and whose test may leave a step open.
+    pub(in crate::proxy) fn faked(self, message: TestMessage, strict: bool) -> Self {
+        Self {
+            strict: strict || self.strict,
+            timers: self.has_timers(),
+            consumer: self.consumer.or(Self::permissive().consumer),
+            publish: self.publish,
+            step_grace: Some(Duration::ZERO),
+            message: Some(message),
+            ..Self::permissive()
+        }
+    }
+
+    pub(in crate::proxy) fn example_period(&self) -> Option<&'static str> {
+        self.key
+            .iter()
+            .chain(&self.key_fallback)
+            .find_map(|part| example_period(part.split(':').next()?.trim()))
     }
 
     pub(super) fn test_secret(&self) -> Option<String> {

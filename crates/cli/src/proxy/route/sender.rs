@@ -199,9 +199,10 @@ impl Route {
 fn read_secret(name: &str) -> Result<String, BoxError> {
     let name = name.trim();
     // Frameworks load these files themselves, so the secret is often only there.
-    let value = env::var(name).or_else(|error| {
-        read_dotenv(name).filter(|_| error == VarError::NotPresent).map(|(_, value)| value).ok_or(error)
-    });
+    let value = match env::var(name) {
+        Err(VarError::NotPresent) => read_dotenv(name)?.map(|(_, value)| value).ok_or(VarError::NotPresent),
+        value => value,
+    };
     value.map_err(|error| match error {
         VarError::NotUnicode(_) => format!("--secret-from: the variable {name} is not UTF-8").into(),
         VarError::NotPresent if is_safe_to_print(name) => {

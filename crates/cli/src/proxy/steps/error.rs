@@ -1,7 +1,8 @@
 //! The error responses of the step protocol.
 
 use http::StatusCode;
-use pushonce::{Key, StepError};
+use pushonce::error::StepError;
+use pushonce::key::Key;
 
 use super::Running;
 use crate::BoxError;

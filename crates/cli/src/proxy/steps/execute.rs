@@ -2,7 +2,8 @@
 
 use std::sync::OnceLock;
 
-use pushonce::{Lease, StepError};
+use pushonce::Lease;
+use pushonce::error::StepError;
 use pushonce_core::__private::NamedError;
 use tokio::sync::oneshot;
 

@@ -11,7 +11,7 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use pushonce::StepError;
+use pushonce::error::StepError;
 use pushonce_core::__private::{Holder, NamedError, VALUE_LIMIT};
 use pushonce_core::lease::PermanentFailure;
 use pushonce_core::random;
@@ -64,7 +64,7 @@ async fn begin(
     struct Begin {
         outer: String,
     }
-    // Earlier releases allowed any body.
+    // The body is optional, and one without `outer` is ignored.
     let body = body.unwrap_or_default();
     let outer = serde_json::from_slice(&body).ok().map(|Begin { outer }| outer);
     let run = runs.get(&token, Some(&name))?;

@@ -9,9 +9,9 @@ use axum::extract::State;
 use bytes::Bytes;
 use http::header::ORIGIN;
 use http::{HeaderMap, StatusCode};
-use pushonce::inbox::Inbox;
-use pushonce::signal::SignalError;
-use pushonce::{IntoKey as _, Key, StepError};
+use pushonce::error::StepError;
+use pushonce::inbox::{Cancelled, Inbox, SignalError};
+use pushonce::key::{IntoKey as _, Key};
 use pushonce_core::__private::{Holder, event_name};
 use pushonce_core::key::join;
 use serde::Deserialize;
@@ -22,7 +22,6 @@ use tracing::Instrument as _;
 use super::error::{ErrorResponse, reject, reject_failed, reject_late};
 use super::waiting::reject_if_waiting;
 use super::{Running, Runs, lock};
-use crate::change::cancel;
 use crate::output::chain;
 
 const EXPECTED: &str = r#"expected JSON such as {"consumer": "trials", "key": ["acme", 42], "name": "paid", "value": 7}, whose key is a string, an integer or a list of those. A cancel has no name"#;
@@ -31,7 +30,7 @@ const EXPECTED: &str = r#"expected JSON such as {"consumer": "trials", "key": ["
 struct Body {
     consumer: String,
     key: Option<Value>,
-    /// In place of `key`. It is no flag, because a proxy of release 0.1.3 would ignore that and send the signal.
+    /// In place of `key`, if the signal is only for an event that has begun.
     existing_key: Option<Value>,
     name: Option<String>,
     value: Option<Box<RawValue>>,
@@ -78,7 +77,12 @@ impl Message {
             Some((name, value)) => inbox.signal(&self.key, name, value).await?.name(),
             None => {
                 inbox.find_addressees(&self.key).await?;
-                cancel::name(inbox.cancel(&self.key).await?)
+                match inbox.cancel(&self.key).await? {
+                    Cancelled::Running => "running",
+                    Cancelled::NotBegun => "not-begun",
+                    Cancelled::AlreadyDone => "already-done",
+                    _ => "unfinished",
+                }
             }
         };
         Ok(result.to_owned())

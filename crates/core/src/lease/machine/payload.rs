@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::key::hex;
-use crate::store::members::Member;
 use crate::store::record::Record;
 
 /// Recognizes a record's payload in any formatting, also once other work has taken the record.
@@ -18,7 +17,7 @@ pub(crate) struct PayloadValue {
 
 impl PayloadValue {
     pub(crate) fn of(record: &Record) -> Option<Self> {
-        Some(Self { bound: record.get(Member::CanonicalDigest)?, raw: hex(&record.digest?) })
+        Some(Self { bound: record.members.canonical_digest.clone()?, raw: hex(&record.digest?) })
     }
 
     /// Whether it has the canonical form whose digest is this hex string.
@@ -29,27 +28,24 @@ impl PayloadValue {
 }
 
 fn parse(digest: &str) -> Option<[u8; 32]> {
-    let byte = |index: usize| u8::from_str_radix(digest.get(2 * index..2 * index + 2)?, 16).ok();
-    (0..32).map(byte).collect::<Option<Vec<_>>>()?.try_into().ok()
+    hex::FromHex::from_hex(digest).ok()
 }
 
-/// Bound to the raw digest, because release 0.1.0 replaces only that one when it claims for another payload.
+/// Bound to the raw digest, because a stored claim for another payload may have replaced only that one.
 pub(super) fn bind_digest(raw: [u8; 32], canonical: Option<&[u8; 32]>) -> Option<String> {
     Some(hex(&Sha256::digest([raw, *canonical?].concat())))
 }
 
 /// Whether the record's payload has the canonical form whose digest is this hex string.
-#[doc(hidden)]
 pub fn has_payload_value(record: &Record, canonical: &str) -> bool {
     PayloadValue::of(record).is_some_and(|value| value.is(canonical))
 }
 
 /// Whether both have a digest, and their payloads differ in more than their formatting.
-#[doc(hidden)]
 pub fn has_other_payload(record: &Record, digest: Option<[u8; 32]>, canonical: Option<&[u8; 32]>) -> bool {
     record.digest.zip(digest).is_some_and(|(stored, asked)| {
         stored != asked
             && bind_digest(stored, canonical)
-                .is_none_or(|bound| record.get(Member::CanonicalDigest) != Some(bound))
+                .is_none_or(|bound| record.members.canonical_digest.clone() != Some(bound))
     })
 }

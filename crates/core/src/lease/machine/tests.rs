@@ -85,7 +85,7 @@ fn writes() -> Vec<(String, Record, Record)> {
         ("expired", record(State::Done, Progress::Finished), 98),
     ] {
         for verb in [Verb::Lock, Verb::Mutex, Verb::AtMostOnce] {
-            let next = taken(claim(&ask(verb), Some(&stored(found.clone(), secs(age))), STAMP));
+            let next = taken(claim(&ask(verb), None, Some(&stored(found.clone(), secs(age))), STAMP));
             writes.push((format!("{verb} takes {name}"), found.clone(), next));
         }
         if name != "released" {
@@ -117,7 +117,7 @@ fn steps_are_kept_until_the_work_succeeds_or_the_ttl_has_passed() {
     }
     let released = record(State::Released, Progress::Finished);
     for (age, kept) in [(106, true), (107, false)] {
-        let next = taken(claim(&ask(Verb::Lock), Some(&stored(released.clone(), secs(age))), STAMP));
+        let next = taken(claim(&ask(Verb::Lock), None, Some(&stored(released.clone(), secs(age))), STAMP));
         assert_eq!(!next.data.is_empty(), kept, "after {age} s");
     }
 }
@@ -138,7 +138,7 @@ fn only_claims_and_releases_raise_the_fence() {
 fn a_claim_writes_its_own_settings() {
     let found = record(State::Released, Progress::Rejected);
     for verb in [Verb::Lock, Verb::Mutex, Verb::AtMostOnce] {
-        let next = taken(claim(&ask(verb), Some(&stored(found.clone(), secs(0))), STAMP));
+        let next = taken(claim(&ask(verb), None, Some(&stored(found.clone(), secs(0))), STAMP));
         let (state, ttl, receipt) = match verb {
             Verb::Lock => (State::Claimed, 200, found.receipt.clone()),
             Verb::Mutex => (State::Claimed, 0, found.receipt.clone()),
@@ -264,7 +264,7 @@ fn a_verb_that_excludes_the_live_one_is_misuse() {
     ] {
         let held = Record { verb, ..record(State::Claimed, Progress::Finished) };
         for (age, live) in [(1, true), (7, false)] {
-            let verdict = claim(&ask(asked), Some(&stored(held.clone(), secs(age))), STAMP);
+            let verdict = claim(&ask(asked), None, Some(&stored(held.clone(), secs(age))), STAMP);
             let case = format!("{asked} on {verb} after {age} s: {verdict:?}");
             match verdict {
                 Err(Taken::Misuse { current }) => assert!(misuse && live && current == verb, "{case}"),

@@ -1,9 +1,8 @@
 //! What the holder of a versioned entity knows: whether its event is a tie, and whether it still has the entity.
 
-use super::{Newest, State};
+use super::Newest;
 use crate::lease::MAX_ATTEMPTS;
 use crate::lease::holder::Holder;
-use crate::store::members::Member;
 use crate::store::{Record, StoreError};
 
 /// The version as this run's claim has left it.
@@ -15,7 +14,7 @@ pub(in crate::lease) struct Begun {
 
 impl Begun {
     pub(in crate::lease) fn of(entity: &Record) -> Option<Box<Self>> {
-        let state = entity.get::<State>(Member::Newest).filter(|state| state.holder == entity.holder)?;
+        let state = entity.members.newest.clone().filter(|state| state.holder == entity.holder)?;
         Some(Box::new(Self { newest: state.newest, replaced: state.replaced }))
     }
 }
@@ -45,7 +44,7 @@ impl Holder {
     /// Notes with the key that the handler may continue after this run.
     pub async fn note_unobserved_end(&self) {
         if self.begun.is_some() {
-            self.with_claims(|claims| claims.key.record.set(Member::Unobserved, true)).await;
+            self.with_claims(|claims| claims.key.record.members.unobserved = Some(true)).await;
         }
     }
 
@@ -76,7 +75,7 @@ impl Holder {
         }
         // The renewal has read the record that replaced this claim.
         let is_another =
-            entity.record.get::<State>(Member::Newest).is_some_and(|state| state.newest != begun.newest);
+            entity.record.members.newest.clone().is_some_and(|state| state.newest != begun.newest);
         Ok(if is_another { Hold::LostToAnother } else { Hold::Lost })
     }
 }

@@ -16,7 +16,6 @@ pub use self::version::{EventVersion, InvalidVersion};
 use super::machine::Stamp;
 use crate::history::RETENTION;
 use crate::store::Record;
-use crate::store::members::Member;
 use crate::store::record::Id;
 use crate::time::duration_micros;
 
@@ -64,12 +63,12 @@ struct Newest {
     is_shared: bool,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct State {
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct EntityVersion {
     #[serde(flatten)]
     newest: Newest,
     keep_us: u64,
-    /// The claim that wrote this. An older release copies the member into its own claims.
+    /// The claim that wrote this. A claim without a version leaves the member in the record.
     holder: Option<Id>,
     /// What an undo of that claim restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -84,12 +83,12 @@ struct State {
 impl Versioned {
     /// Notes in the claimed record of a key whose steps it is about to get.
     pub(super) fn mark_key(&self, claimed: &mut Record) {
-        claimed.remove(Member::Stale);
+        claimed.members.remove(|it| &mut it.stale);
         if claimed.runs == 0 {
-            claimed.remove(Member::Unobserved);
+            claimed.members.remove(|it| &mut it.unobserved);
         }
         if self.is_stable && claimed.data.is_empty() {
-            claimed.set(Member::StepsVersion, self.version.to_string());
+            claimed.members.steps_version = Some(self.version.to_string());
         }
     }
 
@@ -100,8 +99,7 @@ impl Versioned {
 
     /// The version of the event whose steps the key has, if that is another one.
     pub fn other_steps(&self, key: &Record) -> Option<String> {
-        let theirs =
-            key.get::<String>(Member::StepsVersion).filter(|_| self.is_stable && !key.data.is_empty())?;
+        let theirs = key.members.steps_version.clone().filter(|_| self.is_stable && !key.data.is_empty())?;
         EventVersion::parse(&theirs)?.differs_from(&self.version).then_some(theirs)
     }
 
@@ -119,7 +117,7 @@ impl Versioned {
 
     /// Compares the version with that of the claimed record, and raises that. `has_steps` is about the event's key.
     pub(super) fn raise(&self, claimed: &mut Record, has_steps: bool, stamp: Stamp) -> Result<(), Stale> {
-        let (found, own) = (claimed.get::<State>(Member::Newest), self.version.to_string());
+        let (found, own) = (claimed.members.newest.clone(), self.version.to_string());
         // Pub/Sub retries for up to 31 days, and the request of the last try can be stored for as long again.
         let keep_us = duration_micros(self.ttl.max(RETENTION).saturating_add(RETENTION));
         let keep_us = keep_us.max(found.as_ref().map_or(0, |found| found.keep_us));
@@ -147,32 +145,26 @@ impl Versioned {
             }
         }
         let replaced = replaced.filter(|replaced| Some(replaced) != request.as_ref());
-        claimed.set(
-            Member::Newest,
-            State { newest, keep_us, holder: claimed.holder, before, request, replaced },
-        );
-        // Release 0.1.1 keeps a record with this member for 31 days, and any other mutex for one.
-        claimed.retain_for(None);
+        claimed.members.newest =
+            Some(EntityVersion { newest, keep_us, holder: claimed.holder, before, request, replaced });
         *claimed = claimed.clone().stamped(stamp);
         Ok(())
     }
 }
 
+#[doc(hidden)]
 impl Record {
     /// The newest version that this entity has begun.
-    #[doc(hidden)]
     pub fn newest_version(&self) -> Option<String> {
-        self.get::<State>(Member::Newest).map(|state| state.newest.version)
+        self.members.newest.clone().map(|state| state.newest.version)
     }
 
     /// The stored request of the event that this entity's last claim has replaced.
-    #[doc(hidden)]
     pub fn replaced_request(&self) -> Option<String> {
-        self.get::<State>(Member::Newest)?.replaced
+        self.members.newest.clone()?.replaced
     }
 
     /// Whether this entity has begun a higher version.
-    #[doc(hidden)]
     pub fn has_newer_version(&self, version: &str) -> bool {
         let newest = self.newest_version().and_then(|newest| EventVersion::parse(&newest));
         let order = EventVersion::parse(version)
@@ -182,31 +174,33 @@ impl Record {
     }
 
     /// Whether the last event that claimed this key was skipped as stale.
-    #[doc(hidden)]
     pub fn is_stale(&self) -> bool {
         self.state == crate::store::record::State::Released
-            && self.get::<Id>(Member::Stale).is_some_and(|holder| self.holder.is_none_or(|own| own == holder))
+            && self.members.stale.is_some_and(|holder| self.holder.is_none_or(|own| own == holder))
     }
 
     /// Whether an earlier run has called `Holder::note_unobserved_end`.
-    #[doc(hidden)]
     pub fn has_unobserved_end(&self) -> bool {
-        self.has(Member::Unobserved)
+        self.members.unobserved.is_some()
     }
 
     pub(crate) fn version_lifetime(&self) -> Option<Duration> {
-        self.get::<State>(Member::Newest).map(|state| Duration::from_micros(state.keep_us))
+        self.members.newest.clone().map(|state| Duration::from_micros(state.keep_us))
     }
 
     /// Undoes what the holder's claim has raised.
     pub(super) fn restore_version(&mut self) {
-        match self.get::<State>(Member::Newest).filter(|state| state.holder == self.holder) {
-            Some(State { before: Some(newest), keep_us, request, replaced, .. }) => {
+        match self.members.newest.clone().filter(|state| state.holder == self.holder) {
+            Some(EntityVersion { before: Some(newest), keep_us, request, replaced, .. }) => {
                 let request = replaced.or(request);
-                self.set(
-                    Member::Newest,
-                    State { newest, keep_us, holder: None, before: None, request, replaced: None },
-                );
+                self.members.newest = Some(EntityVersion {
+                    newest,
+                    keep_us,
+                    holder: None,
+                    before: None,
+                    request,
+                    replaced: None,
+                });
             }
             Some(_) => self.forget_version(),
             None => {}
@@ -214,7 +208,7 @@ impl Record {
     }
 
     pub(crate) fn forget_version(&mut self) {
-        self.remove(Member::Newest);
+        self.members.remove(|it| &mut it.newest);
         self.end_retention();
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
 use super::error::StepError;
-use super::format::Checkpoint;
+use super::format::Step;
 use super::record::{self, Doubt, gather_steps};
 use super::state::{AFTER_COMMIT, Origin, PROBE_INTERVAL, PollMonitor, REUSED_NAME};
 use super::transfer;
@@ -69,7 +69,7 @@ impl Drop for Running {
 pub(super) enum Start {
     Run(Running),
     /// The step has ended before.
-    Replay(Arc<Checkpoint>),
+    Replay(Arc<Step>),
 }
 
 pub(super) async fn begin(holder: &Arc<Holder>, name: &str) -> Result<Start, BoxError> {
@@ -180,7 +180,7 @@ fn find(
     claims: &mut Claims,
     name: &str,
     outer: Option<&str>,
-) -> Result<Option<Arc<Checkpoint>>, BoxError> {
+) -> Result<Option<Arc<Step>>, BoxError> {
     let misuse = |why| Err(holder.misuse(name, why).into());
     if claims.key.record.verb == Verb::Mutex {
         return misuse(IN_MUTEX);

@@ -2,7 +2,7 @@
 
 use serde::ser::Error as _;
 
-use super::format::{Checkpoint, NoValue};
+use super::format::{NoValue, Step};
 use super::journal::{MAX_STEPS, TOTAL_LIMIT};
 use crate::lease::VALUE_LIMIT;
 use crate::store::record::RESULT_LIMIT;
@@ -121,14 +121,6 @@ pub enum StepError {
     ResultTooDeep,
 }
 
-impl StepError {
-    /// Gives a type to an error of the step itself, as opposed to its work.
-    #[doc(hidden)]
-    pub fn typed(name: String, error: BoxError) -> Self {
-        error.downcast().map_or_else(|source| Self::Failed { name, source }, |error| *error)
-    }
-}
-
 /// The recorded failure of a [`fallible_step`](crate::lease::Lease::fallible_step). Every run of the key gets the same.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the step `{name}` has failed permanently: {reason}")]
@@ -143,16 +135,17 @@ pub struct PermanentFailure {
 }
 
 /// An error in a client of the proxy, with the name of its class.
-#[doc(hidden)]
 #[derive(Debug, Clone, thiserror::Error, serde::Deserialize)]
 #[error("{message}")]
 pub struct NamedError {
+    /// The error as text.
     pub message: String,
+    /// The name of its class, in a client.
     #[serde(rename = "type")]
     pub class: Option<String>,
 }
 
-impl Checkpoint {
+impl Step {
     /// Fails if the step ran and its value is not stored.
     pub(super) fn check(&self) -> Result<(), StepError> {
         let name = || self.name.clone();

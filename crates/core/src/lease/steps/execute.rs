@@ -11,7 +11,7 @@ use serde_json::value::to_raw_value;
 
 use super::begin::{IN_STEP, OUTER_STEP, Start, begin, outer_step};
 use super::error::{NamedError, PermanentFailure, StepError, WorkError};
-use super::format::{Checkpoint, NoValue};
+use super::format::{NoValue, Step};
 use super::names::effect_id;
 use super::record::{Doubt, commit_step, flush, record};
 use super::round_trip::LossyStep;
@@ -88,7 +88,7 @@ impl<'a> StepCall<'a> {
     {
         let mut running = match begin(self.holder, self.name).await? {
             Start::Run(running) => running,
-            Start::Replay(step) if step.value.is_none() && step.no_value.is_none() => {
+            Start::Replay(step) if !step.has_ended() => {
                 tracing::error!(target: "pushonce_core::lease::steps", event = "lost", key = self.holder.key().to_string(),
                     step = self.name, "a step was started before and has no known end, so it never runs again");
                 return Ok(Ok(None));
@@ -181,28 +181,28 @@ impl<'a> StepCall<'a> {
         let error_type =
             error.downcast_ref().and_then(|NamedError { class, .. }| class.as_deref()).map(shorten);
         let no_value = Some(NoValue::Failed(reason.clone()));
-        record(self.holder, Checkpoint { no_value, error_type: error_type.clone(), ..self.mark() }).await?;
+        record(self.holder, Step { no_value, error_type: error_type.clone(), ..self.mark() }).await?;
         self.holder.steps.lock().outcomes.close(self.name);
         Ok(PermanentFailure { name: self.name.to_owned(), reason, error_type })
     }
 
     /// A checkpoint without a value.
-    fn mark(self) -> Checkpoint {
+    fn mark(self) -> Step {
         let is_interim = self.holder.steps.lock().waits.is_interim(self.name);
         let (name, at_us) = (self.name.to_owned(), micros(self.holder.now()));
-        Checkpoint { name, at_us, outer: outer_step(), is_interim, ..Checkpoint::default() }
+        Step { name, at_us, outer: outer_step(), is_interim, ..Step::default() }
     }
 
-    pub(super) fn checkpoint(self, value: &impl Serialize) -> Checkpoint {
+    pub(super) fn checkpoint(self, value: &impl Serialize) -> Step {
         let unwritable = |error: serde_json::Error| NoValue::Unwritable(shorten(&error.to_string()));
         match to_raw_value(value) {
-            Ok(value) => Checkpoint { value: Some(value), ..self.mark() },
-            Err(error) => Checkpoint { no_value: Some(unwritable(error)), ..self.mark() },
+            Ok(value) => Step { value: Some(value), ..self.mark() },
+            Err(error) => Step { no_value: Some(unwritable(error)), ..self.mark() },
         }
     }
 
     /// Warns if a retry would not get the same value.
-    fn checked_checkpoint<T: Serialize + DeserializeOwned>(self, value: &T) -> Checkpoint {
+    fn checked_checkpoint<T: Serialize + DeserializeOwned>(self, value: &T) -> Step {
         let step = self.checkpoint(value);
         if let Some(lossy) = step.value.as_ref().and_then(|json| LossyStep::find(self.name, value, json)) {
             tracing::warn!(target: "pushonce_core::lease::steps::round_trip", event = "lossy-step", key = %self.holder.key(),
@@ -213,7 +213,7 @@ impl<'a> StepCall<'a> {
     }
 
     /// The value of a step that has ended before.
-    fn value_of<T: DeserializeOwned>(self, step: &Checkpoint) -> Result<T, BoxError> {
+    fn value_of<T: DeserializeOwned>(self, step: &Step) -> Result<T, BoxError> {
         step.check()?;
         step.failure().map_or(Ok(()), Err)?;
         let marked = || self.holder.misuse(self.name, "it was marked by `run_step_at_most_once`");
@@ -223,19 +223,13 @@ impl<'a> StepCall<'a> {
 
     /// Notes how the step has ended, and returns that to the handler.
     pub(super) fn finish<T, E: WorkError>(self, ended: Ended<T, E>) -> Result<T, StepError> {
-        let ended = ended.map(|ended| ended.map_err(|error| self.failed(error.into_boxed())));
-        self.finish_boxed(ended).map_err(|error| StepError::typed(self.name.to_owned(), error))
-    }
-
-    /// The same, but the error of the work is returned as it is.
-    pub(super) fn finish_boxed<T, E: WorkError>(self, ended: Ended<T, E>) -> Result<T, BoxError> {
         let is_permanent = ended.as_ref().is_err_and(|error| error.is::<PermanentFailure>());
-        let result = ended.and_then(|ended| ended.map_err(E::into_boxed));
-        result.as_ref().map_or_else(|error| self.note_error(Some(&**error)), |_| self.note_value());
+        let result = ended.and_then(|ended| ended.map_err(|error| self.failed(error.into_boxed()).into()));
+        result.as_ref().map_or_else(|error| self.note_error(&**error), |_| self.note_value());
         if is_permanent {
             self.holder.steps.lock().outcomes.close(self.name);
         }
-        result
+        result.map_err(|error| error.downcast().map_or_else(|source| self.failed(source), |error| *error))
     }
 
     pub(super) fn note_value(self) {
@@ -245,16 +239,15 @@ impl<'a> StepCall<'a> {
         }
     }
 
-    /// `error` is `None` if it has the handler's own type.
-    pub(in crate::lease) fn note_error(self, error: Option<&(dyn Error + 'static)>) {
+    pub(in crate::lease) fn note_error(self, error: &(dyn Error + 'static)) {
         let _ = IN_STEP.try_with(|failed| failed.borrow_mut().push(self.name.to_owned()));
-        let text = error.map(|error| match error.downcast_ref() {
+        let text = match error.downcast_ref() {
             Some(StepError::Failed { source, .. }) => chain(&**source),
             _ => chain(error),
-        });
-        let (intent, outcomes) = (error.map(Intent::of), &mut self.holder.steps.lock().outcomes);
-        intent.into_iter().for_each(|intent| outcomes.set_intent(self.name, intent));
-        outcomes.fail(self.name, text);
+        };
+        let (intent, outcomes) = (Intent::of(error), &mut self.holder.steps.lock().outcomes);
+        outcomes.set_intent(self.name, intent);
+        outcomes.fail(self.name, Some(text));
     }
 
     pub(super) fn failed(self, source: impl Into<BoxError>) -> StepError {

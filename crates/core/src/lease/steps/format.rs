@@ -13,53 +13,21 @@ use crate::lease::{Blob, WaitEnd};
 use crate::store::StoreError;
 use crate::time::micros;
 
-/// A step that a record keeps.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Step {
-    /// Its name.
-    pub name: String,
-    /// When it ended, or was marked, in microseconds since the Unix epoch, by the clock of its instance.
-    #[serde(rename = "at_us")]
-    pub at: u64,
-    /// The value that it returned. `None` for a step of `run_step_at_most_once` that began and has no known end.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-    pub value: Option<Box<RawValue>>,
-}
-
-impl Step {
-    /// Whether it has failed permanently.
-    #[doc(hidden)]
-    pub fn has_failed(&self) -> bool {
-        self.value.as_ref().is_some_and(|value| value.get().starts_with(r#"{"no_value":{"failed":"#))
-    }
-
-    /// Whether it has run, but its value could not be stored, so that every later run fails at it.
-    #[doc(hidden)]
-    pub fn lacks_value(&self) -> bool {
-        !self.has_failed()
-            && self.value.as_ref().is_some_and(|value| value.get().starts_with(r#"{"no_value":{"#))
-    }
-
-    /// For a sleep or a wait, its deadline, and how the wait has ended.
-    #[doc(hidden)]
-    pub fn deadline(&self) -> Option<(DateTime<Utc>, Option<WaitEnd>)> {
-        let Deadline { sleep_until, ended_by } = serde_json::from_str(self.value.as_ref()?.get()).ok()?;
-        Some((sleep_until, ended_by))
-    }
-}
-
 /// Reads `null` as the value of a step that returned nothing.
 fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::<RawValue>::deserialize(deserializer).map(Some)
 }
 
-/// A [`Step`] with further fields, which that public and exhaustive type can't gain.
+/// A step that a record keeps.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(in crate::lease) struct Checkpoint {
-    pub(in crate::lease) name: String,
-    pub(super) at_us: u64,
+pub struct Step {
+    /// Its name.
+    pub name: String,
+    /// When it ended, or was marked, in microseconds since the Unix epoch, by the clock of its instance.
+    pub at_us: u64,
+    /// The value that it returned. `None` if it has failed permanently, has no known end, or its value could not be stored.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-    pub(super) value: Option<Box<RawValue>>,
+    pub value: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) no_value: Option<NoValue>,
     /// For a permanent failure in a client of the proxy, the class of its error.
@@ -91,18 +59,39 @@ pub(super) enum NoValue {
 }
 
 /// The value of a sleep or a wait.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Deadline {
-    pub(super) sleep_until: DateTime<Utc>,
+pub struct Deadline {
+    pub sleep_until: DateTime<Utc>,
     /// Only for a wait for a signal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) ended_by: Option<WaitEnd>,
+    pub ended_by: Option<WaitEnd>,
 }
 
-impl Checkpoint {
+#[doc(hidden)]
+impl Step {
+    /// Whether it has failed permanently.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.no_value, Some(NoValue::Failed(_)))
+    }
+
+    /// Whether it has run, but its value could not be stored, so that every later run fails at it.
+    pub fn lacks_value(&self) -> bool {
+        self.no_value.is_some() && !self.has_failed()
+    }
+
+    /// False for a step of `run_step_at_most_once` that began and has no known end.
+    pub fn has_ended(&self) -> bool {
+        self.value.is_some() || self.no_value.is_some()
+    }
+
+    /// Its value, or `{"no_value": ..}` with the reason why it has none.
+    pub fn shown_value(&self) -> Option<Box<RawValue>> {
+        self.value.clone().or_else(|| to_raw_value(&json!({ "no_value": self.no_value.as_ref()? })).ok())
+    }
+
     /// `Some` for a sleep or a wait.
-    pub(super) fn deadline(&self) -> Option<Deadline> {
+    pub fn deadline(&self) -> Option<Deadline> {
         let json = self.value.as_ref()?.get();
         json.starts_with(r#"{"sleep_until""#).then(|| serde_json::from_str(json).ok())?
     }
@@ -116,18 +105,13 @@ impl Checkpoint {
     pub(super) fn value_bytes(&self) -> usize {
         self.value.as_ref().map_or(0, |value| value.get().len())
     }
-
-    pub(super) fn to_step(&self) -> Step {
-        let why = || to_raw_value(&json!({ "no_value": self.no_value.as_ref()? })).ok();
-        Step { name: self.name.clone(), at: self.at_us, value: self.value.clone().or_else(why) }
-    }
 }
 
-/// Release 0.1.0 requires the member `steps`. So it fails on a `journal`, where it would otherwise repeat steps.
+/// `steps` has a plain list. `journal` takes its place if there are segments, or steps that have ended without a value.
 #[derive(Serialize, Deserialize)]
 struct Document {
     #[serde(skip_serializing_if = "Option::is_none")]
-    steps: Option<Vec<Arc<Checkpoint>>>,
+    steps: Option<Vec<Arc<Step>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     journal: Option<Head>,
 }
@@ -137,7 +121,7 @@ struct Document {
 pub(super) struct Head {
     /// Each is a JSON array of checkpoints, the oldest first.
     pub(super) segments: Vec<Blob>,
-    pub(super) tail: Vec<Arc<Checkpoint>>,
+    pub(super) tail: Vec<Arc<Step>>,
 }
 
 impl Head {

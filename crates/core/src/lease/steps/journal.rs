@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::format::{Checkpoint, Head, NoValue, Step, parse};
+use super::format::{Head, NoValue, Step, parse};
 use crate::lease::blob::Chunk;
 use crate::lease::{Blob, Entry, VALUE_LIMIT};
 use crate::store::StoreError;
@@ -34,7 +34,7 @@ const PARALLEL_SEGMENTS: usize = 4;
 #[derive(Debug, Clone, Default)]
 pub(in crate::lease) struct Journal {
     segments: Vec<Segment>,
-    tail: Vec<Arc<Checkpoint>>,
+    tail: Vec<Arc<Step>>,
     /// How many steps it has.
     count: usize,
     /// How long chunks must be kept.
@@ -42,24 +42,24 @@ pub(in crate::lease) struct Journal {
     /// The chunks to write before a record may name the segments.
     pub(super) unwritten: Vec<Chunk>,
     /// The steps of transactions whose commit had no response, each with its segment. `adopt` settles them.
-    in_doubt: Vec<(Blob, Arc<Checkpoint>)>,
+    in_doubt: Vec<(Blob, Arc<Step>)>,
 }
 
 #[derive(Debug, Clone)]
 pub(in crate::lease) struct Segment {
     pub(super) blob: Blob,
     is_evicted: bool,
-    pub(super) steps: Arc<HashMap<String, Arc<Checkpoint>>>,
+    pub(super) steps: Arc<HashMap<String, Arc<Step>>>,
 }
 
 impl Segment {
-    fn new(blob: Blob, steps: Vec<Arc<Checkpoint>>) -> Self {
+    fn new(blob: Blob, steps: Vec<Arc<Step>>) -> Self {
         let steps = Arc::new(steps.into_iter().map(|step| (step.name.clone(), step)).collect());
         Self { blob, is_evicted: false, steps }
     }
 
     /// A new segment, and its chunks.
-    pub(super) fn seal(steps: Vec<Arc<Checkpoint>>, retention: Duration) -> (Self, Vec<Chunk>) {
+    pub(super) fn seal(steps: Vec<Arc<Step>>, retention: Duration) -> (Self, Vec<Chunk>) {
         // Estimate the size, because a buffer that grows would need twice the memory.
         let size = steps.iter().map(|step| step.name.len() + step.value_bytes() + 128).sum();
         let mut json = Vec::with_capacity(size);
@@ -73,13 +73,13 @@ impl Segment {
     }
 
     fn without_values(&self) -> Self {
-        let strip = |step: &Arc<Checkpoint>| {
+        let strip = |step: &Arc<Step>| {
             if step.value_bytes() <= SMALL_VALUE_BYTES {
                 return step.clone();
             }
             let (name, at_us, outer) = (step.name.clone(), step.at_us, step.outer.clone());
             let (is_interim, evicted_to) = (step.is_interim, Some(self.blob));
-            Arc::new(Checkpoint { name, at_us, outer, is_interim, evicted_to, ..Checkpoint::default() })
+            Arc::new(Step { name, at_us, outer, is_interim, evicted_to, ..Step::default() })
         };
         Self { is_evicted: true, ..Self::new(self.blob, self.steps.values().map(strip).collect()) }
     }
@@ -138,14 +138,14 @@ impl Journal {
         }
     }
 
-    pub(in crate::lease) fn get(&self, name: &str) -> Option<&Arc<Checkpoint>> {
+    pub(in crate::lease) fn get(&self, name: &str) -> Option<&Arc<Step>> {
         let sealed = || self.segments.iter().rev().find_map(|segment| segment.steps.get(name));
         let latest = self.tail.iter().find(|step| step.name == name).or_else(sealed);
         latest.filter(|step| step.no_value != Some(NoValue::Withdrawn))
     }
 
     /// The checkpoints that no later one has replaced, the oldest first.
-    pub(super) fn current(&self) -> impl Iterator<Item = &Arc<Checkpoint>> {
+    pub(super) fn current(&self) -> impl Iterator<Item = &Arc<Step>> {
         let sealed = self.segments.iter().flat_map(|segment| {
             let mut steps: Vec<_> = segment.steps.values().collect();
             steps.sort_by_key(|step| (step.at_us, &step.name));
@@ -157,7 +157,7 @@ impl Journal {
     }
 
     pub(super) fn to_steps(&self) -> Vec<Step> {
-        self.current().map(|step| step.to_step()).collect()
+        self.current().map(|step| Step::clone(step)).collect()
     }
 
     /// All steps as the data of one record, if they fit.
@@ -184,7 +184,7 @@ impl Journal {
     }
 
     /// Adds a step, without its value if that exceeds a limit.
-    pub(super) fn push(&mut self, mut step: Arc<Checkpoint>) {
+    pub(super) fn push(&mut self, mut step: Arc<Step>) {
         let size = step.value_bytes();
         if !self.fits(size) {
             let step = Arc::make_mut(&mut step);
@@ -194,7 +194,7 @@ impl Journal {
     }
 
     /// The same for a step whose own segment is written already.
-    pub(super) fn push_sealed(&mut self, step: Arc<Checkpoint>, segment: Segment) {
+    pub(super) fn push_sealed(&mut self, step: Arc<Step>, segment: Segment) {
         if !self.fits(step.value_bytes()) {
             return self.push(step);
         }
@@ -207,7 +207,7 @@ impl Journal {
         value_bytes <= VALUE_LIMIT && (value_bytes == 0 || self.bytes() + value_bytes <= TOTAL_LIMIT)
     }
 
-    fn replace(&mut self, step: Arc<Checkpoint>) {
+    fn replace(&mut self, step: Arc<Step>) {
         self.count += usize::from(self.get(&step.name).is_none());
         self.tail.retain(|earlier| earlier.name != step.name);
         self.tail.push(step);
@@ -219,7 +219,7 @@ impl Journal {
         self.tail.retain(|step| step.name != name);
         if self.get(&name).is_some() {
             let no_value = Some(NoValue::Withdrawn);
-            self.tail.push(Arc::new(Checkpoint { name, no_value, ..Checkpoint::default() }));
+            self.tail.push(Arc::new(Step { name, no_value, ..Step::default() }));
         }
     }
 

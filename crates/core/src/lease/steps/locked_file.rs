@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::error::StepError;
-use super::format::{Checkpoint, NoValue};
+use super::format::{NoValue, Step};
 use super::record::{self, flush};
 use crate::lease::Holder;
 use crate::store::{StoreError, WriteCounts};
@@ -38,7 +38,7 @@ const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Notices a checkpoint that fails or is dropped, as by a timeout around its step.
 struct Unconfirmed<'a> {
     holder: &'a Holder,
-    step: Option<Checkpoint>,
+    step: Option<Step>,
     since: Instant,
 }
 
@@ -53,7 +53,7 @@ impl Drop for Unconfirmed<'_> {
     }
 }
 
-pub(super) async fn record(holder: &Arc<Holder>, step: Checkpoint) -> Result<(), StepError> {
+pub(super) async fn record(holder: &Arc<Holder>, step: Step) -> Result<(), StepError> {
     let name = step.name.clone();
     let mut unconfirmed = Unconfirmed { holder, step: Some(step.clone()), since: Instant::now() };
     let mut recorded = record::record(holder, step).await;
@@ -76,22 +76,18 @@ pub(super) async fn record(holder: &Arc<Holder>, step: Checkpoint) -> Result<(),
     }
 }
 
-fn suspect_transaction(holder: &Holder, step: Checkpoint) {
+fn suspect_transaction(holder: &Holder, step: Step) {
     tracing::warn!(key = %holder.key(), step = step.name, "{LOCKED}");
     if holder.is_strict() {
         let no_value = Some(NoValue::Unwritable(DOUBTFUL.to_owned()));
         let (counts, pending) = (write_counts(holder), &mut holder.steps.lock().pending);
-        pending.push(Checkpoint { value: None, no_value, ..step.clone() }, false);
+        pending.push(Step { value: None, no_value, ..step.clone() }, false);
         pending.suspect(step, counts);
     }
 }
 
 /// Gives doubtful steps their values back if the file stays locked after the handler has ended.
-pub(in crate::lease) async fn clear_suspects(
-    holder: &Arc<Holder>,
-    steps: Vec<Checkpoint>,
-    counts: WriteCounts,
-) {
+pub(in crate::lease) async fn clear_suspects(holder: &Arc<Holder>, steps: Vec<Step>, counts: WriteCounts) {
     let Some(first) = steps.first() else { return };
     let _ = within(ROLLBACK_TIMEOUT, pin!(flush(holder, first.name.clone(), None))).await;
     // Another run's write counts too, because its handler may lock the file again before the probe.

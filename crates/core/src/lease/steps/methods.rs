@@ -11,7 +11,7 @@ use super::publish::{Destination, OutgoingEvent};
 use super::signal::wait;
 use super::sleep::{MAX_WAIT, sleep};
 use crate::lease::{Lease, Point};
-use crate::store::{BoxError, Commits};
+use crate::store::Commits;
 
 /// Steps: parts of the handler that a retry skips.
 impl Lease {
@@ -111,7 +111,7 @@ impl Lease {
         &self,
         name: impl Into<String>,
         work: impl FnOnce(String) -> W,
-    ) -> Result<T, BoxError>
+    ) -> Result<T, StepError>
     where
         B: Commits<Tx>,
         Tx: Send + 'static,
@@ -121,7 +121,9 @@ impl Lease {
     {
         let name = name.into();
         let call = StepCall::new(&self.holder, &name);
-        call.finish_boxed(call.run_committed::<B, Tx, T, E, W>(work).await)
+        // `E` need not be `Send`, so it must not live across the commit.
+        let work = async |id| work(id).await.map_err(E::into_boxed);
+        call.finish(call.run_committed::<B, Tx, T, _, _>(work).await)
     }
 
     /// A [step](Self::run_step) that publishes `event` as JSON, and returns the message's id.
@@ -152,8 +154,7 @@ impl Lease {
     }
 
     /// Declares that the run may succeed although this step fails or is cancelled. Call it before or after the step.
-    /// The name of a [`step_each`](Self::step_each) covers all of its items. Call it before that, so that the other
-    /// items still run after a failure.
+    /// The name of a [`step_batch`](Self::step_batch) covers all of its items.
     ///
     /// Otherwise a handler that ignores a step's error is listed as incomplete, or fails on a strict route. The step is
     /// not tried again after the run has succeeded.

@@ -4,10 +4,9 @@
 //! then puts the value into the claim's record, and renews the lease with that record. `sleep.rs` and `signal.rs` build on
 //! a step. `state/` has what this run has done, and `journal.rs` what all runs have recorded.
 
-#[doc(hidden)]
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod audit;
 mod begin;
-mod compat;
 mod error;
 mod exact;
 mod execute;
@@ -16,7 +15,6 @@ mod format;
 mod journal;
 pub(super) mod locked_file;
 mod methods;
-#[doc(hidden)]
 mod names;
 mod publish;
 pub(super) mod record;
@@ -24,12 +22,12 @@ mod repair;
 mod round_trip;
 pub(super) mod signal;
 pub(super) mod sleep;
-#[doc(hidden)]
 mod state;
 mod storage;
 pub(super) mod transfer;
 
 pub(super) use self::audit::RunRecord;
+pub(crate) use self::audit::Trail;
 pub use self::audit::{Batch, Remark, StepEnd, StepLine, Story};
 pub(super) use self::begin::OUTER_STEP;
 pub(super) use self::error::MAX_RESULT_DEPTH;
@@ -38,8 +36,7 @@ pub(super) use self::execute::StepCall;
 pub use self::fan_out::Items;
 pub use self::format::Step;
 pub(super) use self::journal::Journal;
-pub(super) use self::names::effect_id;
-pub use self::names::{is_step_or_item, signal_name};
+pub use self::names::{effect_id, is_step_or_item, signal_name};
 pub use self::publish::{Destination, OutgoingEvent};
 pub(crate) use self::record::{gather_steps, settle_steps};
 pub use self::repair::Repair;

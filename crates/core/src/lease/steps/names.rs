@@ -4,7 +4,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::key::{Key, hex};
 
-pub(in crate::lease) fn effect_id(key: &Key, name: &str) -> String {
+/// The id that the work of this key's step gets.
+pub fn effect_id(key: &Key, name: &str) -> String {
     let parts = [key.consumer().as_str(), key.text(), name].map(|part| format!("{}.{part}|", part.len()));
     hex(&Sha256::digest(parts.concat()))
 }

@@ -22,7 +22,7 @@ impl<D: Destination> Destination for &D {
     }
 }
 
-#[doc(hidden)]
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
 pub struct OutgoingEvent {
     pub id: String,
     pub data: Bytes,

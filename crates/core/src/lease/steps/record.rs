@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::StepError;
-use super::format::Checkpoint;
+use super::format::Step;
 use super::transfer;
 use crate::lease::commit::commit_only;
 use crate::lease::{Claims, CommitError, Holder, HolderWrite, MAX_ATTEMPTS, Op};
@@ -33,7 +33,7 @@ pub(super) enum Doubt {
 }
 
 /// Steps that end while another is being stored are stored together.
-pub(super) async fn record(holder: &Arc<Holder>, step: Checkpoint) -> Result<(), StepError> {
+pub(super) async fn record(holder: &Arc<Holder>, step: Step) -> Result<(), StepError> {
     if holder.claims.is_none() {
         return step.check();
     }
@@ -120,7 +120,7 @@ pub(super) async fn store(holder: &Holder, name: &str, claims: &mut Claims) -> R
 pub(super) async fn commit_step<B, Tx>(
     holder: &Holder,
     doubt: &mut Doubt,
-    step: Checkpoint,
+    step: Step,
     mut tx: Tx,
 ) -> Result<(), BoxError>
 where

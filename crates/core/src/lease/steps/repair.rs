@@ -6,14 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::format::{Checkpoint, Head};
+use super::format::{Head, Step};
 use super::journal::{Journal, retention};
 use crate::lease::Entry;
 use crate::lease::blob::write_chunks;
 use crate::store::{Record, StoreError};
 
 /// What an operator wants of a recorded step.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub enum Repair<'a> {
     /// It runs again.
@@ -40,7 +39,7 @@ pub(crate) async fn repair(owner: &Entry, record: &Record, repair: Repair<'_>) -
             )));
         }
         Repair::Skip(_) => {
-            journal.push(Arc::new(Checkpoint {
+            journal.push(Arc::new(Step {
                 value: Some(RawValue::NULL.to_owned()),
                 no_value: None,
                 ..(*step).clone()

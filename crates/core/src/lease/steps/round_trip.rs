@@ -13,7 +13,6 @@ const CHANGES: &str =
     "it is read back as another value, as `Some(())`, `Some(None)` and `Some(f64::NAN)` are";
 
 /// Says which step's value doesn't survive JSON. An extension of the response, for `pushonce-testing`.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct LossyStep(pub String);
 

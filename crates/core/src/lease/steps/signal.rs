@@ -28,7 +28,7 @@ pub(super) async fn wait<T: DeserializeOwned>(
         Some(WaitEnd::Signal(value)) => {
             let step = latest_step(call.holder, call.name);
             let decoded = decode(&value, &step).map_err(|why| StepCall { name: &step, ..call }.failed(why));
-            decoded.map(Some).inspect_err(|error| call.note_error(Some(error)))
+            decoded.map(Some).inspect_err(|error| call.note_error(error))
         }
         Some(WaitEnd::Timeout) => Ok(None),
         None => wait_until_dropped(call.holder).await,

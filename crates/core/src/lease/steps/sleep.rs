@@ -15,7 +15,6 @@ use crate::sync::defer;
 use crate::time::micros;
 
 /// The longest sleep or delay of a retry.
-#[doc(hidden)]
 pub const MAX_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// A time that has moved by less than this is no surprise, because clocks differ.
@@ -71,7 +70,7 @@ async fn record_sleep(call: StepCall<'_>, until: SystemTime, is_fixed: bool) -> 
 /// After an error, no further step begins, because it would happen without the delay.
 pub(super) fn halt_if_failed<T>(call: StepCall<'_>, result: Result<T, StepError>) -> Result<T, StepError> {
     call.holder.steps.lock().waits.set_failed(call.name, result.is_err());
-    result.inspect_err(|error| call.note_error(Some(error)))
+    result.inspect_err(|error| call.note_error(error))
 }
 
 /// Checks that the handler may sleep here. The sleep is open until the result is dropped.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::format::{Checkpoint, Head, Step};
+use super::format::{Head, Step};
 use super::journal::{Journal, Segment, retention};
 use crate::history::RETENTION;
 use crate::key::Key;
@@ -23,16 +23,17 @@ impl Record {
     pub fn steps(&self) -> Result<Vec<Step>, StoreError> {
         Ok(Journal::inline(&self.data, Duration::ZERO)?.to_steps())
     }
+}
 
+#[doc(hidden)]
+impl Record {
     /// Whether it has a step other than a sleep or a wait, which have no side effects.
-    #[doc(hidden)]
     pub fn has_effects(&self) -> bool {
         let Ok(Head { segments, tail }) = Head::decode(&self.data) else { return true };
         !segments.is_empty() || tail.iter().any(|step| step.deadline().is_none())
     }
 
     /// The last step that has finished, unless that is stored in a chunk.
-    #[doc(hidden)]
     pub fn last_finished_step(&self) -> Option<String> {
         let tail = Head::decode(&self.data).ok()?.tail;
         tail.iter()
@@ -42,8 +43,7 @@ impl Record {
 }
 
 impl Store {
-    /// The steps of a key's record, including those in chunks. A step that failed permanently, or whose value could not
-    /// be stored, has the value `{"no_value": ..}` with the reason.
+    /// The steps of a key's record, including those in chunks.
     ///
     /// # Errors
     /// [`StoreError`], including when a chunk is missing or the record keeps something else.
@@ -98,7 +98,7 @@ impl Claim {
     /// A copy of the claim that has one more step, for a transaction. Fails if the value can't be stored.
     pub(in crate::lease) fn with_step(
         &self,
-        step: Arc<Checkpoint>,
+        step: Arc<Step>,
         sealed: Option<Segment>,
     ) -> Result<Self, BoxError> {
         let (mut claim, name) = (self.twin(), step.name.clone());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::format::{Checkpoint, Head};
+use super::format::{Head, Step};
 use super::journal::{Journal, RESIDENT_BYTES, Segment};
 use crate::history::RETENTION;
 use crate::lease::blob::{PARALLEL_CHUNKS, write_chunks, write_chunks_in};
@@ -37,7 +37,7 @@ pub(super) async fn upload(holder: &Holder) -> Result<(), StoreError> {
 /// Writes a value that is too large for the record in the transaction of its step. `None` for any other value.
 pub(super) async fn upload_in<B: Completes<Tx>, Tx>(
     holder: &Holder,
-    step: &Arc<Checkpoint>,
+    step: &Arc<Step>,
     tx: &mut Tx,
 ) -> Result<Option<Segment>, StoreError> {
     let (owner, bytes) = (&holder.entry, step.value_bytes());
@@ -55,7 +55,7 @@ pub(super) async fn upload_in<B: Completes<Tx>, Tx>(
 }
 
 /// The step with the value that only its segment has.
-pub(super) async fn download(holder: &Holder, name: &str, blob: Blob) -> Result<Arc<Checkpoint>, StoreError> {
+pub(super) async fn download(holder: &Holder, name: &str, blob: Blob) -> Result<Arc<Step>, StoreError> {
     let (turn, owner, name) = (holder.steps.lock().pending.turn(), holder.entry.clone(), name.to_owned());
     run_in_task(async move {
         let mut last = turn.lock().await;

@@ -61,7 +61,6 @@ impl Put {
     }
 
     /// Deletes the record that has this token. Only for a server that knows [`is_deletion`](Self::is_deletion).
-    #[doc(hidden)]
     pub fn deletion(name: String, seen: &str) -> Self {
         Self {
             name,
@@ -72,7 +71,7 @@ impl Put {
         }
     }
 
-    #[doc(hidden)]
+    /// Whether it deletes the record.
     pub fn is_deletion(&self) -> bool {
         self.document.is_empty()
     }
@@ -95,13 +94,11 @@ pub trait Server: Send + Sync + 'static {
     const PLACES: usize;
 
     /// How many requests may be in flight, if most of them are on the wire and not at the server.
-    #[doc(hidden)]
     fn max_in_flight(&self) -> usize {
         Self::PLACES
     }
 
     /// Whether [`send`](Self::send) takes creates and updates together.
-    #[doc(hidden)]
     fn mixes_writes(&self) -> bool {
         false
     }
@@ -114,7 +111,6 @@ pub trait Server: Send + Sync + 'static {
     fn send(&self, puts: &[&Put]) -> impl Future<Output = Result<Vec<Done<Self::Found>>, StoreError>> + Send;
 
     /// Returns what the server has under each name, in the same order. A name may repeat. Only [`read`] calls it.
-    #[doc(hidden)]
     fn read_batch(
         &self,
         _names: &[&str],
@@ -132,7 +128,6 @@ pub async fn write<S: Server>(server: &Arc<S>, put: Put) -> Result<Done<S::Found
 }
 
 /// Reads a record. The request is sent after this call began, so the read is as consistent as an unbatched one.
-#[doc(hidden)]
 pub async fn read<S: Server>(server: &Arc<S>, name: String) -> Result<S::Found, StoreError> {
     match dispatch::submit(server, Call::Read(name)).await? {
         Done::Lost(found) => Ok(found),

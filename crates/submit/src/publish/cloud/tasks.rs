@@ -16,9 +16,9 @@ use tokio::sync::OnceCell;
 use super::error::{not_connected, rpc_error};
 use super::{InvalidPublisher, with_timeout};
 use crate::publish::limits;
+use pushonce::__private::CONTINUED_KEY;
 use pushonce::__private::dead_letter::{REASON, REDRIVEN_FROM};
 use pushonce::publish::{InvalidTopic, Message, PublishError, Publisher};
-use pushonce::pubsub::CONTINUED_KEY;
 use pushonce_core::google;
 use pushonce_core::store::BoxFuture;
 
@@ -92,7 +92,7 @@ impl CloudTasksPublisher {
     }
 
     /// The service account whose token each task sends. The audience of the token is the URL of the task, so a
-    /// `PUSH_AUDIENCE` must have that URL, or the one of [`audience`](Self::audience).
+    /// `PUSHONCE_PUSH_AUDIENCE` must have that URL, or the one of [`audience`](Self::audience).
     pub fn service_account(mut self, email: impl Into<Arc<str>>) -> Self {
         self.account = Some(email.into());
         self

@@ -1,13 +1,13 @@
 //! Failures: the caller learns whether to retry, the log has the reason, and neither has secrets.
 
 use http::Method;
-use pushonce::Key;
 use pushonce::Store;
+use pushonce::key::Key;
 use pushonce::store::StoreError;
 use pushonce_submit::{Submitter, routes};
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::fake_topic::PublishFault;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::fake_topic::PublishFault;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use std::time::Duration;
 use tracing::Level;
 

@@ -11,7 +11,7 @@ use pushonce::publish::Message;
 use pushonce::store::Memory;
 use pushonce_submit::{Submitter, routes};
 use pushonce_testing::chaos::Chaos;
-use pushonce_testing::own::fake_topic::{FakeTopic, PublishFault};
+use pushonce_testing::support::fake_topic::{FakeTopic, PublishFault};
 use serde_json::Value;
 use tower::ServiceExt as _;
 

@@ -4,8 +4,8 @@ use axum::Router;
 use axum::routing::post;
 use http::Method;
 use pushonce::layer::End;
-use pushonce_testing::own::fake_topic::PublishFault;
 use pushonce_testing::support::deadline::Deadline;
+use pushonce_testing::support::fake_topic::PublishFault;
 
 use super::fixture::{World, request, send};
 

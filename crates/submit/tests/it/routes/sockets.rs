@@ -10,7 +10,7 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use pushonce::layer::End;
 use pushonce_testing::chaos::{Fault, On};
-use pushonce_testing::own::fake_topic::PublishFault;
+use pushonce_testing::support::fake_topic::PublishFault;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;

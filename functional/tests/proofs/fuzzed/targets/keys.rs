@@ -1,8 +1,8 @@
 //! Fuzzes key rules and stored names: two different inputs never share a key or a stored name.
 
 use bytes::Bytes;
-use pushonce::pubsub::{KeyRuleError, attribute, json_pointer};
-use pushonce::{Consumer, Delivery, Key, KeyInLogs};
+use pushonce::Delivery;
+use pushonce::key::{Consumer, Key, KeyInLogs, KeyRuleError, attribute, json_pointer};
 use pushonce_testing::Push;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! Fuzzes the key grammar and what it reads. The first line has a URI and the parts of a rule, with tabs between them.
 
 use http::Request;
-use pushonce::KeyRule;
+use pushonce::key::KeyRule;
 
 use super::input::Input;
 use super::route::{call, layer};

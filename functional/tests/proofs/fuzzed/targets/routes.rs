@@ -10,7 +10,7 @@ use pushonce::layer::{End, Follow as _};
 use pushonce::store::Backend;
 use pushonce::store::{Filter, Memory, Page};
 use pushonce_submit::{Denied, Submitter, routes};
-use pushonce_testing::own::fake_topic::FakeTopic;
+use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 

@@ -1,7 +1,8 @@
 //! Reads a key rule from a line of text, together with a simple second implementation of the same rule.
 
 use pushonce::Delivery;
-use pushonce::pubsub::{KeyRule, Shape, attribute, json_pointer, message_id};
+use pushonce::key::{KeyRule, attribute, json_pointer, message_id};
+use pushonce::pubsub::Shape;
 use serde_json::Value;
 
 /// A rule that uses `serde_json` and not the library's own JSON reader.

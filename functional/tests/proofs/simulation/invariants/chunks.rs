@@ -1,7 +1,7 @@
 //! The rules of large values, checked at every write.
 
+use pushonce::key::{Consumer, Key};
 use pushonce::store::record::Record;
-use pushonce::{Consumer, Key};
 use pushonce_core::store::record::DATA_LIMIT;
 use serde::Deserialize;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::record::{Progress, Record, State};
 use tokio::time::Instant;
 

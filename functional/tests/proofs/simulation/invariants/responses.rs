@@ -1,6 +1,6 @@
 //! The rules that are checked at each answer and at regular intervals.
 
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::record::State;
 use tokio::time::Instant;
 

@@ -1,7 +1,8 @@
 //! The rules that are checked when work begins, looks at its lease, and ends.
 
+use pushonce::key::Key;
 use pushonce::store::record::State;
-use pushonce::{History, Key, Lease};
+use pushonce::{History, Lease};
 use tokio::time::Instant;
 
 use super::chunks::segments;

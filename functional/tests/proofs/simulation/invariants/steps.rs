@@ -1,6 +1,6 @@
 //! The rule of the steps, checked when one begins and when it has returned its value.
 
-use pushonce::Key;
+use pushonce::key::Key;
 use tokio::time::Instant;
 
 use super::{Ledger, Rule};

@@ -1,6 +1,6 @@
 //! The rules that are checked at every write.
 
-use pushonce::Key;
+use pushonce::key::Key;
 use pushonce::store::record::{Ended, Record, State, Verb};
 use tokio::time::Instant;
 

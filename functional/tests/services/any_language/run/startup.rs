@@ -89,7 +89,7 @@ async fn cloud_run_demands_a_store() {
     let (folder, metadata) = (Folder::new(), Supplier::start().await);
     let mut command = service_command(&[], &[]);
     command.env_remove("PUSHONCE_STORE").current_dir(&folder.0);
-    command.envs([("K_SERVICE", "orders"), ("PUSH_AUTH", "none")]);
+    command.envs([("K_SERVICE", "orders"), ("PUSHONCE_PUSH_AUTH", "none")]);
     command.env("GCE_METADATA_HOST", metadata.url("").trim_start_matches("http://"));
     let (code, log) = run_to_end(command).await;
     assert!(code == Some(2) && log.contains("PUSHONCE_STORE") && !log.contains("service: started"), "{log}");

@@ -3,7 +3,8 @@
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 
-use pushonce::{IntoKey as _, lock};
+use pushonce::key::IntoKey as _;
+use pushonce::lock;
 use pushonce_testing::Push;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::json;

@@ -12,7 +12,7 @@ async fn a_console_obeys_only_its_own_page() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
     let console = Console::start(&asked.variables, &[]).await;
-    let list = ["keys", "list"];
+    let list = ["list", "--status", "done"];
     let (status, body) = console.run(&list, &[]).await;
     assert!(status == 200 && body.contains("\"key\":\"po-1\""), "{status} {body}");
     assert!(body.ends_with("\0{\"code\":0,\"errors\":\"\"}"), "{body}");
@@ -31,15 +31,15 @@ async fn a_console_obeys_only_its_own_page() {
     }
     let file = std::env::temp_dir().join("pushonce-console-test");
     for refused in [
-        &["keys", "reset", "orders", "po-1"][..],
-        &["dead-letters", "show", "dl-1", "--data", file.to_str().unwrap()],
+        &["reset", "orders:po-1"][..],
+        &["show", "dl-1", "--data", file.to_str().unwrap()],
         &["push", "http://127.0.0.1:1"],
         &["replay", "dl-1"],
         &["replay", "--dry-run", "--url", "http://127.0.0.1:1", "dl-1"],
     ] {
         assert_eq!(console.run(refused, &[]).await.0, 403, "{refused:?}");
     }
-    assert_eq!(console.run(&["keys", "lost"], &[]).await.0, 400);
+    assert_eq!(console.run(&["lost"], &[]).await.0, 400);
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Reset, cancel, redrive and discard.
 
 use functional::pubsub::PubSub;
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce::store::Status;
 use pushonce_testing::Push;
 

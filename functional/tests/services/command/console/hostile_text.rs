@@ -76,7 +76,7 @@ async fn markup_invisible_characters_and_long_text_are_shown_as_text() {
     assert_eq!((&report["key"], &report["outcome"]), (&json!(key), &json!("would-replay")));
 
     let push = Push::bytes(b"<b>data</b>\0\x1b".as_slice()).attribute("<b>\u{202e}", "<img>\u{7}");
-    page.go(&console, &format!("/dead-letter?id={}", asked.received(push).await)).await;
+    page.go(&console, &format!("/event?id={}", asked.received(push).await)).await;
     page.expect("pre", "<b>data</b>\\u{0}\\u{1b}").await;
     page.expect("dt", "<b>\\u{202e}").await;
     page.expect("dd", "<img>\\u{7}").await;

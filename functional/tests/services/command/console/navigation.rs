@@ -111,30 +111,3 @@ async fn a_store_that_bills_reads_is_read_only_on_request() {
     assert_eq!(page.texts("[role=alert]").await, [""; 0]);
     page.finish("console on a billed store").await;
 }
-
-#[tokio::test]
-async fn the_links_of_earlier_releases_lead_to_the_same_events() {
-    let asked = Asked::sqlite().await;
-    let shop = WebhookShop::stripe(&asked.store);
-    shop.send_orders(2).await;
-    asked.done("orders", "po-1").await;
-    let id = asked.lines(&["show", "evt_2"]).await[0]["id"].as_str().unwrap().to_owned();
-    let console = Console::start(&asked.variables, &[]).await;
-    let page = Page::open(&console).await;
-    for (link, selector, text) in [
-        (
-            "/group?consumer=payments&kind=failing&step=send-receipt&pattern=no+template+for+order+*",
-            ".summary",
-            "2 failing events in step",
-        ),
-        ("/key?id=payments:evt_1", "h1", "payments:evt_1"),
-        (&format!("/dead-letter?id={id}"), "h1", "payments:evt_2"),
-        ("/keys?consumer=orders&prefix=po", ".row-link", "orders:po-1"),
-        ("/inbox?text=evt_1", ".summary", "1 of 2 open events"),
-        ("/?kind=stuck", ".empty", "No stuck events"),
-    ] {
-        page.go(&console, link).await;
-        page.expect(selector, text).await;
-    }
-    page.finish("console's old links").await;
-}

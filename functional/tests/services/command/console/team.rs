@@ -75,7 +75,7 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     page.click("Show step values").await;
     page.expect(".steps pre", "9007199254740993").await;
     let origin = format!("http://{reader}");
-    assert_eq!(run(reader, &["keys", "erase", "--", "payments:evt_2"], &[("origin", &origin)]).await, 403);
+    assert_eq!(run(reader, &["erase", "--", "payments:evt_2"], &[("origin", &origin)]).await, 403);
 
     shop.deploy_fix(&asked.store).await;
     let failures = asked.failed().await;
@@ -150,20 +150,17 @@ async fn a_request_without_iaps_header_gets_nothing() {
     for token in &invalid {
         let headers = [("origin", &*origin), ("x-goog-authenticated-user-email", WRITER), (HEADER, token)];
         let headers = &headers[..if token.is_empty() { 2 } else { 3 }];
-        assert_eq!(run(address, &["keys", "list"], headers).await, 401, "{token}");
+        assert_eq!(run(address, &["list"], headers).await, 401, "{token}");
         for path in ["/", "/page/main.js", "/healthz"] {
             assert_eq!(client::send(address, request("GET", path, headers, "")).await.unwrap().status(), 401);
         }
     }
     let own = [("origin", &*origin), (HEADER, &valid)];
-    assert_eq!(run(address, &["keys", "list"], &own).await, 200);
+    assert_eq!(run(address, &["list"], &own).await, 200);
     // IAP signs the requests that another site makes in the operator's browser too.
-    assert_eq!(
-        run(address, &["keys", "list"], &[("origin", "https://example.com"), (HEADER, &valid)]).await,
-        403
-    );
+    assert_eq!(run(address, &["list"], &[("origin", "https://example.com"), (HEADER, &valid)]).await, 403);
     for forbidden in [
-        &["dead-letters", "show", "dl-1", "--data", "file"][..],
+        &["show", "dl-1", "--data", "file"][..],
         &["show", "dl-1", "--data=file"],
         &["replay", "--audience=other", "dl-1"],
     ] {

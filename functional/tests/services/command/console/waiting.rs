@@ -7,7 +7,8 @@ use axum::routing::post;
 use functional::client;
 use functional::local_server::LocalServer;
 use http::Request;
-use pushonce::{Ack, IdempotentLayer, Lease, json_pointer};
+use pushonce::key::json_pointer;
+use pushonce::{Ack, IdempotentLayer, Lease};
 use serde_json::json;
 
 use super::HOUR;

@@ -1,6 +1,6 @@
 //! Tests locks: of the table by a migration, and of one row by a process that hangs in its transaction.
 
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 
 use super::private_server::{Kind, Own};
 use super::service::{FAILED, Service};

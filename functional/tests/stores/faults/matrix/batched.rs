@@ -1,10 +1,11 @@
 //! A store whose writes share their requests with those of other messages.
 
 use futures_util::future::{Either, join_all, select};
+use pushonce::Store;
+use pushonce::key::IntoKey as _;
 use pushonce::store::Record;
-use pushonce::{IntoKey as _, Store};
 use pushonce_core::random;
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::faulty_store::FaultyStore;
 
 /// The first ones are sent at once, and the rest together with the write of the test.
 const OTHERS: usize = 6;

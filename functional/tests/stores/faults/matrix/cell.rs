@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use pushonce::guard::{RunError, Skip, mutex};
+use pushonce::key::Key;
 use pushonce::store::Backend;
 use pushonce::store::record::{State, Verb};
-use pushonce::{History, Key, Lease, RunError, Skip, lock, mutex};
+use pushonce::{History, Lease, lock};
 use tokio::time::timeout;
 
 use super::column::Member;

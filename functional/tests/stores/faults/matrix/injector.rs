@@ -4,9 +4,8 @@ use pushonce::Store;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use pushonce::Key;
-use pushonce::store::Backend;
-use pushonce::store::{BoxFuture, Filter, Listing, Page, Record, StoreError, Stored, Swap, Version};
+use pushonce::key::Key;
+use pushonce::store::{Backend, BoxFuture, Filter, Listing, Page, Record, StoreError, Stored, Swap, Version};
 use pushonce_testing::chaos::{Chaos, Fault as Fake, On};
 use tokio::sync::watch;
 

@@ -3,10 +3,10 @@
 use pushonce::Store;
 use std::sync::Arc;
 
+use pushonce::guard::{RunError, Skip};
 use pushonce::store::record::Verb;
-use pushonce::store::{Filter, Page, StoreError};
-use pushonce::store::{Force, Inspected, Reset, Status};
-use pushonce::{History, RunError, Skip, lock};
+use pushonce::store::{Filter, Force, Inspected, Page, Reset, Status, StoreError};
+use pushonce::{History, lock};
 
 use super::cell::Cell;
 use super::rows::Row;

@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pushonce::guard::{RunError, Skip, at_most_once};
 use pushonce::store::record::Verb;
-use pushonce::{RunError, Skip, at_most_once};
 use pushonce_testing::chaos::Chaos;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{Connection as _, Executor as _};

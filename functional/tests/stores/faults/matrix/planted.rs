@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pushonce_testing::chaos::{Chaos, Fault as Fake};
-use pushonce_testing::own::faulty_store::FaultyStore;
+use pushonce_testing::support::faulty_store::FaultyStore;
 use tokio::task::LocalSet;
 
 use super::cell::Cell;

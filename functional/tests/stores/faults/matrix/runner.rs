@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::IntoKey as _;
+use pushonce::key::IntoKey as _;
 use pushonce_testing::chaos::Chaos;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet, spawn_local};

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use pushonce::guard::{RunError, Skip, at_most_once};
+use pushonce::key::Key;
 use pushonce::store::record::{Ended, State, Verb};
-use pushonce::{History, Key, Lease, RunError, Skip, at_most_once, lock};
+use pushonce::{History, Lease, lock};
 use pushonce_testing::chaos::{self, Chaos, On};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

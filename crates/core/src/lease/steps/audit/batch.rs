@@ -13,7 +13,7 @@ const MAX_BATCHES: usize = 8;
 const MAX_BYTES: usize = 4096;
 const MAX_REASON_CHARS: usize = 160;
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Batch {
     pub name: String,
@@ -30,7 +30,7 @@ pub struct Batch {
 }
 
 /// The ids of the items that have ended in one way, for one reason.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Failures {
     pub end: StepEnd,
     pub reason: Option<String>,

@@ -18,14 +18,13 @@ use self::line::{Visit, in_handler_order};
 pub use self::rules::Remark;
 pub(in crate::lease) use self::story::RunRecord;
 pub use self::story::Story;
-use self::trail::Trail;
-use super::format::{Checkpoint, Deadline, NoValue};
+pub(crate) use self::trail::Trail;
+use super::format::{Deadline, NoValue, Step};
 use super::journal::Journal;
 use super::names::is_step_or_item;
 use crate::lease::mailbox::slot_name;
 use crate::lease::{Swept, WaitEnd};
 use crate::store::Record;
-use crate::store::members::Member;
 
 /// What a run notes for its audit.
 #[derive(Debug, Default)]
@@ -68,13 +67,13 @@ impl Audit {
         now_us: u64,
         open_end: impl Fn(&str, bool) -> Option<(StepEnd, Option<String>)>,
     ) -> Vec<Line> {
-        let line = |name: &str, recorded: Option<&Checkpoint>| {
+        let line = |name: &str, recorded: Option<&Step>| {
             let visit = self.visits.get(name).cloned();
             let (end, error) = open_end(name, visit.is_some()).unwrap_or_else(|| match recorded {
                 Some(step) => (end_of(step, now_us), step.failure().map(|failure| failure.reason)),
                 None => (StepEnd::Unfinished, None),
             });
-            let at_us = recorded.map(Checkpoint::ended_at_us).or(visit.as_ref().map(|visit| visit.at_us));
+            let at_us = recorded.map(Step::ended_at_us).or(visit.as_ref().map(|visit| visit.at_us));
             // A run that skips a finished step can't reach the steps inside it.
             let outer = recorded.and_then(|step| step.outer.as_ref());
             let is_reachable =
@@ -143,7 +142,7 @@ impl Record {
     /// The recorded steps, unless they are in chunks.
     pub(crate) fn step_lines(&self, now_us: u64) -> Vec<StepLine> {
         let Ok(journal) = Journal::inline(&self.data, Duration::ZERO) else { return Vec::new() };
-        let line = |step: &Checkpoint| StepLine {
+        let line = |step: &Step| StepLine {
             name: step.name.clone(),
             at_us: step.ended_at_us(),
             end: end_of(step, now_us),
@@ -153,7 +152,7 @@ impl Record {
     }
 }
 
-fn end_of(step: &Checkpoint, now_us: u64) -> StepEnd {
+fn end_of(step: &Step, now_us: u64) -> StepEnd {
     match (step.deadline(), &step.no_value) {
         (Some(Deadline { ended_by: Some(WaitEnd::Signal(_)), .. }), _) => StepEnd::Signalled,
         (Some(Deadline { ended_by: Some(WaitEnd::Timeout), .. }), _) => StepEnd::TimedOut,
@@ -165,9 +164,9 @@ fn end_of(step: &Checkpoint, now_us: u64) -> StepEnd {
     }
 }
 
-/// An older release copies the member into a key's later work. Such a trail is older than every step, and is ignored.
+/// A stored record may have the trail of the key's earlier work. Such a trail is older than every step, and is ignored.
 fn read_trail(key: &Record, lines: &[Line]) -> Trail {
-    let trail = key.get::<Trail>(Member::Trail);
+    let trail = key.members.trail.clone();
     let is_current =
         |trail: &Trail| lines.iter().any(|line| line.step.end.is_wait() || line.step.at_us <= trail.at_us);
     trail.filter(is_current).unwrap_or_default()

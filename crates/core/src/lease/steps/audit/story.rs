@@ -8,7 +8,6 @@ use super::batch::Batch;
 use super::line::{StepLine, cut};
 use super::trail::Trail;
 use crate::lease::Op;
-use crate::store::members::Member;
 use crate::store::record::{Record, State};
 
 /// Limits the JSON of a story's steps.
@@ -16,9 +15,9 @@ const MAX_BYTES: usize = 2048;
 /// More steps than fit, even with the shortest names.
 const MAX_STEPS: usize = 64;
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Story {
-    /// The time of the receipt that it belongs to. An older release copies the member into a key's later work.
+    /// The time of the receipt that it belongs to. A stored record may have the story of the key's earlier work.
     at_us: u64,
     pub steps: Vec<StepLine>,
     /// How many steps didn't fit.
@@ -78,37 +77,35 @@ impl RunRecord {
     pub(in crate::lease) fn write(&self, next: &mut Record, op: &Op) {
         match (op, &next.receipt) {
             (Op::Complete(_), Some(receipt)) => {
-                next.set(Member::Story, Story { at_us: receipt.at, ..self.story.clone() });
-                next.remove(Member::Trail);
+                next.members.story = Some(Story { at_us: receipt.at, ..self.story.clone() });
+                next.members.remove(|it| &mut it.trail);
             }
             // Without a recorded step, the next run can't leave one out.
             _ if next.data.is_empty() && self.trail.batches.is_empty() => {}
-            _ => next.set(Member::Trail, &self.trail),
+            _ => next.members.trail = Some(self.trail.clone()),
         }
     }
 }
 
+#[doc(hidden)]
 impl Record {
     /// Keeps the names and endings of the steps, which a cancel at this time drops.
     pub(crate) fn keep_story(&mut self, now_us: u64) {
         let lines = self.step_lines(now_us);
         if !lines.is_empty() {
             let batches = Batch::all(lines.iter().map(|line| (line, None)));
-            self.set(Member::Story, Story { at_us: now_us, ..Story::of(lines.iter(), batches) });
+            self.members.story = Some(Story { at_us: now_us, ..Story::of(lines.iter(), batches) });
         }
     }
 
     /// The batches of an unfinished key, as the last run that has ended left them.
-    #[doc(hidden)]
     pub fn last_batches(&self) -> Vec<Batch> {
-        self.get::<Trail>(Member::Trail).map(|trail| trail.batches).unwrap_or_default()
+        self.members.trail.clone().map(|trail| trail.batches).unwrap_or_default()
     }
 
     /// The steps of the run that has completed the key. `None` if it had none, or if they are erased.
-    #[doc(hidden)]
     pub fn story(&self) -> Option<Story> {
-        let story =
-            self.get::<Story>(Member::Story).filter(|_| self.state == State::Done && !self.is_erased())?;
+        let story = self.members.story.clone().filter(|_| self.state == State::Done && !self.is_erased())?;
         (story.at_us == self.receipt.as_ref()?.at).then_some(story)
     }
 }

@@ -10,9 +10,9 @@ use super::line::{Line, StepEnd, cut};
 /// Limits each list, and each name in bytes, so that a trail stays small.
 const MAX_NAMES: usize = 16;
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::lease) struct Trail {
+pub(crate) struct Trail {
     /// The step in which the run failed or parked, or else the last step that it reached.
     pub(super) stop: Option<String>,
     pub(super) is_parked: bool,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::lease::steps::format::Checkpoint;
+use crate::lease::steps::format::Step;
 use crate::lease::steps::journal::{Journal, Segment};
 use crate::store::WriteCounts;
 use crate::timeouts::STEP_RETRY_TIMEOUT;
@@ -14,7 +14,7 @@ type TransferLock = Arc<tokio::sync::Mutex<Option<Segment>>>;
 
 #[derive(Debug, Default)]
 pub(in crate::lease) struct Pending {
-    ended: Vec<Checkpoint>,
+    ended: Vec<Step>,
     /// The at-most-once steps whose marks are removed, because their work never began.
     withdrawn: Vec<String>,
     /// When to stop retrying the writes, unless one succeeds.
@@ -22,11 +22,11 @@ pub(in crate::lease) struct Pending {
     has_large_values: bool,
     turn: TransferLock,
     /// The steps that are recorded as doubtful, with their values, and the store's writes when the first was blocked.
-    suspects: Option<(Vec<Checkpoint>, WriteCounts)>,
+    suspects: Option<(Vec<Step>, WriteCounts)>,
 }
 
 impl Pending {
-    pub(crate) fn push(&mut self, step: Checkpoint, is_large: bool) {
+    pub(crate) fn push(&mut self, step: Step, is_large: bool) {
         self.ended.push(step);
         self.has_large_values |= is_large;
     }
@@ -60,11 +60,11 @@ impl Pending {
         self.turn.clone()
     }
 
-    pub(crate) fn suspect(&mut self, step: Checkpoint, counts: WriteCounts) {
+    pub(crate) fn suspect(&mut self, step: Step, counts: WriteCounts) {
         self.suspects.get_or_insert((Vec::new(), counts)).0.push(step);
     }
 
-    pub(crate) fn take_suspects(&mut self) -> Option<(Vec<Checkpoint>, WriteCounts)> {
+    pub(crate) fn take_suspects(&mut self) -> Option<(Vec<Step>, WriteCounts)> {
         self.suspects.take()
     }
 }

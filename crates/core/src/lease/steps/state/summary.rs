@@ -1,4 +1,5 @@
 //! What the layer learns about the steps of a run.
+#![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 use std::time::Duration;
 

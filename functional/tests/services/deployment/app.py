@@ -1,4 +1,4 @@
-"""Charges each order once, and mails its receipt once. docs/any-language.md shows how to run it."""
+"""The app behind the sidecar. It asks the vendor for a charge and a receipt."""
 
 import base64
 import json
@@ -16,8 +16,8 @@ def fulfil():
     message = request.get_json()["message"]
     order = json.loads(base64.b64decode(message["data"]))
     step = Steps(request.headers)
-    receipt = step("charge", lambda id: call("/charges", id, order))
-    step("mail", lambda id: call("/mails", id, receipt))
+    receipt = step.do("charge", lambda id: call("/charges", id, order))
+    step.do("mail", lambda id: call("/mails", id, receipt))
     return "done"
 
 
