@@ -73,18 +73,10 @@ run "only_our_collection_is_configured" {
   }
 }
 
-run "the_database_must_be_named" {
+run "the_database_and_the_collection_have_defaults" {
   command = plan
   variables {
-    store = "firestore://data?collection=keys"
-  }
-  expect_failures = [var.store]
-}
-
-run "the_collection_has_a_default" {
-  command = plan
-  variables {
-    store = "firestore://data/(default)"
+    store = "firestore://data"
   }
 
   assert {

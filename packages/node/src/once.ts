@@ -1,12 +1,10 @@
 /** `once`: guards a handler of any framework, and tells the proxy if it fails. */
 
-import { isUtf8 } from "node:buffer";
 import { setImmediate } from "node:timers/promises";
 import { markAsExpected, Retrying, StepFailed, Waiting } from "./errors.js";
 import { correctData, type CloudEvent } from "./event.js";
 import { guardFunction, type RouteOptions } from "./function.js";
 import { readHeader, type RequestHeaders } from "./headers.js";
-import { parseExactly } from "./json.js";
 import { readMessage, type Message, type SentMessage } from "./message.js";
 import { keepUntilSettled } from "./order.js";
 import { validate, type Schema } from "./schema.js";
@@ -268,11 +266,9 @@ async function readData(transport: Transport): Promise<{ raw: Buffer; form?: obj
   return { raw: Buffer.from(data, "base64"), form, message };
 }
 
-// eslint-disable-next-line @typescript-eslint/no-explicit-any -- only a schema checks its type
-function parseData(raw: Buffer): any {
-  if (!isUtf8(raw)) throw new TypeError("the message's data is not UTF-8: read `raw` instead of `data`");
+function parseData(raw: Buffer) {
   try {
-    return parseExactly(new TextDecoder().decode(raw));
+    return JSON.parse(raw.toString());
   } catch {
     // The parser's error would quote the data.
     throw new TypeError("the message's data is not JSON: read `raw` instead of `data`");

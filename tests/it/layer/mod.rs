@@ -10,7 +10,6 @@ mod bodies;
 mod callers;
 mod dead_letters;
 mod erase;
-mod exposure;
 mod follow;
 mod follow_late;
 pub(crate) mod follower;

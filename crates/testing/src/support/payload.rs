@@ -56,8 +56,7 @@ impl Push {
             push = push.header(name, line[colon + 1..].trim_ascii());
         }
         push.body = Bytes::copy_from_slice(rest);
-        // Without a setting, a layer accepts only pushes to this machine.
-        push.replace("host", "localhost")
+        push
     }
 
     /// Adds a header.

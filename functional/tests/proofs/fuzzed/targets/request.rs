@@ -22,8 +22,7 @@ pub(crate) fn run(input: &[u8]) -> &'static str {
         assert_eq!(retry.0, 204);
         return "key";
     }
-    // 403: the headers name a caller that isn't on this machine.
-    assert!(matches!(first.0, 400 | 403 | 404 | 422), "{first:?}");
+    assert!(matches!(first.0, 400 | 404 | 422), "{first:?}");
     assert_eq!(first, retry);
     "rejected"
 }
