@@ -1,7 +1,7 @@
 # The image of the example service `orders` (examples/orders).
 #
 #   docker build --tag orders .
-#   docker run --rm --publish 8080:8080 orders
+#   docker run --rm --publish 127.0.0.1:8080:8080 --env PUSHONCE_PUSH_AUTH=none --env PUSHONCE_STORE=memory: orders
 #
 # The target `proxy` is the program `pushonce`, which guards a service in any language (docs/any-language.md):
 #

@@ -5,13 +5,9 @@ pub use crate::inbox::storage::http::OriginalBody;
 pub use crate::key_rule::{CONTINUED_KEY, TENANT};
 pub use crate::layer::plumbing::*;
 #[cfg(feature = "oidc")]
-pub use crate::oidc::{
-    iap::{Iap, IapRejection},
-    route_auth::PushAuth,
-};
+pub use crate::oidc::iap::{Iap, IapRejection};
 pub use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES};
 pub use crate::pubsub::dead_letter;
-#[cfg(not(feature = "oidc"))]
 pub use crate::push_auth::PushAuth;
 pub use crate::sender::{cloud_scheduler::IsForced, key_header, signing::Signing};
 #[cfg(feature = "serve")]

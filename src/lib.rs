@@ -94,7 +94,6 @@ pub mod oidc;
 pub mod problem;
 pub mod publish;
 pub mod pubsub;
-#[cfg(not(feature = "oidc"))]
 mod push_auth;
 pub mod sender;
 #[cfg(feature = "serve")]

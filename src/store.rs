@@ -14,6 +14,7 @@ pub use pushonce_core::store::{BoxError, Store};
 pub use pushonce_core::store::{Filter, Found, InvalidAddress, Listing, Members, Memory, Page, StoreError};
 pub use pushonce_core::time::{Clock, SystemClock};
 
+const LOCAL: &str = "sqlite://pushonce.db";
 const KNOWN: &str = "`memory:`, `datastore://project/database`, `firestore://project/database`, \
     `redis://host`, `rediss://host`, `postgres://host/database`, \
     `sqlite://file`, `mysql://host/database`, `s3://bucket/prefix` or `gs://bucket/prefix`";
@@ -34,7 +35,7 @@ const KNOWN: &str = "`memory:`, `datastore://project/database`, `firestore://pro
 /// | `s3://bucket/prefix?region=..&endpoint=..` | `bucket-s3` |
 /// | `gs://bucket/prefix?endpoint=..` | `bucket-gcs` |
 ///
-/// A Google database is `(default)` if you leave it out, and a bucket's prefix is `pushonce`. Credentials for Google
+/// A Datastore database is `(default)` if you leave it out, and a bucket's prefix is `pushonce`. Credentials for Google
 /// and AWS come from the environment. An `endpoint` of `http://` is an emulator's.
 ///
 /// Quotes around the URL, SQLAlchemy's `+driver` and the prefix `jdbc:` are accepted.
@@ -87,8 +88,8 @@ pub fn connect(url: &str) -> Result<Store, ConnectError> {
 
 /// Returns the store whose URL is in `PUSHONCE_STORE`.
 ///
-/// Without that variable it is a store in memory, and a warning says so. On Cloud Run it is an error, because an
-/// instance doesn't see the memory of another.
+/// Without that variable it is the SQLite file `pushonce.db`, which suits a laptop. It is an error on Cloud Run or with a check
+/// of tokens, because a deployed instance loses its files, and without the feature `sqlite`.
 ///
 /// ```no_run
 /// # async fn start() -> pushonce::Result<()> {
@@ -100,18 +101,23 @@ pub fn connect(url: &str) -> Result<Store, ConnectError> {
 /// # Errors
 /// As [`connect`].
 pub fn from_env() -> Result<Store, ConnectError> {
-    let Env { store, cloud_run, .. } = Env::read();
+    let Env { store, cloud_run, push_auth: [auth, ..], .. } = Env::read();
     let url = store.map_err(|_| InvalidAddress::new("`PUSHONCE_STORE` is not UTF-8"))?;
     if !url.is_empty() {
         return connect(&url).map_err(|source| ConnectError::Variable { source: Box::new(source) });
     }
-    if cloud_run.is_some() {
+    if cloud_run.is_some()
+        || matches!(auth.as_deref(), Ok("verify" | "platform"))
+        || cfg!(not(feature = "sqlite"))
+    {
         return Err(ConnectError::Unset);
     }
     let misspelt =
         env::find_prefixed(is_store_url).map(|name| format!(". Is `{name}` misspelt?")).unwrap_or_default();
-    tracing::warn!("`PUSHONCE_STORE` is not set, so every key is forgotten when this process ends{misspelt}");
-    Ok(Store::memory())
+    tracing::warn!(
+        "`PUSHONCE_STORE` is not set, so keys are kept in a local SQLite file, {LOCAL}, which other machines don't see{misspelt}"
+    );
+    connect(LOCAL)
 }
 
 fn is_store_url(url: &str) -> bool {
@@ -143,9 +149,10 @@ pub enum ConnectError {
         /// What is wrong with it.
         source: Box<ConnectError>,
     },
-    /// `PUSHONCE_STORE` is not set on Cloud Run.
+    /// `PUSHONCE_STORE` is not set, and a local file is no substitute.
     #[error(
-        "`PUSHONCE_STORE` is not set: on Cloud Run an instance can't see the memory of another; expected {KNOWN}"
+        "`PUSHONCE_STORE` is not set, but is required on Cloud Run, once `PUSHONCE_PUSH_AUTH` checks tokens, and \
+         without the feature `sqlite`; expected {KNOWN}"
     )]
     Unset,
 }

@@ -622,6 +622,10 @@ variable "store" {
     error_message = "This address has a password, and everybody who may look at the service could read it. Put the address into Secret Manager and set store_secret."
   }
   validation {
+    condition     = var.store == null || !can(regex("^firestore://[^/?]*/?(\\?.*)?$", var.store))
+    error_message = "Name the database, as in firestore://PROJECT/DATABASE. Create one for the keys, because an app's security rules can open its own to clients. If the keys are in the default database already, write firestore://PROJECT/(default)."
+  }
+  validation {
     condition     = var.store == null || var.store_secret == null
     error_message = "Set store or store_secret, not both."
   }

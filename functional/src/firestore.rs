@@ -41,7 +41,7 @@ impl Native {
     }
 
     pub fn url(&self) -> String {
-        format!("firestore://p1?collection={}", self.collection)
+        format!("firestore://p1/(default)?collection={}", self.collection)
     }
 
     pub fn builder(&self, host: &str) -> FirestoreBuilder {

@@ -199,6 +199,10 @@ impl Instance {
                 variables.iter().find(|(name, _)| *name == "PORT").and_then(|(_, port)| port.parse().ok());
             let port = given.unwrap_or_else(free_port);
             let mut command = command();
+            if command.as_std().get_envs().all(|(name, value)| name != "PUSHONCE_STORE" || value.is_none()) {
+                // Otherwise all instances would share a file in the current folder.
+                command.env("PUSHONCE_STORE", "memory:");
+            }
             command.env("PORT", port.to_string()).envs(variables.iter().copied());
             let mut process = Process::start(name, command);
             if is_healthy(&mut process, port).await {

@@ -174,7 +174,8 @@ impl Site {
                 Arc::new(native.builder(at).request_timeout(Duration::from_secs(5)).build().unwrap()).into()
             }
             At::Url(url, host) if url.contains("?table=") => {
-                store::connect(&format!("{}&connections=1", url.replacen(host, at, 1))).unwrap()
+                // A purge would share the connection, at a time that no test controls.
+                store::connect(&format!("{}&connections=1&purge_every=0", url.replacen(host, at, 1))).unwrap()
             }
             _ => self.store_at(at),
         }

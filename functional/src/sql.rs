@@ -99,13 +99,13 @@ impl<DB: Server> TestDb<DB> {
 
     /// A store on the table, with its own connections and long timeouts, because the machine may be busy.
     pub fn store(&self) -> Sql<DB> {
-        let builder = Sql::builder(self.pool(4)).table(&self.table);
+        let builder = Sql::builder(self.pool(4)).table(&self.table).purge_every(Duration::ZERO);
         builder.acquire_timeout(PATIENCE).request_timeout(PATIENCE).build().unwrap()
     }
 
     /// A store on the table that uses this pool, with the default timeouts.
     pub fn store_on(&self, pool: Pool<DB>) -> Sql<DB> {
-        Sql::builder(pool).table(&self.table).build().unwrap()
+        Sql::builder(pool).table(&self.table).purge_every(Duration::ZERO).build().unwrap()
     }
 
     /// The address of the server.

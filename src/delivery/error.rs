@@ -92,6 +92,9 @@ pub enum BadData {
     /// The envelope's `data` is not base64.
     #[error("the message's data is not base64")]
     Base64,
+    /// The data is in another encoding than that of JSON.
+    #[error("the message's data is not UTF-8")]
+    NotUtf8,
     /// The data is not the JSON of the expected type.
     #[error("the message's data is not the JSON of a `{expected}` ({}line {line}, column {column})", mismatch(.detail))]
     Json {

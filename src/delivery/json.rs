@@ -17,8 +17,14 @@ use crate::delivery::Refused;
 /// body from filling the memory.
 pub(crate) const MAX_MEMBERS: usize = 1000;
 
+/// Editors and shells on Windows begin a UTF-8 file with a byte order mark.
+pub(crate) fn without_bom(json: &[u8]) -> &[u8] {
+    json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
+}
+
 /// Reads one level of an object. `otherwise` is the error if the text is JSON, but not such an object.
 pub(crate) fn object<'a, T: Deserialize<'a>>(json: &'a [u8], otherwise: Refused) -> Result<T, Refused> {
+    let json = without_bom(json);
     // Check UTF-8 once for the whole body, instead of once for each string.
     let json = simdutf8::compat::from_utf8(json).map_err(|error| {
         let valid = &json[..error.valid_up_to()];

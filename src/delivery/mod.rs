@@ -17,6 +17,7 @@ pub use self::cloud_event::CloudEvent;
 pub use self::error::{BadData, Refused};
 pub(crate) use self::error::{GZIP, describe_mismatch, is_gzip};
 pub(crate) use self::field::{Field, path_params};
+pub(crate) use self::json::without_bom;
 pub(crate) use self::trace::PUBLISHER_TRACE;
 pub use self::trace::Trace;
 
@@ -104,6 +105,8 @@ pub(crate) enum Origin {
         caller: Option<String>,
         /// The former id of this request, under which it may be stored, if that differs.
         former_id: Option<String>,
+        /// The id with the credentials of its query, under which it may be stored too.
+        id_with_credentials: Option<Arc<str>>,
     },
     /// A forced run of Cloud Scheduler, which has the headers of the next tick.
     ForcedRun,
@@ -261,6 +264,11 @@ impl Delivery {
         ) && self.message_id().is_none()
     }
 
+    pub(crate) fn with_message_id(mut self, id: Arc<str>) -> Self {
+        Arc::make_mut(&mut self.0).message.id = Some(id);
+        self
+    }
+
     pub(crate) fn with_origin(mut self, origin: Origin) -> Self {
         Arc::make_mut(&mut self.0).origin = Some(Box::new(origin));
         self
@@ -397,11 +405,9 @@ impl Delivery {
                 format!("the JSON members: {members}")
             }
             Err(_) if data.is_empty() => "no data".to_owned(),
-            Err(_) if data.starts_with("\u{feff}".as_bytes()) => {
-                "data that begins with a byte order mark, which is not JSON".to_owned()
-            }
+            Err(_) if std::str::from_utf8(&data).is_err() => "data that is not UTF-8".to_owned(),
             Err(Refused::NotJson { line, column }) => invalid(line, column),
-            Err(_) => match serde_json::from_slice::<IgnoredAny>(&data) {
+            Err(_) => match serde_json::from_slice::<IgnoredAny>(without_bom(&data)) {
                 Err(error) => invalid(error.line(), error.column()),
                 Ok(_) if data.trim_ascii_start().starts_with(b"\"") => {
                     "a JSON string: was the data encoded twice?".to_owned()
@@ -418,7 +424,9 @@ impl Delivery {
     /// [`BadData`] if the data is not the JSON of a `T`. Return a failure, so that a corrected version of the
     /// service can still read the message.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, BadData> {
-        serde_json::from_slice(&self.data()?).map_err(|error| BadData::Json {
+        let data = self.data()?;
+        let text = simdutf8::basic::from_utf8(without_bom(&data)).map_err(|_| BadData::NotUtf8)?;
+        serde_json::from_str(text).map_err(|error| BadData::Json {
             expected: type_name::<T>(),
             line: error.line(),
             column: error.column(),

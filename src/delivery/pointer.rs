@@ -35,7 +35,7 @@ fn unescape(token: &str) -> Result<String, &'static str> {
 /// A number is the text that the sender wrote: `1.0` is not `1`. If a name comes twice the last one counts, as for most
 /// parsers.
 pub(crate) fn find(data: &[u8], path: &[String]) -> Option<String> {
-    let mut value: &RawValue = serde_json::from_slice(data).ok()?;
+    let mut value: &RawValue = serde_json::from_slice(super::without_bom(data)).ok()?;
     for name in path {
         value = Member(name).deserialize(&mut serde_json::Deserializer::from_str(value.get())).ok()??;
     }

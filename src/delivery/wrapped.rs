@@ -132,7 +132,7 @@ fn to_message<D: Text>(body: &Bytes, envelope: Envelope<'_, D>) -> Result<Option
 
 /// Reads a time. An invalid one is ignored, because nothing depends on it.
 pub(crate) fn instant(text: &str) -> Option<DateTime<Utc>> {
-    DateTime::parse_from_rfc3339(text).ok().map(|time| time.to_utc())
+    pushonce_core::time::parse_with_offset(text).map(|time| time.to_utc())
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl Time {
         let scheduled = delivery.attribute(CloudScheduler::SCHEDULE_TIME);
         let text =
             scheduled.or_else(|| Self::Published.find(delivery)).or_else(|| Self::OfEvent.find(delivery))?;
-        let time = chrono::DateTime::parse_from_rfc3339(text.trim()).ok()?;
+        let time = pushonce_core::time::parse_with_offset(text.trim())?;
         Some((time.to_utc(), scheduled.is_some() && CloudScheduler::is_forced(delivery)))
     }
 

@@ -77,6 +77,7 @@ pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> 
         return Box::pin(pipeline.handle_replay(ready, head, body, caller)).await;
     }
     if let Some(auth) = &config.auth
+        && auth.applies_to(&head.headers, &head.extensions)
         && let Err(response) = Box::pin(auth.admit(&mut head)).await
     {
         return response;
@@ -301,8 +302,10 @@ fn handler_request<B: From<Bytes>>(config: &Config, delivery: &Delivery, head: P
     request.extensions_mut().insert(delivery.clone());
     config.add_unguarded_lease(request.extensions_mut());
     if body.len() > AXUM_LIMIT {
-        // The layer has enforced its own `body_limit`, so axum's extractors must not reject the body.
+        // The layer's `body_limit` replaces axum's default. A limit that the app has set overwrites this again.
+        let own = std::mem::take(request.extensions_mut());
         DefaultBodyLimit::disable().apply(&mut request);
+        request.extensions_mut().extend(own);
     }
     // A Pub/Sub push with payload unwrapping may lack a content type. axum's `Json` would then return 415 on every retry.
     if !request.headers().contains_key(CONTENT_TYPE) && serde_json::from_slice::<IgnoredAny>(body).is_ok() {

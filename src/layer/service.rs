@@ -113,7 +113,7 @@ where
         let clone = self.inner.clone();
         let mut ready = std::mem::replace(&mut self.inner, clone);
         let config = self.config.clone();
-        if !config.guards(request.method()) {
+        if !config.guards(&request) {
             return ResponseFuture(ResponseFutureKind::PassThrough(pass_through(
                 config, &mut ready, request,
             )));

@@ -58,6 +58,9 @@ impl IntoResponseParts for Retryable {
 struct StoredResponse {
     status: u16,
     headers: Vec<(String, String)>,
+    /// The headers that are not ASCII, with their values in base64.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    opaque_headers: Vec<(String, String)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     text: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,9 +86,13 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
              response, or return 503"
         );
     }
-    let headers = response.headers().iter().filter(|(name, _)| !UNSTORED_HEADERS.contains(name));
-    let headers =
-        headers.filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())));
+    let (mut headers, mut opaque_headers) = (Vec::new(), Vec::new());
+    for (name, value) in response.headers().iter().filter(|(name, _)| !UNSTORED_HEADERS.contains(name)) {
+        match value.to_str() {
+            Ok(text) => headers.push((name.to_string(), text.to_owned())),
+            Err(_) => opaque_headers.push((name.to_string(), BASE64_STANDARD.encode(value))),
+        }
+    }
     let fits = response.body().len() <= RESULT_LIMIT;
     let (text, base64) = match std::str::from_utf8(response.body()) {
         _ if !fits => (None, None),
@@ -94,7 +101,8 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     };
     let mut stored = StoredResponse {
         status: response.status().as_u16(),
-        headers: headers.collect(),
+        headers,
+        opaque_headers,
         text,
         base64,
         blob: None,
@@ -114,7 +122,7 @@ pub(super) async fn store(lease: &Lease, response: &Response<Bytes>, ttl: Durati
     let omitted = (BODY_OMITTED.to_string(), "true".to_owned());
     stored.headers.push(omitted.clone());
     if !try_store(&stored) {
-        (stored.headers, stored.blob) = (vec![omitted], None);
+        (stored.headers, stored.opaque_headers, stored.blob) = (vec![omitted], Vec::new(), None);
         try_store(&stored);
     }
     if stored.blob.is_none() {
@@ -175,7 +183,8 @@ pub(super) fn to_response(stored: Option<&Value>) -> Response<Bytes> {
 }
 
 fn read(stored: &Value) -> Option<Response<Bytes>> {
-    let StoredResponse { status, headers, text, base64, blob } = StoredResponse::deserialize(stored).ok()?;
+    let StoredResponse { status, headers, opaque_headers, text, base64, blob } =
+        StoredResponse::deserialize(stored).ok()?;
     let has_body = text.is_some() || base64.is_some();
     let body = match (text, base64) {
         (Some(text), _) => text.into(),
@@ -187,6 +196,10 @@ fn read(stored: &Value) -> Option<Response<Bytes>> {
     let headers = headers.into_iter().map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?)));
     for (name, value) in headers.collect::<Option<Vec<(HeaderName, HeaderValue)>>>()? {
         response.headers_mut().append(name, value);
+    }
+    for (name, value) in opaque_headers {
+        let value = HeaderValue::from_bytes(&BASE64_STANDARD.decode(value).ok()?).ok()?;
+        response.headers_mut().append(name.parse::<HeaderName>().ok()?, value);
     }
     match blob {
         Some(blob) => drop(response.extensions_mut().insert(blob)),

@@ -181,7 +181,7 @@ impl PushAuthLayer {
         self.verifier().map(drop)
     }
 
-    pub(super) fn verifier(&self) -> Result<Verifier, InvalidPushAuth> {
+    pub(crate) fn verifier(&self) -> Result<Verifier, InvalidPushAuth> {
         self.expected.checked()?;
         let Self { expected, clock, reports, mode, keys, sender, .. } = self.clone();
         Ok(Verifier { mode, keys: keys?, expected, clock, reports, sender })
@@ -206,6 +206,7 @@ impl<S> Layer<S> for PushAuthLayer {
     fn layer(&self, inner: S) -> PushAuthService<S> {
         let verifier = self.verifier().unwrap_or_else(|error| panic!("invalid `PushAuthLayer`: {error}"));
         meter::announce_refusals();
+        crate::push_auth::note_public_route();
         PushAuthService { inner, verifier: Arc::new(verifier) }
     }
 }

@@ -78,7 +78,8 @@ impl Reports {
         } else {
             tracing::info!(
                 "push tokens arrive signed, so `PUSHONCE_PUSH_AUTH=verify` works here and is safer than `platform`, which \
-                 also accepts stripped tokens: anybody can forge those if the service is ever made public"
+                 also accepts stripped tokens: anybody can forge those if the service is ever made public. With the \
+                 Terraform module, set `auth = \"verify\"` instead"
             );
             self.saw_stripped.load(Ordering::SeqCst)
         };
@@ -87,7 +88,8 @@ impl Reports {
                 event = MIXED_TOKENS,
                 unlogged,
                 "this instance accepted both signed and stripped push tokens, so the stripped ones may be forged: \
-                 check that the service requires authentication, and set `PUSHONCE_PUSH_AUTH=verify`"
+                 check that the service requires authentication, and set `PUSHONCE_PUSH_AUTH=verify`, or \
+                 `auth = \"verify\"` in the Terraform module"
             );
         }
     }

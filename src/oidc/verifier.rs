@@ -29,7 +29,7 @@ pub(super) enum Mode {
 
 /// The settings and state that the services of a layer share.
 #[derive(Debug)]
-pub(super) struct Verifier {
+pub(crate) struct Verifier {
     pub(super) mode: Mode,
     pub(super) keys: Arc<Keys>,
     pub(super) expected: Expected,
@@ -40,7 +40,7 @@ pub(super) struct Verifier {
 
 impl Verifier {
     /// Adds the caller to a request, or returns the response to an unauthenticated caller.
-    pub(super) async fn authenticate(&self, parts: &mut Parts) -> Result<(), Response<Bytes>> {
+    pub(crate) async fn authenticate(&self, parts: &mut Parts) -> Result<(), Response<Bytes>> {
         let caller = self.admit(&parts.headers).await.map_err(|why| self.reject(&why))?;
         parts.extensions.insert(caller);
         Ok(())

@@ -78,6 +78,7 @@ pub fn enqueue_with_attributes(
     topic: impl Into<Arc<str>>,
     attributes: impl IntoIterator<Item = (impl Into<String>, impl Into<KeyRule>)>,
 ) -> impl Fn(HttpRequest) -> BoxFuture<'static, Response> + Clone + Send + Sync + 'static {
+    crate::push_auth::note_public_route();
     let attributes: Vec<(String, KeyRule)> =
         attributes.into_iter().map(|(name, rule)| (name.into(), rule.into())).collect();
     for (name, rule) in &attributes {

@@ -8,7 +8,8 @@ use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 
 use super::{Content, NotAccepted, Request, Sender, key_header};
-use crate::delivery::{Delivery, Origin};
+use crate::delivery::{Delivery, Field, Origin};
+use crate::inbox::storage::credentials::looks_like_credential;
 use pushonce_core::key::join;
 use pushonce_core::outcome::Outcome;
 
@@ -18,7 +19,8 @@ const MAX_KEY_BYTES: usize = 255;
 /// Clients of an API that repeat a request with the same header `Idempotency-Key`.
 ///
 /// The first response of the handler is kept with the key, whatever its status, and each repeat gets it again, with the
-/// header `idempotent-replayed: true`. The key is the header together with the caller, the method and the URI.
+/// header `idempotent-replayed: true`. The key is the header together with the caller, the method and the URI,
+/// without the parameters whose names suggest a credential.
 /// With a [key rule](crate::IdempotentLayer::key), it is the caller together with what the rule finds.
 ///
 /// | request | response |
@@ -69,15 +71,19 @@ impl Sender for IdempotencyKey {
             return Err(invalid("has more than 255 bytes"));
         }
         let head = request.head;
-        let id = |uri: &Uri| {
+        let id = |uri: &dyn fmt::Display| {
             Some(join(&[caller.clone().unwrap_or_default(), format!("{} {uri}", head.method), key.clone()?]))
         };
         // `Router::nest` cuts the path, which may name a tenant.
         let uri = head.extensions.get::<OriginalUri>().map_or(&head.uri, |original| &original.0);
         // Builds without `serve` have stored records under the cut path.
         let former_id = if cfg!(not(feature = "serve")) && *uri != head.uri { id(&head.uri) } else { None };
-        let event = Delivery::new(id(uri), request.body.clone());
-        Ok(event.with_origin(Origin::Client { caller, former_id }).into())
+        let (id, id_with_credentials) = match without_credentials(uri) {
+            Some(public) => (id(&public), id(uri).map(Into::into)),
+            None => (id(uri), None),
+        };
+        let event = Delivery::new(id, request.body.clone());
+        Ok(event.with_origin(Origin::Client { caller, former_id, id_with_credentials }).into())
     }
 
     fn status(&self, outcome: Outcome, status: StatusCode) -> StatusCode {
@@ -96,6 +102,16 @@ impl Sender for IdempotencyKey {
     fn wants_answers(&self) -> bool {
         true
     }
+}
+
+/// `None` if the query has none. A key is logged and stored, and a client may get a new token between two tries.
+fn without_credentials(uri: &Uri) -> Option<String> {
+    let is_credential = |pair: &&str| {
+        pair.split('=').next().is_some_and(|name| looks_like_credential(&Field::Query(name.into())))
+    };
+    let (credentials, others): (Vec<_>, Vec<_>) = uri.query()?.split('&').partition(is_credential);
+    let separator = if others.is_empty() { "" } else { "?" };
+    (!credentials.is_empty()).then(|| format!("{}{separator}{}", uri.path(), others.join("&")))
 }
 
 impl fmt::Debug for IdempotencyKey {

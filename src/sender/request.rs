@@ -86,7 +86,7 @@ impl<'a> Request<'a> {
 
     /// The elements of the body, if that is a JSON array of at most 10,000. Each is a slice of it.
     pub fn elements(&self) -> Option<Vec<Bytes>> {
-        let Elements(elements) = serde_json::from_slice(self.body).ok()?;
+        let Elements(elements) = serde_json::from_slice(crate::delivery::without_bom(self.body)).ok()?;
         Some(elements.into_iter().map(|element| self.body.slice_ref(element.get().as_bytes())).collect())
     }
 

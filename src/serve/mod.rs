@@ -7,7 +7,7 @@ mod waiting;
 
 use std::future::{Future, IntoFuture};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,7 @@ use tower_service::Service as _;
 use self::client_timeout::ClientTimeout;
 use self::front::Front;
 use self::waiting::{Arriving, Departing, Waiting};
+use crate::push_auth::{RemotePeer, has_only_local_routes};
 use crate::timer::screen::screen_and_call;
 use crate::timer::wake::is_wake;
 use pushonce_core::__private::env::Env;
@@ -43,8 +44,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// `ENFILE` and `EMFILE`: no file descriptors are left. The numbers are the same on every Unix.
 const NO_FILES: [i32; 2] = [23, 24];
 
-/// Serves a router on `$PORT` (8080 if it is not set) until SIGTERM or Ctrl-C, then drains. It listens on all
-/// interfaces, unless `PUSHONCE_BIND` has an IP address.
+/// Serves a router on `$PORT` (8080 if it is not set) until SIGTERM or Ctrl-C, then drains. It listens on the IP address
+/// in `PUSHONCE_BIND`, or else on all interfaces. But if its routes accept only pushes from this machine, because
+/// `PUSHONCE_PUSH_AUTH` is not set, it listens on 127.0.0.1.
 ///
 /// ```no_run
 /// # #[tokio::main] async fn main() -> std::io::Result<()> {
@@ -113,7 +115,7 @@ impl std::fmt::Debug for Serve {
 }
 
 impl Serve {
-    /// Uses this listener instead of `0.0.0.0:$PORT`.
+    /// Uses this listener instead of `PUSHONCE_BIND` and `PORT`.
     pub fn listener(mut self, listener: TcpListener) -> Self {
         self.listener = Some(listener);
         self
@@ -143,10 +145,16 @@ impl Serve {
     }
 
     async fn run(self) -> io::Result<()> {
+        let mut announcement = self.announcement;
         let listener = match self.listener {
             Some(listener) => listener,
             None => {
-                let Env { bind, port, .. } = Env::read();
+                let Env { mut bind, is_bind_set, port, .. } = Env::read();
+                if !is_bind_set && has_only_local_routes() {
+                    bind = Ok(Ipv4Addr::LOCALHOST.into());
+                    announcement =
+                        "`PUSHONCE_PUSH_AUTH` is not set, so only this machine may push: listening on";
+                }
                 let invalid = |why| io::Error::new(io::ErrorKind::InvalidInput, why);
                 let address = SocketAddr::new(bind.map_err(invalid)?, port.map_err(invalid)?);
                 let named = |error: io::Error| {
@@ -171,7 +179,7 @@ impl Serve {
         if self.starts_timer {
             pushonce_core::__private::startup::register_consumers();
         }
-        tracing::info!("{} {}", self.announcement, listener.local_addr()?);
+        tracing::info!("{announcement} {}", listener.local_addr()?);
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
             .header_read_timeout(self.header_timeout)
@@ -185,8 +193,8 @@ impl Serve {
                 () = &mut signal => break,
                 accepted = listener.accept() => match accepted {
                     Ok((stream, peer)) => {
-                        let front = self.front.clone().map(|front| (front, peer.ip()));
-                        connect(stream, &http, self.router.clone(), front, connections.subscribe(), &waiting);
+                        let (router, front) = (self.router.clone(), self.front.clone());
+                        connect((stream, peer.ip()), &http, router, front, connections.subscribe(), &waiting);
                     }
                     // For example, the caller has disconnected already. No such error ends the service.
                     Err(error) => {
@@ -221,10 +229,10 @@ impl IntoFuture for Serve {
 }
 
 fn connect(
-    stream: TcpStream,
+    (stream, peer): (TcpStream, IpAddr),
     http: &http1::Builder,
     router: Router,
-    front: Option<(Arc<dyn Front>, IpAddr)>,
+    front: Option<Arc<dyn Front>>,
     mut shutdown: watch::Receiver<()>,
     waiting: &Waiting,
 ) {
@@ -237,10 +245,13 @@ fn connect(
         async move {
             connection.works();
             let asked = (front.is_none() && request.method() == Method::GET).then(|| request.uri().clone());
-            let request = request.map(|body| Arriving { body, connection: connection.clone() });
+            let mut request = request.map(|body| Arriving { body, connection: connection.clone() });
+            if !peer.to_canonical().is_loopback() {
+                request.extensions_mut().insert(RemotePeer);
+            }
             let is_wake = is_wake(request.headers());
             let routed = match front {
-                Some((front, peer)) => {
+                Some(front) => {
                     let (request, handle) = (request.map(Body::new), |request| front.handle(request, peer));
                     let response: BoxFuture<'_, _> =
                         if is_wake { Box::pin(screen_and_call(request, handle)) } else { handle(request) };

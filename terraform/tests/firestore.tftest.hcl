@@ -73,10 +73,18 @@ run "only_our_collection_is_configured" {
   }
 }
 
-run "the_database_and_the_collection_have_defaults" {
+run "the_database_must_be_named" {
   command = plan
   variables {
-    store = "firestore://data"
+    store = "firestore://data?collection=keys"
+  }
+  expect_failures = [var.store]
+}
+
+run "the_collection_has_a_default" {
+  command = plan
+  variables {
+    store = "firestore://data/(default)"
   }
 
   assert {

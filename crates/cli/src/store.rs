@@ -73,11 +73,17 @@ impl ConnectionUrl {
         ["datastore:", "firestore:", "gs:", "s3:"].iter().any(|scheme| self.0.starts_with(scheme))
     }
 
+    /// An operator's command must not delete what it is about to show or count.
     fn without_purging(&self) -> String {
+        let is_sql = ["postgres", "mysql", "mariadb", "sqlite", "jdbc:"]
+            .iter()
+            .any(|scheme| self.0.starts_with(scheme));
+        if !is_sql {
+            return self.0.clone();
+        }
         let (base, query) = self.0.split_once('?').unwrap_or((&self.0, ""));
-        let query =
-            query.split('&').filter(|pair| !pair.starts_with("purge_every=")).collect::<Vec<_>>().join("&");
-        if query.is_empty() { base.to_owned() } else { format!("{base}?{query}") }
+        let others = query.split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("purge_every="));
+        format!("{base}?{}", others.chain(["purge_every=0"]).collect::<Vec<_>>().join("&"))
     }
 
     /// The URL without its credentials.
@@ -130,7 +136,7 @@ impl StoreArgs {
         {
             return Err(format!("{file}: no such file").into());
         }
-        let store = store::connect(address)?;
+        let store = store::connect(&ConnectionUrl::new(address).without_purging())?;
         if address.starts_with("datastore:") {
             self.emulator("Datastore", "DATASTORE_EMULATOR_HOST")?;
         } else if address.starts_with("firestore:") {

@@ -23,6 +23,7 @@ pub struct Env {
     /// Whether to serve Prometheus metrics. The error is the invalid value.
     pub prometheus: Result<bool, String>,
     pub bind: Result<IpAddr, String>,
+    pub is_bind_set: bool,
     pub port: Result<u16, String>,
     /// In the order of the fields of `pushonce::sizing::Sizing`.
     pub sizing: [Result<Option<NonZeroU32>, String>; 8],
@@ -76,6 +77,7 @@ impl Env {
             },
             bind: parse_nonblank("PUSHONCE_BIND", &bind, "an IP address, such as 127.0.0.1")
                 .map(|address| address.unwrap_or(Ipv4Addr::UNSPECIFIED.into())),
+            is_bind_set: !clean(&bind).is_empty(),
             port: optional("PORT").map_or(Ok(8080), |port| parse("PORT", &port, "a number below 65536")),
             sizing: [
                 "PUSHONCE_LEASE_SECONDS",

@@ -121,3 +121,11 @@ impl Stopwatch {
         self.clock.monotonic().saturating_sub(self.monotonic)
     }
 }
+
+/// Reads a time with an offset: RFC 3339, or as Java and PostgreSQL write it, such as `2026-03-02 10:00:00+0000`.
+pub fn parse_with_offset(text: &str) -> Option<chrono::DateTime<chrono::FixedOffset>> {
+    use chrono::{DateTime, Datelike as _};
+    let other = || DateTime::parse_from_str(&text.replacen(' ', "T", 1), "%FT%T%.f%#z").ok();
+    // chrono takes the `27` of `27-01-04` for a year.
+    DateTime::parse_from_rfc3339(text).ok().or_else(|| other().filter(|time| time.year() >= 1000))
+}

@@ -89,6 +89,11 @@ macro_rules! shared_settings {
                 let mut builder = Self::builder(address.place);
                 if !address.name.is_empty() {
                     builder = builder.database(address.name);
+                } else if stringify!($store) == "Firestore" {
+                    return Err(InvalidAddress::new(
+                        "the database is missing: create one for the keys, because an app's security rules can open its own \
+                         to clients. If the keys are in the default database already, write `firestore://PROJECT/(default)`",
+                    ));
                 }
                 for (name, value) in &address.parameters {
                     builder = match *name {

@@ -62,7 +62,7 @@ impl Target {
     /// The connection URL of this database, for a store with this scheme.
     pub(crate) fn url(&self, scheme: &str) -> String {
         match self.database.as_str() {
-            DEFAULT_DATABASE => format!("{scheme}://{}", self.project),
+            DEFAULT_DATABASE if scheme == "datastore" => format!("{scheme}://{}", self.project),
             database => format!("{scheme}://{}/{database}", self.project),
         }
     }

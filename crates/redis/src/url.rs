@@ -1,10 +1,10 @@
 //! Reads the URL of a server or a cluster.
 
-use redis::{ConnectionInfo, IntoConnectionInfo as _};
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _};
 
 use super::error::InvalidRedis;
 use pushonce_core::store::address::{
-    ENCODE_PASSWORD, describe_file, has_unencoded_password, normalize, unknown_parameter,
+    ENCODE_PASSWORD, describe_file, has_unencoded_password, is_public_host, normalize, unknown_parameter,
 };
 
 /// The parts of `redis://user:password@host:port,host:port/database?parameter=value`.
@@ -13,6 +13,8 @@ pub(super) struct Url {
     /// At least one.
     pub(super) nodes: Vec<ConnectionInfo>,
     pub(super) tls: bool,
+    /// Whether the URL allows plaintext even to a public host.
+    allows_plaintext: bool,
     /// Whether the server's certificate is verified, if the URL says so.
     pub(super) verifies: Option<bool>,
     pub(super) prefix: Option<String>,
@@ -52,6 +54,13 @@ impl Url {
         }
         let fragment = if parsed.verifies == Some(false) { "#insecure" } else { "" };
         parsed.nodes = nodes(if parsed.tls { "rediss" } else { "redis" }, path, fragment)?;
+        let is_exposed = |node: &ConnectionInfo| matches!(node.addr(), ConnectionAddr::Tcp(host, _) if is_public_host(host));
+        if !parsed.allows_plaintext && parsed.nodes.iter().any(is_exposed) {
+            return Err(invalid_url(
+                "the host is public or unknown, so the password and the records would travel in the clear: use `rediss://`, \
+                 or add `?tls=false` if the network is private",
+            ));
+        }
         Ok(parsed)
     }
 
@@ -72,6 +81,7 @@ impl Url {
                 _ => return Err(invalid_url("`ssl_cert_reqs` is neither `required` nor `none`")),
             },
             Some(("ssl" | "tls", "true" | "True")) => self.tls = true,
+            Some(("ssl" | "tls", "false" | "False")) if !self.tls => self.allows_plaintext = true,
             Some(("ssl" | "tls" | "sslmode", _)) => {
                 return Err(invalid_url("choose TLS with the scheme, not a parameter"));
             }

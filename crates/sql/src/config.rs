@@ -19,6 +19,7 @@ use pushonce_core::store::shared::Writes;
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_TIMEOUT: Duration = Duration::from_secs(300);
+const PURGE_INTERVAL: Duration = Duration::from_secs(3600);
 const MIN_PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Configures a [`Sql`] store. [`build`](Self::build) checks the settings; the first call connects.
@@ -42,7 +43,7 @@ impl<DB: Dialect> SqlBuilder<DB> {
             table: None,
             acquire_timeout: ACQUIRE_TIMEOUT,
             request_timeout: REQUEST_TIMEOUT,
-            purge_every: None,
+            purge_every: Some(PURGE_INTERVAL),
             binding: None,
         }
     }
@@ -65,14 +66,14 @@ impl<DB: Dialect> SqlBuilder<DB> {
         Self { request_timeout: limit, ..self }
     }
 
-    /// Deletes expired records in the background, about this often. By default it never does. The shortest interval
-    /// is 1 s.
+    /// Deletes expired records in the background, about this often. The default is an hour, and the shortest
+    /// interval is 1 s. Zero turns it off.
     ///
     /// The first round starts with the first write, or one interval after the startup check. A round continues until no
     /// expired record is left, and pauses between its statements. One instance that purges is enough, but every
     /// instance may.
     pub fn purge_every(self, interval: Duration) -> Self {
-        Self { purge_every: Some(interval), ..self }
+        Self { purge_every: (!interval.is_zero()).then_some(interval), ..self }
     }
 
     pub(super) fn binding(self, binding: Binding) -> Self {

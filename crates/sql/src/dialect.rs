@@ -52,6 +52,11 @@ pub trait Syntax: Database {
         Self::schema(table)
     }
 
+    /// Returns a string if the public can use the table: who, and the remedy.
+    fn exposure(_table: &Table) -> Option<String> {
+        None
+    }
+
     fn statements(table: &Table) -> Statements;
 
     /// The statements for [`Binding::Basic`].

@@ -65,8 +65,8 @@ pub(super) const NO_DATABASE: &str = "check the name of the database, or create 
 pub(super) const STATEMENT_REMEDY: &str =
     "the database rejects a statement: compare the table with `pushonce_sql::schema`";
 const SETTING: &str = "check the connection URL and the files that it names";
-const NO_TLS: &str = "the URL requires TLS: enable it on the server, or set `sslmode=disable` if this is a Unix socket or a \
-    local proxy that encrypts, such as Cloud SQL's";
+const NO_TLS: &str = "the URL, a CA or a public host requires TLS: enable it on the server, or set `sslmode=disable` if this is \
+    a Unix socket or a local proxy that encrypts, such as Cloud SQL's";
 const SOCKET_LOGIN: &str = "check the user, the password and the hosts from which the user may connect; on MySQL's own \
     Unix socket, `caching_sha2_password` also needs `ssl-mode=required`, or else connect over TCP";
 
@@ -105,7 +105,8 @@ fn handshake_remedy(error: &std::io::Error) -> Option<&'static str> {
 
     Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         InvalidCertificate(Certificate::UnknownIssuer | Certificate::BadSignature) => {
-            "the server's certificate isn't signed by a trusted authority: set `sslrootcert` to the file of its CA"
+            "the server's certificate isn't signed by a trusted authority: set `sslrootcert` to the file of its CA, which \
+             providers such as Supabase and Amazon RDS offer for download"
         }
         InvalidCertificate(Certificate::NotValidForName | Certificate::NotValidForNameContext { .. }) => {
             "the server's certificate is for another host: connect to one of its subject alternative names"

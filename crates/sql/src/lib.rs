@@ -18,7 +18,7 @@
 //! - **Permissions**: SELECT, INSERT, UPDATE and, to purge, DELETE on the table.
 //! - **Settings**: the server must keep the writes that it acknowledges. [`Backend::check`] names a setting that loses
 //!   them. A pool of your own needs a limit for locks: see [`Sql::builder`].
-//! - **Expired rows** stay until you delete them: switch on [`SqlBuilder::purge_every`].
+//! - **Expired rows** are deleted about once an hour: see [`SqlBuilder::purge_every`].
 //! - **Limits**: all instances must use the same primary. After a failover to a replica that lagged, or after a backup
 //!   was restored, a done key may run again. SQLite doesn't work on a network file system.
 #![warn(clippy::disallowed_methods)]

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Sql;
-use super::dialect::{Dialect, Input, Row, Value};
+use super::dialect::{Dialect, Input, Output, Row, Value};
 use super::row::{self, decode};
 use super::session::{Call, Session};
 use pushonce_core::key::Key;
@@ -56,6 +56,13 @@ impl<DB: Dialect> Sql<DB> {
             session.execute_on(&mut checkout, Call::Read, &batch.read, Input::Names(&[&put.name])).await?;
         }
         // A server that only speaks this dialect may lack the catalog, and still works.
+        if let Some(statement) = DB::exposure(&session.table) {
+            match session.execute(Call::Read, &statement, &[]).await.map(Output::into_text) {
+                Ok(Some(exposure)) => return Err(StoreError::refused(format!("{}: {exposure}", DB::NAME))),
+                Err(error) if error.is_transient() => return Err(error),
+                _ => {}
+            }
+        }
         if let Some(statement) = session.statements().warnings.as_ref().filter(|_| !self.ready.initialized())
             && let Ok(output) = session.execute(Call::Read, statement, &[]).await
         {
@@ -145,6 +152,7 @@ pub(super) async fn purge_periodically<DB: Dialect>(
     first_write: Arc<Notify>,
 ) {
     let _ = tokio::time::timeout(random::jitter(every), first_write.notified()).await;
+    let mut was_refused = false;
     loop {
         let round = purge(&session, usize::MAX).await;
         let pause = if round.as_ref().is_err_and(StoreError::is_transient) {
@@ -154,7 +162,14 @@ pub(super) async fn purge_periodically<DB: Dialect>(
         };
         match round {
             Ok(purged) => tracing::debug!(purged, "deleted expired records"),
-            Err(error) => tracing::warn!(%error, "can't delete expired records; will try again"),
+            Err(error) if error.is_transient() => {
+                tracing::warn!(%error, "can't delete expired records; will try again");
+            }
+            Err(error) if !std::mem::replace(&mut was_refused, true) => tracing::warn!(
+                %error,
+                "expired records stay: grant DELETE on the table, or set `purge_every=0` and schedule `pushonce purge`"
+            ),
+            Err(_) => {}
         }
         tokio::time::sleep(random::jitter(pause)).await;
     }

@@ -41,6 +41,12 @@ const INSTALL_RETRY_DELAY: Duration = Duration::from_millis(40);
 /// );
 /// CREATE INDEX IF NOT EXISTS "pushonce_expires_at" ON "ledger"."pushonce" (expires_at);
 /// COMMENT ON TABLE "ledger"."pushonce" IS 'pushonce schema 1';
+/// REVOKE ALL ON "ledger"."pushonce" FROM PUBLIC;
+/// DO $$ DECLARE api regrole; BEGIN
+///     FOR api IN SELECT oid FROM pg_roles WHERE rolname IN ('anon', 'anonymous', 'authenticated', 'web_anon') LOOP
+///         EXECUTE 'REVOKE ALL ON "ledger"."pushonce" FROM ' || api;
+///     END LOOP;
+/// END $$;
 /// "#.trim_start());
 /// # }
 /// # Ok::<(), pushonce_sql::InvalidSql>(())

@@ -33,7 +33,7 @@ async fn main() -> pushonce::Result<()> {
     let app = Router::new()
         .route("/push", post(work).layer(once))
         .nest("/dead-letters", dead_letters.router())
-        .merge(routes(submitter).router());
+        .merge(routes(submitter).without_tenants().router());
     publisher.connect(app.clone());
     pushonce::serve(app).await?;
     Ok(())

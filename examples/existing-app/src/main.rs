@@ -2,6 +2,7 @@
 
 mod error;
 mod orders;
+mod payments;
 mod server;
 mod services;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use axum::Router;
 use axum::http::StatusCode;
+use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use pushonce::{IdempotentLayer, key::path_param};
 use pushonce_submit::publish::CloudPubSub;
@@ -39,9 +41,17 @@ async fn main() -> anyhow::Result<()> {
     once.check()?;
     store.ready().await?;
 
+    // The transaction is inside pushonce's layer, so that a key is done only after the commit.
+    let database =
+        payments::open(&variable("DATABASE_URL").unwrap_or_else(|_| "sqlite::memory:".to_owned())).await?;
+    let save = post(payments::save)
+        .route_layer(from_fn_with_state(database, payments::in_transaction))
+        .layer(IdempotentLayer::new("payments", &store).key("/id"));
+
     let tenant = Router::new().route("/orders", post(orders::fulfil).layer(once));
     let app = Router::new()
         .route("/healthz", get("ok"))
+        .route("/payments", save)
         .nest("/t/{tenant}", tenant)
         .layer(RequestBodyLimitLayer::new(BODY_LIMIT))
         .layer(TimeoutLayer::with_status_code(StatusCode::GATEWAY_TIMEOUT, REQUEST_TIMEOUT))

@@ -16,7 +16,7 @@ MAX_MIB = 25
 
 def start(project: Project, command: list[str]) -> tuple[float, float, float]:
     """Returns the import's milliseconds, the first event's minus the second's, and the child's MiB."""
-    env = {**project.variables, "PUSHONCE_STORE": "firestore://bench", "RUST_LOG": "error"}
+    env = {**project.variables, "PUSHONCE_STORE": "firestore://bench/(default)", "RUST_LOG": "error"}
     env["FIRESTORE_EMULATOR_HOST"] = os.environ["FIRESTORE_EMULATOR_HOST"]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, cwd=project.folder, env=env, stdin=pipe, stdout=pipe, text=True) as process:

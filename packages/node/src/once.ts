@@ -1,10 +1,12 @@
 /** `once`: guards a handler of any framework, and tells the proxy if it fails. */
 
+import { isUtf8 } from "node:buffer";
 import { setImmediate } from "node:timers/promises";
 import { markAsExpected, Retrying, StepFailed, Waiting } from "./errors.js";
 import { correctData, type CloudEvent } from "./event.js";
 import { guardFunction, type RouteOptions } from "./function.js";
 import { readHeader, type RequestHeaders } from "./headers.js";
+import { parseExactly } from "./json.js";
 import { readMessage, type Message, type SentMessage } from "./message.js";
 import { keepUntilSettled } from "./order.js";
 import { validate, type Schema } from "./schema.js";
@@ -266,9 +268,11 @@ async function readData(transport: Transport): Promise<{ raw: Buffer; form?: obj
   return { raw: Buffer.from(data, "base64"), form, message };
 }
 
-function parseData(raw: Buffer) {
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- only a schema checks its type
+function parseData(raw: Buffer): any {
+  if (!isUtf8(raw)) throw new TypeError("the message's data is not UTF-8: read `raw` instead of `data`");
   try {
-    return JSON.parse(raw.toString());
+    return parseExactly(new TextDecoder().decode(raw));
   } catch {
     // The parser's error would quote the data.
     throw new TypeError("the message's data is not JSON: read `raw` instead of `data`");

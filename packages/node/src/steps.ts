@@ -5,6 +5,7 @@ import { checkFanOut, nameItem, runBatch, type BatchOptions, type ItemId, type I
 import { markAsFatal, PermanentFailure, StepFailed, Waiting } from "./errors.js";
 import { readFailure, summarize, toPermanent } from "./failure.js";
 import { readHeader, requireGuard, truncate, type RequestHeaders, type Run } from "./headers.js";
+import { parseExactly } from "./json.js";
 import { Order, requireAwait } from "./order.js";
 import { publish, type PublishOptions } from "./publish.js";
 import { describeSignal, describeTarget, sendToKey, type Cancelled, type Key, type Signalled } from "./signal.js";
@@ -197,7 +198,7 @@ async function runSleep(transport: Transport, name: string, until: () => Wait | 
 async function runWait(transport: Transport, name: string, timeout: Wait, checkAwait: () => Promise<void>, interim?: true) {
   await checkAwait().catch((error: unknown) => reportFailure(transport, error).then(() => Promise.reject(error)));
   const signal = await ask(transport, name, () => describeEnd(name, timeout), (request) => sleep(transport, name, "wait", { ...request, interim }));
-  return signal ? (JSON.parse(signal).value ?? true) : null;
+  return signal ? (Object(parseExactly(signal)).value ?? true) : null;
 }
 
 function runSend<Result>(transport: Transport, kind: "signal" | "cancel", describeRequest: () => object): Promise<Result> {

@@ -1,6 +1,7 @@
 """Rebuilds the type that `returns=` or an annotation names from JSON, and says where that doesn't match."""
 
 import json
+import re
 from base64 import b64decode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -28,6 +29,45 @@ class Mismatch(Exception):
         self.why, self.place = why, place
 
 
+class _LongNumber(float):
+    """A number with more digits than a float keeps. `str` returns them all."""
+
+    text: str
+
+    def __repr__(self) -> str:
+        return self.text
+
+
+def load_json(data: bytes) -> Any:
+    """Reads UTF-8, with or without a byte order mark, so that a `Decimal` can get every digit."""
+    return json.loads(data.decode("utf-8-sig"), parse_float=_read_float)
+
+
+def _read_float(text: str) -> float:
+    if len(text) <= 15 or Decimal(repr(float(text))) == Decimal(text):
+        return float(text)
+    number = _LongNumber(text)
+    number.text = text
+    return number
+
+
+def _spell_long_numbers(data: Any) -> Any:
+    """Pydantic keeps the digits only of a string. Some encoders write each float with 17 digits, so those stay."""
+    if isinstance(data, dict):
+        return {name: _spell_long_numbers(member) for name, member in data.items()}
+    if isinstance(data, list):
+        return list(map(_spell_long_numbers, data))
+    return data.text if isinstance(data, _LongNumber) and len(Decimal(data.text).as_tuple().digits) > 17 else data
+
+
+def normalize_time(text: str) -> str:
+    """Python 3.10 reads only fractions of three or six digits, and only offsets such as `+01:00`."""
+    if not (match := re.fullmatch(r"(.*?\d:\d\d(?::\d\d)?)(?:\.(\d+))?(?:([Zz])|([+-]\d\d):?(\d\d)?)?", text.strip())):
+        return text
+    fraction = f".{match[2][:6]:0<6}" if match[2] else ""
+    return match[1] + fraction + ("+00:00" if match[3] else f"{match[4]}:{match[5] or '00'}" if match[4] else "")
+
+
 def describe_mismatch(error: Exception, hint: Any) -> str:
     return "; ".join(map(str, _list_mismatches(error, hint)[:_MAX_MISMATCHES]))
 
@@ -35,7 +75,9 @@ def describe_mismatch(error: Exception, hint: Any) -> str:
 def _list_mismatches(error: Exception, hint: Any) -> list[Mismatch]:
     if isinstance(error, Mismatch):
         return [error]
-    if isinstance(error, json.JSONDecodeError | UnicodeDecodeError):
+    if isinstance(error, UnicodeDecodeError):
+        return [Mismatch("it is not UTF-8")]
+    if isinstance(error, json.JSONDecodeError):
         return [Mismatch("it is empty" if getattr(error, "doc", None) == "" else "it is not JSON")]
     if not type(error).__module__.startswith("pydantic") or not hasattr(error, "errors"):
         return [Mismatch(f"invalid ({type(error).__name__})")]
@@ -119,13 +161,12 @@ def _build_class_decoder(kind: Any, records: dict[Any, Decoder]) -> Decoder:
     if issubclass(kind, (Decimal, UUID, PurePath)):
         return lambda data: kind(str(_expect(data, str, int, float)))
     if issubclass(kind, (date, time)):
-        # Python 3.10 doesn't read `Z`.
-        return lambda data: kind.fromisoformat(_expect(data, str).replace("Z", "+00:00"))
+        return lambda data: kind.fromisoformat(normalize_time(_expect(data, str)))
     if is_stripe_class(kind):
         return lambda data: kind.construct_from(_expect(data, dict), None)
     if hasattr(kind, "model_validate_json"):
         options = {"by_name": True} if validates_by_name(kind) else {}
-        return lambda data: kind.model_validate_json(json.dumps(data), **options)
+        return lambda data: kind.model_validate_json(json.dumps(_spell_long_numbers(data)), **options)
     if hasattr(kind, "parse_obj"):  # Pydantic 1
         return lambda data: kind.parse_obj(data)
     return _build_record_decoder(kind, records)
@@ -187,6 +228,6 @@ def _decode_key(decode: Decoder, key: str) -> Any:
 
 
 def _expect(data: Any, *kinds: type) -> Any:
-    if type(data) not in kinds:
+    if (float if isinstance(data, _LongNumber) else type(data)) not in kinds:
         raise Mismatch(f"expected {' or '.join(kind.__name__ for kind in kinds)}, not {type(data).__name__}")
     return data

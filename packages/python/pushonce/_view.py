@@ -1,6 +1,5 @@
 """Calls a handler with what it has declared: its own parameters, and those that its framework fills."""
 
-import json
 import sys
 from base64 import b64decode
 from collections.abc import Callable
@@ -9,7 +8,7 @@ from inspect import Parameter, Signature, signature, unwrap
 from types import SimpleNamespace
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
-from ._decode import Decoder, build_decoder, describe_mismatch
+from ._decode import Decoder, build_decoder, describe_mismatch, load_json
 from ._event import is_event, read_attributes
 from ._fastapi import BodyModel, InvalidBody, list_added_parameters
 from ._headers import Extensions, Headers
@@ -129,4 +128,4 @@ def _build_data_decoder(annotation: Any) -> Decoder:
         convert: Decoder = bytes if annotation is bytes else bytes.decode
         return lambda message: convert(b64decode(message["data"]))
     decode = build_decoder(Any if annotation is Parameter.empty else annotation, {})
-    return lambda message: decode(message["form"] if "form" in message else json.loads(b64decode(message["data"])))
+    return lambda message: decode(message["form"] if "form" in message else load_json(b64decode(message["data"])))

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta, timezone
 from math import isfinite
 from typing import Any, NoReturn
 
-from ._decode import build_decoder, describe_mismatch
+from ._decode import build_decoder, describe_mismatch, load_json, normalize_time
 from ._errors import Retrying, StepFailed, Waiting
 from ._protocol import OUTER_STEP, TOO_EARLY, reporting_failure
 from ._transport import Exchange, Transport
@@ -44,7 +44,7 @@ def wait_for(transport: Transport, name: str, timeout: Wait, returns: Any, is_in
         return None
     with reporting_failure(transport, name):
         try:
-            value = decode(json.loads(body)["value"])
+            value = decode(load_json(body)["value"])
         except Exception as error:
             # A validation error would quote the value.
             raise StepFailed(
@@ -83,11 +83,10 @@ def _read_time(name: str, time: object) -> Wait | datetime:
 
 
 def parse_time(text: str) -> datetime | None:
-    """Python 3.10 reads neither RFC 3339's `Z` nor nanoseconds."""
-    if not (match := re.fullmatch(r"(.+[Tt ][\d:]+)(?:\.(\d+))?(?:[Zz]|([+-][\d:]+))", text.strip())):
+    """None unless it is a time with an offset."""
+    if not re.fullmatch(r".+[Tt ][\d:.]+([Zz]|[+-][\d:]+)", text.strip()):
         return None
-    fraction = f".{match[2][:6]:0<6}" if match[2] else ""
-    return datetime.fromisoformat(f"{match[1]}{fraction}{match[3] or '+00:00'}")
+    return datetime.fromisoformat(normalize_time(text))
 
 
 def retry_after(transport: Transport, wait: Wait) -> NoReturn:

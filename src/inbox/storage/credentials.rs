@@ -81,7 +81,7 @@ impl FieldPolicy {
     }
 }
 
-pub(super) fn looks_like_credential(field: &Field) -> bool {
+pub(crate) fn looks_like_credential(field: &Field) -> bool {
     let (Field::Header(name) | Field::Query(name) | Field::Path(name) | Field::Form(name)) = field;
     let words = split_words(name);
     let joined = words.concat();

@@ -66,9 +66,12 @@ impl std::ops::Deref for Config {
 }
 
 impl Config {
-    pub(super) fn guards(&self, method: &Method) -> bool {
-        // Pushes are POSTs. But unguarded methods skip the token check, so if there is one, also guard PUT, DELETE, etc.
-        let is_push = || *method == Method::POST || self.auth.is_some() && !method.is_safe();
+    pub(super) fn guards<B>(&self, request: &http::Request<B>) -> bool {
+        let method = request.method();
+        // Pushes are POSTs. But unguarded methods skip the check of the caller, so if it applies, also guard PUT, DELETE, etc.
+        let is_checked = |auth: &PushAuth| auth.applies_to(request.headers(), request.extensions());
+        let is_push =
+            || *method == Method::POST || !method.is_safe() && self.auth.as_ref().is_some_and(is_checked);
         self.sender.as_ref().map_or_else(is_push, |sender| sender.sends(method))
             || self.methods.contains(method)
     }

@@ -26,6 +26,9 @@ impl Config {
             Some(sender) if !sender.has_google_token() => None,
             sender => PushAuth::from_env(sender.clone()).map_err(InvalidLayer::PushAuth)?,
         };
+        if auth.is_none() {
+            crate::push_auth::note_public_route();
+        }
         options.rules().try_for_each(KeyRule::check).map_err(InvalidLayer::Key)?;
         let fields: Vec<_> = options.rules().flat_map(KeyRule::fields).collect();
         let field_policy = FieldPolicy::new(&options.stored_fields, &options.omitted_fields, &fields)

@@ -10,7 +10,7 @@ use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, UnownedKey};
 use crate::sender::CloudScheduler;
 use pushonce_core::key::spaces::hash;
-use pushonce_core::key::{Consumer, Key, join, split};
+use pushonce_core::key::{Consumer, Key, KeyInLogs, join, split};
 use pushonce_core::lease::{Amend, Entry, First, Inspected, RunError, Skip, Status};
 use pushonce_core::store::record::{Record, State, Verb};
 
@@ -45,7 +45,7 @@ pub(super) async fn isolate(
     // A message id or a task id is unique already, so a key made from one needs no caller or tenant prefix.
     let is_unique = rule.uses_message_id(delivery, task) || task == Some(key.text());
     match (delivery.origin(), tenant(delivery).as_deref()) {
-        (Some(Origin::Client { caller, former_id }), _) => {
+        (Some(Origin::Client { caller, former_id, .. }), _) => {
             // `former` is another key under which this request may be stored. If it has a record, running under the new key
             // could repeat the work. Requests with the `guard_methods` have no such records.
             let is_added = |parts: Vec<&str>| config.methods.iter().any(|method| method == parts[0]);
@@ -86,6 +86,18 @@ pub(super) async fn isolate(
         }
         _ => Ok(key),
     }
+}
+
+/// The request's key, or else `with_credentials` if the request has a record only there. That one is hashed in logs.
+pub(super) async fn choose_stored(
+    config: &Config,
+    key: Key,
+    with_credentials: Key,
+) -> Result<Key, Rejection> {
+    let other = with_credentials.in_logs(KeyInLogs::Hashed);
+    let is_stored =
+        other != key && inspect(config, &other).await?.is_some() && inspect(config, &key).await?.is_none();
+    Ok(if is_stored { other } else { key })
 }
 
 /// Whether the record under the request's former key shows work or steps that a run under the new key would repeat.

@@ -194,7 +194,15 @@ impl Event {
             let _permit = Box::pin(config.store.admit()).await?;
             self.is_admitted = true;
             if is_isolated {
-                let key = Box::pin(isolation::isolate(config, delivery, id, job.entry.key.clone())).await?;
+                let mut key =
+                    Box::pin(isolation::isolate(config, delivery, id, job.entry.key.clone())).await?;
+                if let Some(Origin::Client { id_with_credentials: Some(whole), .. }) = delivery.origin()
+                    && is_by_id()
+                    && let Ok(Some(other)) =
+                        find_key(config, &head.method, &delivery.clone().with_message_id(whole.clone()), id)
+                {
+                    key = Box::pin(isolation::choose_stored(config, key, other)).await?;
+                }
                 job.entry = Arc::new(Entry { store: config.store.clone(), key });
             }
             if is_redriven {

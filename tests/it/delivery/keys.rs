@@ -160,7 +160,7 @@ fn a_pointer_finds_strings_numbers_and_booleans() {
 
 #[test]
 fn a_pointer_finds_nothing_in_invalid_json() {
-    for bytes in [&b""[..], b"plain", b"\xff\x00", b"{\"a\":1", b"{\"a\":1}}", b"\xef\xbb\xbf{\"a\":1}"] {
+    for bytes in [&b""[..], b"plain", b"\xff\x00", b"{\"a\":1", b"{\"a\":1}}"] {
         assert_eq!(data(bytes).key(&json_pointer("/a")), None, "{bytes:?}");
     }
     assert_eq!(Push::wrapped(&json!({ "messageId": "5", "data": "!" })).key(&json_pointer("/a")), None);

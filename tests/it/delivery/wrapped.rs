@@ -128,7 +128,6 @@ fn the_largest_message_is_read() {
 fn an_invalid_envelope_is_refused_without_quoting_it() {
     let whole = Push::file("01-gcs-object-finalize.json").body;
     let shorter = whole.slice(..whole.len() - 20);
-    let marked = Bytes::from([b"\xef\xbb\xbf", &whole[..]].concat());
     let bodies: Vec<Bytes> =
         ["", " ", "[]", "[{}]", "null", "5", "\"secret\"", "secret", "{", "{} secret", "\0"]
             .into_iter()
@@ -143,7 +142,7 @@ fn an_invalid_envelope_is_refused_without_quoting_it() {
             .chain([r#"{"message":{"messageId":null}}"#, r#"{"message":{"messageId":"\ud800"}}"#])
             .chain([r#"{"message":{"messageId":"1"},"subscription":5}"#, r#"{"subscription":"secret"}"#])
             .map(Bytes::from)
-            .chain([shorter, marked, Bytes::from(b"{\"message\":{\"messageId\":\"\xff\"}}".to_vec())])
+            .chain([shorter, Bytes::from(b"{\"message\":{\"messageId\":\"\xff\"}}".to_vec())])
             .collect();
     for body in bodies {
         let text = Push::json(body.clone()).refused().to_string();

@@ -27,7 +27,6 @@ async fn well_known_and_sensitive_headers_are_left_out() {
         "x-auth-key",
         "ocp-apim-subscription-key",
         "x-amzn-oidc-data",
-        "x-forwarded-uri",
     ];
     let own = [
         ("x-cloudtasks-queuename", "q"),
@@ -66,7 +65,7 @@ async fn the_place_of_a_senders_secret_is_left_out_whatever_its_name() {
             app(any(async || http::StatusCode::BAD_GATEWAY), world.layer().sender(sender).keep_requests());
         let body = r#"{"id":"1","topic":"t"}"#;
         let request = match index {
-            0..3 => http("POST /", &[("x-open", SECRET)], body),
+            0..3 => http("POST /", &[("x-open", SECRET), ("x-forwarded-uri", SECRET)], body),
             _ => http(&format!("POST /?open={SECRET}"), &[], body),
         };
         assert_eq!(send(&app, request).await.outcome(), "failed", "{index}");

@@ -88,7 +88,6 @@ async fn an_invalid_body_is_answered_400_and_not_logged() {
         Body::empty(),
         "[]".into(),
         "{\"message\":{\"secret\":".into(),
-        "\u{feff}{\"message\":{\"messageId\":\"secret\"}}".into(),
         "{\"message\":\"secret\"}".into(),
         "{\"message\":{\"data\":\"c2VjcmV0\"}}".into(),
     ];

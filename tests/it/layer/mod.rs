@@ -10,6 +10,7 @@ mod bodies;
 mod callers;
 mod dead_letters;
 mod erase;
+mod exposure;
 mod follow;
 mod follow_late;
 pub(crate) mod follower;

@@ -53,7 +53,6 @@ async fn a_missing_key_is_explained_without_quoting_the_data() {
     for (data, cause) in [
         (r#"{"id":"secret","n":NaN}"#, "line 1, column 20"),
         (r#"["secret",]"#, "line 1, column 11"),
-        ("\u{feff}{}", "byte order mark"),
         (r#""{\"id\":\"secret\"}""#, "encoded twice"),
         (r#"{"ID":"secret"}"#, "members: ID"),
     ] {

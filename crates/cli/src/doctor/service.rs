@@ -93,10 +93,10 @@ pub(super) fn check_auth(deployment: &Deployment<'_>) -> Checked {
     let (cause, remedy) = if service.invoker_iam_disabled {
         (
             "the invoker IAM check is disabled",
-            "set PUSHONCE_PUSH_AUTH=verify, or enable the check (--invoker-iam-check)",
+            "set PUSHONCE_PUSH_AUTH=verify (`auth` in the module), or enable the check (--invoker-iam-check)",
         )
     } else {
-        let remedy = "set PUSHONCE_PUSH_AUTH=verify, or remove allUsers and allAuthenticatedUsers from the service's policy";
+        let remedy = "set PUSHONCE_PUSH_AUTH=verify (`auth` in the module), or remove allUsers and allAuthenticatedUsers from the service's policy";
         // A project's policy can't have these two members, so they are not inherited from it.
         match service.policy()?.public_access(Grant::Invoke(&service.name)) {
             Access::Granted => ("anyone may invoke the service", remedy),
@@ -192,7 +192,7 @@ fn is_listed(service: &Service, variable: &str, value: &str) -> Result<bool, Ver
     if matches!(service.variable("PUSHONCE_PUSH_AUTH"), Ok(Some("none"))) {
         return Err(Verdict::not_checked(
             "with PUSHONCE_PUSH_AUTH=none, any token check is in the service's code",
-            "set PUSHONCE_PUSH_AUTH=verify",
+            "set PUSHONCE_PUSH_AUTH=verify (`auth` in the module)",
         ));
     }
     Ok(service.required_variable(variable)?.split(',').any(|item| item.trim() == value))

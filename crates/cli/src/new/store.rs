@@ -38,8 +38,8 @@ const BUCKET: Input = Input {
 };
 const FIRESTORE: Input = Input {
     variable: "database",
-    description: "The id of the existing Firestore database in Native mode, such as (default).",
-    example: "(default)",
+    description: "The id of a Firestore database in Native mode that you have created for the keys.",
+    example: "keys",
     assignment: "store              = \"firestore://${var.project}/${var.database}\"\n  grant_store_access = true",
 };
 

@@ -9,7 +9,7 @@ use pushonce_core::__private::env::Env;
 use super::Options;
 use super::dotenv::read_dotenv;
 use crate::local::{LocalService, Registration};
-use crate::store::ConnectionUrl;
+use crate::store::{ConnectionUrl, DEFAULT_STORE};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -18,14 +18,14 @@ pub(super) struct Laptop(LocalService);
 
 impl Laptop {
     /// `None` on Cloud Run, and if the system has yet to choose the port.
-    pub(super) fn find(options: &Options, default_store: &str) -> Option<Self> {
+    pub(super) fn find(options: &Options) -> Option<Self> {
         let Env { bind: Ok(bind), port: Ok(port @ 1..), cloud_run: None, .. } = Env::read() else {
             return None;
         };
         let public =
             SocketAddr::new(if bind.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bind }, port);
         let store = options.store.as_deref().filter(|url| !url.trim().is_empty());
-        let store = ConnectionUrl::new(store.unwrap_or(default_store));
+        let store = ConnectionUrl::new(store.unwrap_or(DEFAULT_STORE));
         // Reading the file could point a laptop at production.
         if let Some((file, url)) =
             read_dotenv("PUSHONCE_STORE").ok().flatten().filter(|(_, url)| !url.trim().is_empty())

@@ -35,7 +35,6 @@ use pushonce::__private::setting::clean;
 use pushonce::__private::{serve_front, serve_steps};
 use pushonce::inbox::Inbox;
 use pushonce::{Store, store};
-use pushonce_core::__private::env::Env;
 use pushonce_submit::publish::CloudPubSub;
 use pushonce_submit::{Submitter, routes};
 use tokio::net::TcpListener;
@@ -110,8 +109,8 @@ impl Proxy {
     pub(crate) fn run(self) -> Result<Output, BoxError> {
         block_on(async {
             settings::reject_self_loop(&self.to)?;
-            let laptop = Laptop::find(&self.options, "memory:");
-            let server = Server::new(self.options, &self.to, Unrouted::ForwardReads, None).await?;
+            let laptop = Laptop::find(&self.options);
+            let server = Server::new(self.options, &self.to, Unrouted::ForwardReads).await?;
             let _registered = laptop.and_then(Laptop::register);
             let upstream = server.upstream.clone();
             drop(tokio::spawn(async move {
@@ -152,12 +151,7 @@ impl Options {
 }
 
 impl Server {
-    async fn new(
-        options: Options,
-        to: &Uri,
-        default_mode: Unrouted,
-        default_store: Option<&str>,
-    ) -> Result<Self, BoxError> {
+    async fn new(options: Options, to: &Uri, default_mode: Unrouted) -> Result<Self, BoxError> {
         let unrouted = match (options.pass_through, options.routes_only) {
             (true, true) => return Err("--pass-through contradicts --routes-only: remove one".into()),
             (true, false) => Unrouted::PassThrough,
@@ -167,7 +161,8 @@ impl Server {
         let file = options.routes_file();
         let health_path = settings::health_path(&options.health_path.unwrap_or_default())?;
         let settings = Settings::read(file.as_deref(), options.route)?;
-        let store = open_store(options.store.as_deref(), default_store)?;
+        let url = options.store.as_deref().map(str::trim).filter(|url| !url.is_empty());
+        let store = url.map_or_else(store::from_env, store::connect)?;
         let topic = options.tasks.map(|topic| clean(&topic).to_owned()).filter(|topic| !topic.is_empty());
         let submitter = topic.map(|topic| submitter(&store, topic, options.local)).transpose()?;
         let local = TcpListener::bind(options.local)
@@ -177,11 +172,9 @@ impl Server {
             (Runs::at(local.local_addr()?, Inbox::new(&store)), Upstream::new(to, health_path));
         let parts = Parts::new(store, runs, Arc::new(upstream), submitter.as_ref().map(Submitter::tasks));
         let dispatcher = Dispatcher::new(&settings.routes, &parts, unrouted)?;
-        let local_routes = parts
-            .runs
-            .router()
-            .merge(parts.runs.signals_router())
-            .merge(submitter.map(|submitter| routes(submitter).router()).unwrap_or_default());
+        let local_routes = parts.runs.router().merge(parts.runs.signals_router()).merge(
+            submitter.map(|submitter| routes(submitter).without_tenants().router()).unwrap_or_default(),
+        );
         parts.store.ready().await?;
         // It runs until the process exits, because the service needs it while it starts and during the drain.
         drop(tokio::spawn(serve_steps(local_routes).listener(local).until(pending()).into_future()));
@@ -197,19 +190,6 @@ impl Server {
         }
         Ok(public.await?)
     }
-}
-
-fn open_store(url: Option<&str>, default: Option<&str>) -> Result<Store, BoxError> {
-    Ok(match (url.map(str::trim).filter(|url| !url.is_empty()), default) {
-        (Some(url), _) => store::connect(url)?,
-        (None, Some(url)) if Env::read().store.is_ok_and(|url| url.is_empty()) => {
-            tracing::warn!(
-                "`PUSHONCE_STORE` is not set, so keys are kept in a local SQLite file, {url}, which other machines don't see"
-            );
-            store::connect(url)?
-        }
-        (None, _) => store::from_env()?,
-    })
 }
 
 fn submitter(store: &Store, topic: String, local: SocketAddr) -> Result<Submitter, BoxError> {

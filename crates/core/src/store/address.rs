@@ -132,3 +132,21 @@ pub fn describe_file(path: &str) -> String {
         path.len() <= 150 && !path.contains("-----") && !path.contains(|c: char| c.is_control() || c == '=');
     if is_path { format!("`{path}`") } else { "(expected a path, not the file's content)".to_owned() }
 }
+
+/// Whether a connection to this host may cross the internet. It resolves a name, which counts as public if that fails.
+pub fn is_public_host(host: &str) -> bool {
+    use std::net::{IpAddr, ToSocketAddrs as _};
+    const PRIVATE_DOMAINS: [&str; 4] = [".internal", ".local", ".localhost", ".svc"];
+    let is_private = |ip: IpAddr| match ip.to_canonical() {
+        IpAddr::V4(ip) => {
+            // Tailscale and some VPCs use the shared and the reserved range.
+            let is_shared = matches!(ip.octets(), [100, 64..128, ..] | [240..=255, ..]);
+            ip.is_private() || ip.is_loopback() || ip.is_link_local() || ip.is_unspecified() || is_shared
+        }
+        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local(),
+    };
+    let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase();
+    let is_internal =
+        !host.contains(['.', ':']) || PRIVATE_DOMAINS.iter().any(|domain| host.ends_with(domain));
+    !is_internal && !(&*host, 0).to_socket_addrs().is_ok_and(|mut all| all.all(|one| is_private(one.ip())))
+}

@@ -77,9 +77,7 @@ mod tests {
             name("firestore://p1/shop?collection=keys"),
             "projects/p1/databases/shop/documents/keys/id"
         );
-        for url in ["firestore://p1", "firestore://p1/", "firestore://p1/(default)"] {
-            assert_eq!(name(url), "projects/p1/databases/(default)/documents/pushonce/id");
-        }
+        assert_eq!(name("firestore://p1/(default)"), "projects/p1/databases/(default)/documents/pushonce/id");
     }
 
     #[test]
@@ -87,10 +85,12 @@ mod tests {
         for (url, expected) in [
             ("firestore:///shop", "the project is missing"),
             ("firestore://p1/shop/keys", "invalid database id `shop/keys`"),
-            ("firestore://p1?kind=keys", "the parameter `kind` is unknown"),
-            ("firestore://p1?collection=shops/a/keys", "top-level collection"),
-            ("firestore://p1?collection=..", "invalid collection"),
-            ("firestore://p1?collection=__keys__", "invalid collection"),
+            ("firestore://p1", "the database is missing"),
+            ("firestore://p1/?collection=keys", "the database is missing"),
+            ("firestore://p1/keys?kind=keys", "the parameter `kind` is unknown"),
+            ("firestore://p1/keys?collection=shops/a/keys", "top-level collection"),
+            ("firestore://p1/keys?collection=..", "invalid collection"),
+            ("firestore://p1/keys?collection=__keys__", "invalid collection"),
         ] {
             let error = format!("{:?}", Firestore::from_url(url).unwrap_err());
             assert!(error.contains(expected), "{url}: {error}");

@@ -33,7 +33,7 @@ impl<DB: Dialect> Sql<DB> {
     /// | `table` | the table, perhaps with its schema; `pushonce` by default |
     /// | `connections` | the pool size: 5 by default, 1 for SQLite |
     /// | `connect_timeout` | seconds to open a connection: 10 by default, at most 300 |
-    /// | `purge_every` | seconds between two purges of expired records; never by default |
+    /// | `purge_every` | seconds between two purges of expired records: 3600 by default, and 0 for never |
     /// | `pooler` | `transaction` if a pooler in that mode is in front of PostgreSQL |
     ///
     /// The driver reads its own parameters, such as `sslmode`. SQLite takes none of them. It creates its file and

@@ -49,9 +49,8 @@ pub(crate) fn options(url: &str) -> Result<MySqlConnectOptions, InvalidAddress> 
     query.take(&["charset", "collation"]);
     let (user, password) = (query.take(&["user"]), query.take(&["password"]));
     let tls = Tls::take(&mut query, Mode::VerifyFull)?;
-    // A CA without a mode asks for verification, as in MySQL's own client.
-    let default = if tls.ca.is_some() && socket.is_none() { Mode::VerifyCa } else { Mode::Prefer };
-    let mode = match tls.resolve(&mut query, default)? {
+    let server: MySqlConnectOptions = query.clone().into_options("MySQL")?;
+    let mode = match tls.resolve(&mut query, socket.is_none().then(|| server.get_host()))? {
         Mode::Disable => MySqlSslMode::Disabled,
         Mode::Prefer => MySqlSslMode::Preferred,
         Mode::Require => MySqlSslMode::Required,

@@ -53,7 +53,9 @@ pub(crate) fn options(url: &str) -> Result<PgConnectOptions, InvalidAddress> {
     let mut tls = Tls::take(&mut query, enabled)?;
     inherit_environment(&mut tls)?;
     let is_system = tls.ca.as_deref() == Some("system");
-    let mode = match tls.resolve(&mut query, Mode::Prefer)? {
+    let server: PgConnectOptions = query.clone().into_options("PostgreSQL")?;
+    let host = Some(server.get_host()).filter(|host| server.get_socket().is_none() && !host.starts_with('/'));
+    let mode = match tls.resolve(&mut query, host)? {
         Mode::Disable => PgSslMode::Disable,
         Mode::Prefer => PgSslMode::Prefer,
         Mode::Require => PgSslMode::Require,
@@ -78,7 +80,7 @@ fn inherit_environment(tls: &mut Tls) -> Result<(), InvalidAddress> {
     if let (None, Some(ca)) = (&tls.ca, ca) {
         if ca.contains("-----BEGIN") {
             tls.inherits_ca = true;
-        } else if ca == "system" || tls.mode >= Some(Mode::VerifyCa) || Path::new(&ca).exists() {
+        } else if tls.mode != Some(Mode::Require) || ca == "system" || Path::new(&ca).exists() {
             tls.ca = Some(ca);
         }
     }

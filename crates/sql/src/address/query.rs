@@ -5,6 +5,7 @@ use std::str::FromStr;
 use pushonce_core::store::InvalidAddress;
 
 /// A URL without a fragment. Of a repeated parameter the last value counts, as in libpq.
+#[derive(Clone)]
 pub(super) struct Query<'a> {
     base: &'a str,
     pairs: Vec<(String, String)>,

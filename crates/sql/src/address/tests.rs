@@ -25,7 +25,7 @@ fn an_address_is_checked_and_its_secrets_stay_out_of_errors() {
         "postgres://u:pw@host:5432/db",
         "postgresql://host/db?sslmode=require&options[search_path]=x&table=ledger.claims&pooler=transaction&connections=3",
         "mysql://u:pw@host/db?table=claims&ssl-mode=disabled&purge_every=3600",
-        "mariadb://u@host/db",
+        "mariadb://u@host/db?purge_every=0",
         "sqlite://orders.db",
         "sqlite:///var/lib/orders.db?table=claims",
     ] {
@@ -38,7 +38,6 @@ fn an_address_is_checked_and_its_secrets_stay_out_of_errors() {
         ("postgres://host/db?table=a&table=b", "`table` is given twice"),
         ("postgres://host/db?connections=0", "`connections` must be at least 1"),
         ("postgres://host/db?connections=many", "`connections` is not a number"),
-        ("postgres://host/db?purge_every=0", "`purge_every` must be at least 1 s"),
         ("postgres://host/db?pooler=statement", "`pooler` must be `transaction` or `session`"),
         ("mysql://host/db?pooler=transaction", "needs PostgreSQL"),
         ("postgres://host/db?tabel=claims", "the parameter `tabel` is unknown"),

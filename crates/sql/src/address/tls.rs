@@ -1,7 +1,7 @@
 //! The TLS parameters that PostgreSQL and MySQL share.
 
 use pushonce_core::store::InvalidAddress;
-use pushonce_core::store::address::describe_file;
+use pushonce_core::store::address::{describe_file, is_public_host};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -78,8 +78,13 @@ impl Tls {
         })
     }
 
-    /// Checks the files, puts them back under the driver's names, and returns the mode for the driver.
-    pub(super) fn resolve(mut self, query: &mut Query<'_>, default: Mode) -> Result<Mode, InvalidAddress> {
+    /// Checks the files, puts them back under the driver's names, and returns the mode for the driver. `host` is `None` for
+    /// a Unix socket.
+    pub(super) fn resolve(
+        mut self,
+        query: &mut Query<'_>,
+        host: Option<&str>,
+    ) -> Result<Mode, InvalidAddress> {
         // rustls panics if a build has two TLS providers and none is set. An error means that one is set already.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let is_system = self.ca.take_if(|ca| ca == "system").is_some();
@@ -88,13 +93,18 @@ impl Tls {
                 "`sslrootcert=system` needs `sslmode=verify-full`, because anyone can get a public certificate",
             ));
         }
-        let mode = match self.mode.unwrap_or(default) {
-            Mode::Require if self.ca.is_some() || self.inherits_ca => Mode::VerifyCa,
-            mode => mode,
+        let has_ca = self.ca.is_some() || self.inherits_ca;
+        let mode = match self.mode {
+            Some(Mode::Require) if has_ca => Mode::VerifyCa,
+            // Otherwise whoever declines TLS would get the password.
+            None | Some(Mode::Prefer) if has_ca && host.is_some() => Mode::VerifyCa,
+            None if host.is_some_and(is_public_host) => Mode::VerifyFull,
+            mode => mode.unwrap_or(Mode::Prefer),
         };
         match mode {
             Mode::Disable => {}
-            Mode::Prefer => self.warn_of_optional_tls(),
+            // No error, because the connection may succeed without TLS.
+            Mode::Prefer => self.check_files().unwrap_or_else(|error| tracing::warn!("{error}")),
             Mode::Require | Mode::VerifyCa | Mode::VerifyFull => self.check_files()?,
         }
         if mode == Mode::VerifyCa {
@@ -110,18 +120,6 @@ impl Tls {
             }
         }
         Ok(mode)
-    }
-
-    /// These are not errors, because the connection may succeed without TLS.
-    fn warn_of_optional_tls(&self) {
-        if self.ca.is_some() {
-            tracing::warn!(
-                "the database's URL has a CA certificate, but TLS is optional and unverified: set `sslmode=verify-full`"
-            );
-        }
-        if let Err(error) = self.check_files() {
-            tracing::warn!("{error}");
-        }
     }
 
     /// The driver reports a missing file without its name, and like an outage.

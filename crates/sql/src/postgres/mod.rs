@@ -31,7 +31,10 @@ const ENCODING: &str = "the database must have the encoding UTF8";
 const POOLER: &str = "if a pooler in transaction mode is in front of the server, set `pooler(Pooler::Transaction)`, \
     or `pooler=transaction` in the connection URL";
 
-/// A query for `roles`: the public roles that have rights on the table or a column, or null. Supabase's API key acts as `anon`.
+/// The roles as which the APIs of Supabase, Neon and PostgREST serve the public.
+const API_ROLES: &str = "'anon', 'anonymous', 'authenticated', 'web_anon'";
+
+/// A query for `roles`: the public roles that have rights on the table or a column, or null.
 pub(super) fn open_to(table: &str) -> String {
     format!(
         "SELECT string_agg(DISTINCT coalesce(rolname::text, 'PUBLIC'), ', ') AS roles \
@@ -39,7 +42,7 @@ pub(super) fn open_to(table: &str) -> String {
          WHERE attrelid = pg_class.oid AND NOT attisdropped) acls CROSS JOIN aclexplode(acl) \
          LEFT JOIN pg_roles ON pg_roles.oid = grantee \
          WHERE pg_class.oid = to_regclass('{table}') AND NOT relrowsecurity AND grantee <> relowner \
-         AND (grantee = 0 OR rolname IN ('anon', 'authenticated'))"
+         AND (grantee = 0 OR rolname IN ({API_ROLES}))"
     )
 }
 
@@ -69,22 +72,28 @@ impl Syntax for Postgres {
 );
 CREATE INDEX IF NOT EXISTS \"{index}\" ON {table} (expires_at);
 COMMENT ON TABLE {table} IS '{SCHEMA_COMMENT}';
+REVOKE ALL ON {table} FROM PUBLIC;
+DO $$ DECLARE api regrole; BEGIN
+    FOR api IN SELECT oid FROM pg_roles WHERE rolname IN ({API_ROLES}) LOOP
+        EXECUTE 'REVOKE ALL ON {table} FROM ' || api;
+    END LOOP;
+END $$;
 "
         )
     }
 
     fn install(table: &Table) -> String {
         // All statements of one string run in one transaction, which releases the lock at its end.
-        let (schema, table) = (Self::schema(table), table.quoted('"'));
-        // Default privileges may open a new table. An existing one keeps the grants that it was given.
-        format!(
-            "SELECT ARRAY[pg_advisory_xact_lock({CREATE_TABLE_LOCK})::text]; \
-             DO $install$ DECLARE is_new bool := to_regclass('{table}') IS NULL; api_roles text; BEGIN {schema} \
-             api_roles := ({}); \
-             IF is_new AND api_roles IS NOT NULL THEN EXECUTE 'REVOKE ALL ON {table} FROM ' || api_roles; END IF; \
-             END $install$",
+        format!("SELECT ARRAY[pg_advisory_xact_lock({CREATE_TABLE_LOCK})::text]; {}", Self::schema(table))
+    }
+
+    fn exposure(table: &Table) -> Option<String> {
+        let table = table.quoted('"');
+        Some(format!(
+            "SELECT ARRAY['the table is open to ' || roles || ', who can read payloads and delete keys: grant its rights to \
+             the service''s own role, and run REVOKE ALL ON {table} FROM ' || roles] FROM ({}) open WHERE roles IS NOT NULL",
             open_to(&table)
-        )
+        ))
     }
 
     fn statements(table: &Table) -> Statements {
@@ -170,10 +179,7 @@ COMMENT ON TABLE {table} IS '{SCHEMA_COMMENT}';
                 .to_owned(),
             warnings: Some(format!(
                 "SELECT ARRAY['the table is unlogged, so a crash empties it: run ALTER TABLE {table} SET LOGGED'] \
-                 FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence <> 'p' \
-                 UNION ALL SELECT ARRAY['the table is open to ' || roles || ', who can read payloads and delete keys: \
-                 run REVOKE ALL ON {table} FROM ' || roles] FROM ({}) open WHERE roles IS NOT NULL",
-                open_to(&table)
+                 FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence <> 'p'"
             )),
         }
     }

@@ -35,7 +35,7 @@ impl<'a> TaskBody<'a> {
             return Err(Problem::new(Code::InvalidBody, format!("The body is an array: {MEMBERS}.")));
         }
         // serde's own message may quote the body.
-        serde_json::from_slice(body).map_err(|error| {
+        serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)).map_err(|error| {
             let what = match error.classify() {
                 Category::Data => MEMBERS,
                 Category::Eof => "the JSON ends too early",

@@ -85,7 +85,14 @@ type Allow = dyn Fn(NewTask<'_>) -> bool + Send + Sync;
 ///
 /// If the caller disconnects, a submission or cancellation still runs to its end.
 pub fn routes(submitter: Submitter) -> Routes {
-    Routes { submitter, tenant: None, allow: None, body_limit: BODY_LIMIT, body_timeout: BODY_TIMEOUT }
+    Routes {
+        submitter,
+        tenant: None,
+        has_no_tenants: false,
+        allow: None,
+        body_limit: BODY_LIMIT,
+        body_timeout: BODY_TIMEOUT,
+    }
 }
 
 /// Settings for the routes, from [`routes`](fn@routes).
@@ -94,6 +101,7 @@ pub fn routes(submitter: Submitter) -> Routes {
 pub struct Routes {
     submitter: Submitter,
     tenant: Option<Arc<Tenant>>,
+    has_no_tenants: bool,
     allow: Option<Arc<Allow>>,
     body_limit: usize,
     body_timeout: Duration,
@@ -101,7 +109,6 @@ pub struct Routes {
 
 impl Routes {
     /// Finds out which tenant sent a request. Tenants never share a key, and don't see each other's tasks.
-    /// Without this, all callers share keys and see every task.
     ///
     /// Use only what your service has verified. If a cookie identifies the caller, check the `Origin` header
     /// too, because a browser sends cookies with requests from other sites.
@@ -110,6 +117,11 @@ impl Routes {
         tenant: impl Fn(&Parts) -> Result<Option<String>, Denied> + Send + Sync + 'static,
     ) -> Self {
         Self { tenant: Some(Arc::new(tenant)), ..self }
+    }
+
+    /// Says that all callers are one party, instead of [`tenant`](Self::tenant). They share keys, and see every task.
+    pub fn without_tenants(self) -> Self {
+        Self { has_no_tenants: true, ..self }
     }
 
     /// Decides which tasks a caller may submit. `false` returns 403, and nothing is recorded. Default: all.
@@ -134,7 +146,15 @@ impl Routes {
     }
 
     /// The router to nest or merge. It has no fallback, so your application handles all other paths.
+    ///
+    /// # Panics
+    /// Unless [`tenant`](Self::tenant) or [`without_tenants`](Self::without_tenants) was called.
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
+        assert!(
+            self.tenant.is_some() || self.has_no_tenants,
+            "the routes for tasks would show each caller the others' tasks: call `.tenant(..)`, or `.without_tenants()` if all \
+             callers are one party"
+        );
         let routes = [
             ("/queues/{queue}/tasks", post(submit::to_queue)),
             ("/tasks/{task}", get(task::show).post(submit::of_type)),
@@ -153,6 +173,7 @@ impl fmt::Debug for Routes {
         f.debug_struct("Routes")
             .field("submitter", &self.submitter)
             .field("tenant", &self.tenant.is_some())
+            .field("has_no_tenants", &self.has_no_tenants)
             .field("allow", &self.allow.is_some())
             .field("body_limit", &self.body_limit)
             .field("body_timeout", &self.body_timeout)

@@ -56,7 +56,8 @@ impl Push {
             push = push.header(name, line[colon + 1..].trim_ascii());
         }
         push.body = Bytes::copy_from_slice(rest);
-        push
+        // Without a setting, a layer accepts only pushes to this machine.
+        push.replace("host", "localhost")
     }
 
     /// Adds a header.

@@ -21,7 +21,7 @@ fn order(id: &str) -> Push {
 
 #[tokio::test]
 async fn the_service_gets_the_request_as_it_was_sent() {
-    let pair = Pair::responding(200, &[ORDERS]).await;
+    let pair = Pair::responding(200, &[ORDERS, ("PUSHONCE_PUSH_AUTH", "none")]).await;
     let mut request = push_to("/orders?from=eu", &order("po-1"));
     let sent = request.body().clone();
     for (name, value) in [

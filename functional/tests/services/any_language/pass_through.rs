@@ -51,7 +51,7 @@ async fn a_redirect_keeps_its_cookies() {
 
 #[tokio::test]
 async fn forwarding_headers_are_added_or_extended() {
-    let pair = Pair::responding(200, &[ORDERS, PASS_THROUGH]).await;
+    let pair = Pair::responding(200, &[ORDERS, PASS_THROUGH, ("PUSHONCE_PUSH_AUTH", "none")]).await;
     let names = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
     for (path, id, earlier, expected) in [
         ("/login", 1, &[][..], ["127.0.0.1", "shop.test", "http"]),

@@ -47,7 +47,7 @@ impl Proxy {
                 command.env("PUSHONCE_TO", &service);
             }
             command.env("PORT", port.to_string()).env("PUBSUB_EMULATOR_HOST", pubsub.host());
-            command.envs(variables.iter().copied());
+            command.env("PUSHONCE_STORE", "memory:").envs(variables.iter().copied());
             let process = Process::start(&format!("pushonce proxy {arguments:?}"), command);
             // The log names the port when the proxy listens, and when another process took the port first.
             process.await_log(TIMEOUT, &format!(":{port}")).await;

@@ -109,8 +109,9 @@ impl Request {
     pub(crate) fn to_http(&self) -> http::Request<Bytes> {
         let bytes = |text: &str| text.chars().map(|c| u8::try_from(c).unwrap()).collect::<Vec<_>>();
         let request = http::Request::builder().method(&*self.method).uri(&self.path);
-        let request =
-            self.headers.iter().fold(request, |request, (name, value)| request.header(name, bytes(value)));
+        // Without a setting, a layer accepts only pushes to this machine.
+        let headers = self.headers.iter().filter(|(name, _)| *name != "host");
+        let request = headers.fold(request, |request, (name, value)| request.header(name, bytes(value)));
         request.body(bytes(&self.body).into()).unwrap()
     }
 }

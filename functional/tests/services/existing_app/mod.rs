@@ -119,3 +119,26 @@ async fn an_order_without_an_amount_becomes_a_dead_letter() {
     assert_eq!(shop.only_message("dead").await, json!({ "id": "1", "cents": 0 }));
     assert!(shop.services.called().is_empty());
 }
+
+#[tokio::test]
+async fn a_payment_whose_commit_fails_is_saved_by_the_retry() {
+    let url = format!("sqlite://{}?mode=rwc", functional::subject::file("payments"));
+    let database = sqlx::SqlitePool::connect(&url).await.unwrap();
+    // Only the commit checks this constraint.
+    let tables = "CREATE TABLE orders (id TEXT PRIMARY KEY); \
+        CREATE TABLE payments (id TEXT PRIMARY KEY REFERENCES orders DEFERRABLE INITIALLY DEFERRED, cents INTEGER)";
+    sqlx::raw_sql(tables).execute(&database).await.unwrap();
+    let shop = Shop::new(FakeServices::default()).await;
+    let app = shop.start(&[("DATABASE_URL", &url)]).await;
+    let payment = || {
+        let mut push = order("acme", 1999);
+        *push.uri_mut() = "/payments".parse().unwrap();
+        push
+    };
+    assert_eq!(deliver(&app, payment()).await, "failed");
+    sqlx::raw_sql("INSERT INTO orders VALUES ('1')").execute(&database).await.unwrap();
+    assert_eq!([deliver(&app, payment()).await, deliver(&app, payment()).await], ["ran", "duplicate"]);
+    let saved: Vec<i64> =
+        sqlx::query_scalar("SELECT cents FROM payments").fetch_all(&database).await.unwrap();
+    assert_eq!(saved, [1999]);
+}

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use functional::process::{built, plain};
+use functional::process::{Instance, built, plain};
 use pushonce_testing::Push;
 
 use super::{get, orders};
@@ -17,6 +17,9 @@ const CALLER: (&str, &str) = ("PUSHONCE_PUSH_SERVICE_ACCOUNT", "pusher@project.i
 /// Starts `orders`, which must end with code 1 and say why in one line that repeats no secret.
 async fn refused(program: &Path, variables: &[(&str, &str)], because: &str) {
     let mut command = plain(program);
+    if !variables.contains(&CLOUD_RUN) {
+        command.envs([MEMORY]);
+    }
     command.env("PORT", "0").envs(variables.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(Duration::from_secs(60), command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("{variables:?} did not end")).expect("it starts");
@@ -93,12 +96,19 @@ async fn good_settings_start_without_a_warning() {
 async fn doubtful_settings_start_with_a_warning() {
     let open = [CLOUD_RUN, MEMORY, ("PUSHONCE_PUSH_AUTH", "none")];
     let misspelt = [("PUSHONCE_STORE", ""), ("PUSHONCE_STROE", "redis://127.0.0.1")];
+    let program = built("orders").await;
+    // Without a store, the service creates a file in its folder.
+    let in_a_folder = || {
+        let mut command = plain(&program);
+        command.current_dir(functional::subject::folder());
+        command
+    };
     for (settings, warning) in [
         (&open[..], "`PUSHONCE_PUSH_AUTH` is `none`"),
         (&[("PUSHONCE_TTL_SECONDS", "600")], "ttl is 600s"),
         (&misspelt, "Is `PUSHONCE_STROE` misspelt?"),
     ] {
-        let log = orders(settings).await.process.log();
+        let log = Instance::start_command(in_a_folder, "orders", settings).await.process.log();
         assert!(log.lines().any(|line| line.contains("WARNING") && line.contains(warning)), "{log}");
     }
 }

@@ -34,7 +34,8 @@ async fn open(orders: &Instance, sent: &str) -> TcpStream {
 /// Pushes a message on a new connection, and checks that the response is 200.
 async fn assert_served(orders: &Instance, id: usize) {
     let body = format!(r#"{{"message":{{"messageId":"{id}"}}}}"#);
-    let head = format!("POST / HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}", body.len());
+    let head =
+        format!("POST / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}", body.len());
     let mut answer = String::new();
     open(orders, &format!("{head}\r\n\r\n{body}")).await.read_to_string(&mut answer).await.unwrap();
     assert_eq!(answer.lines().next(), Some("HTTP/1.1 200 OK"));
@@ -45,9 +46,11 @@ async fn silent_connections_cannot_lock_out_healthy_callers() {
     let orders = start_orders(64).await;
     let mut hoard = Vec::new();
     for _ in 0..100 {
-        for sent in
-            ["", "POST / HTTP/1.1\r\nhost", "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 16000000\r\n\r\n"]
-        {
+        for sent in [
+            "",
+            "POST / HTTP/1.1\r\nhost",
+            "POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: 16000000\r\n\r\n",
+        ] {
             hoard.push(open(&orders, sent).await);
         }
     }
@@ -65,7 +68,9 @@ async fn unfinished_bodies_cannot_lock_out_healthy_callers() {
     for _ in 0..40 {
         hoard.spawn(async move {
             let mut stream = TcpStream::connect(at).await?;
-            stream.write_all(b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 10000001\r\n\r\n").await?;
+            stream
+                .write_all(b"POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: 10000001\r\n\r\n")
+                .await?;
             stream.write_all(&vec![b' '; 10_000_000]).await?;
             stream.read_to_end(&mut Vec::new()).await
         });

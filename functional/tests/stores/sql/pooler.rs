@@ -34,7 +34,8 @@ fn kinds(sent: &[Vec<u8>]) -> Vec<char> {
 async fn each_call_is_one_message_and_leaves_nothing_behind(db: TestDb<Postgres>) {
     let (proxy, through) = Proxy::before(&db).await;
     let pool = through.pool(1);
-    let store = Sql::builder(pool.clone()).table(&db.table).pooler(Pooler::Transaction).build().unwrap();
+    let builder = Sql::builder(pool.clone()).table(&db.table).pooler(Pooler::Transaction);
+    let store = builder.purge_every(std::time::Duration::ZERO).build().unwrap();
     assert!(store.read(&key()).await.unwrap().is_none());
     drop(pool.acquire().await.unwrap());
     proxy.take_sent();

@@ -8,7 +8,7 @@ use crate::sql::server::{TestDb, fresh, key, record, with_query, written};
 
 on! {
     postgres [
-        only_a_new_table_is_closed_to_the_public
+        a_table_is_closed_to_the_public_or_refused
     ]
     mariadb [
         the_charset_of_a_url_does_not_change_a_record
@@ -16,7 +16,7 @@ on! {
     ]
 }
 
-async fn only_a_new_table_is_closed_to_the_public(db: TestDb<Postgres>) {
+async fn a_table_is_closed_to_the_public_or_refused(db: TestDb<Postgres>) {
     let schema = fresh("open");
     db.run(&format!(
         "CREATE SCHEMA {schema}; ALTER DEFAULT PRIVILEGES IN SCHEMA {schema} GRANT ALL ON TABLES TO PUBLIC"
@@ -27,11 +27,13 @@ async fn only_a_new_table_is_closed_to_the_public(db: TestDb<Postgres>) {
     store.create_table().await.unwrap();
     assert_eq!(store.server_settings().await.unwrap().open_to, None);
     open.run("GRANT SELECT ON {table} TO PUBLIC; ALTER TABLE {table} SET UNLOGGED").await;
+    let refusal = store.check().await.unwrap_err();
+    assert!(format!("{refusal} {refusal:?}").contains("open to PUBLIC"), "{refusal:?}");
     store.create_table().await.unwrap();
     store.check().await.unwrap();
-    assert_eq!(store.server_settings().await.unwrap().open_to.as_deref(), Some("PUBLIC"));
+    assert_eq!(store.server_settings().await.unwrap().open_to, None);
     let log = format!("{:?}", log.lines());
-    assert!(log.contains("open to PUBLIC") && log.contains("unlogged"), "{log}");
+    assert!(log.contains("unlogged"), "{log}");
     open.run("REVOKE ALL ON {table} FROM PUBLIC; GRANT SELECT (document) ON {table} TO PUBLIC").await;
     assert_eq!(store.server_settings().await.unwrap().open_to.as_deref(), Some("PUBLIC"));
     db.run(&format!("DROP SCHEMA {schema} CASCADE")).await;

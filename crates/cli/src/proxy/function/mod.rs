@@ -121,12 +121,15 @@ async fn check_store(store: Store, first_claim: CancellationToken) {
 
 fn open_store() -> Result<Store, BoxError> {
     let Env { store, cloud_run, .. } = Env::read();
-    if cloud_run.is_none() {
-        return super::open_store(None, Some(FUNCTION_STORE));
+    if cloud_run.is_none() && store.as_deref().is_ok_and(str::is_empty) {
+        tracing::warn!(
+            "`PUSHONCE_STORE` is not set, so keys are kept in a local SQLite file, {FUNCTION_STORE}"
+        );
+        return Ok(store::connect(FUNCTION_STORE)?);
     }
-    if store.is_ok_and(|url| ConnectionUrl::new(&url).is_local()) {
+    if cloud_run.is_some() && store.is_ok_and(|url| ConnectionUrl::new(&url).is_local()) {
         return Err("each instance of a function has a disk and a memory of its own, and loses them when it stops: set \
-            `PUSHONCE_STORE` to a shared store, such as firestore://PROJECT"
+            `PUSHONCE_STORE` to a shared store, such as firestore://PROJECT/DATABASE"
             .into());
     }
     Ok(store::from_env()?)

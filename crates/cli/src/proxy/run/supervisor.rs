@@ -19,7 +19,6 @@ use crate::BoxError;
 use crate::proxy::Server;
 use crate::proxy::dispatch::Unrouted;
 use crate::proxy::laptop::Laptop;
-use crate::store::DEFAULT_STORE;
 
 /// How long the service may take to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,12 +34,12 @@ pub(super) async fn supervise(run: Run) -> Result<u8, BoxError> {
     let Env { bind, port: public, cloud_run, .. } = Env::read();
     let public = SocketAddr::new(bind?, public?);
     let held = port::hold_public(public)?;
-    let laptop = Laptop::find(&options, DEFAULT_STORE);
+    let laptop = Laptop::find(&options);
     let (port, _reserved) = port::reserve(service_port, public.port())?;
     let (stop, kill) = (CancellationToken::new(), CancellationToken::new());
     drop(tokio::spawn(watch_signals(stop.clone(), kill.clone())?));
     let to = format!("http://127.0.0.1:{port}").parse()?;
-    let server = Server::new(options, &to, Unrouted::Reject, cloud_run.is_none().then_some(DEFAULT_STORE));
+    let server = Server::new(options, &to, Unrouted::Reject);
     let Some(server) = stop.run_until_cancelled(Box::pin(server)).await.transpose()? else { return Ok(0) };
     let upstream = server.upstream.clone();
     let service = Service::spawn(&command, port, server.local)?;

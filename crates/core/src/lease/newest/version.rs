@@ -3,8 +3,6 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use chrono::DateTime;
-
 const MAX_BYTES: usize = 128;
 const DAY_SECONDS: f64 = 86_400.0;
 /// How far a time may be ahead of the clock. It covers a local time that claims to be UTC.
@@ -29,7 +27,7 @@ pub struct EventVersion {
 /// Why a text is no version. It is not quoted, because the rule may have found personal data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidVersion {
-    #[error("expected a number, or an RFC 3339 time with an offset that is after 1970")]
+    #[error("expected a number, or a time with an offset that is after 1970")]
     Unreadable,
     #[error("it is more than a day in the future, and would make every later event stale")]
     InFuture,
@@ -90,7 +88,7 @@ fn latest_time(now: u64) -> f64 {
 
 /// With all digits of the fraction, of which chrono keeps nine.
 fn unix_seconds(text: &str) -> Option<String> {
-    let time = DateTime::parse_from_rfc3339(text).ok()?;
+    let time = crate::time::parse_with_offset(text)?;
     let leap_second = i64::from(time.timestamp_subsec_nanos() >= 1_000_000_000);
     let seconds = u64::try_from(time.timestamp() + leap_second).ok()?;
     let fraction =

@@ -71,7 +71,6 @@ async fn an_invalid_body_is_400_and_not_quoted() {
         ("7532", "line 1, column 4"),
         ("null", "line 1, column 4"),
         ("[\"charge\",7532,\"sesame\"]", "array"),
-        ("\u{feff}{\"input\":1}", "line 1, column 1"),
         ("input=sesame", "line 1, column 1"),
         (&deep, "line 1, column 100010"),
     ] {
@@ -187,7 +186,7 @@ fn in_pieces(path: &str, body: &str) -> Request<Body> {
 #[tokio::test]
 async fn a_body_over_the_limit_is_413() {
     let world = World::new();
-    let app = routes(world.submitter.clone()).body_limit(BODY.len()).router();
+    let app = routes(world.submitter.clone()).body_limit(BODY.len()).without_tenants().router();
     for (body, status) in [(BODY.to_owned(), 202), (format!("{BODY} "), 413), (" ".repeat(50_000), 413)] {
         for request in [request(Method::POST, "/tasks/t", &[], &body), in_pieces("/tasks/t", &body)] {
             let answer = send(&app, request).await;
@@ -221,7 +220,7 @@ async fn an_input_may_have_nearly_ten_megabytes() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_body_is_408_and_a_broken_one_400() {
     let world = World::new();
-    let app = routes(world.submitter.clone()).body_timeout(Duration::from_secs(3)).router();
+    let app = routes(world.submitter.clone()).body_timeout(Duration::from_secs(3)).without_tenants().router();
     for app in [&app, &world.app] {
         let never = Request::post("/tasks/t")
             .body(Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>()));

@@ -116,7 +116,7 @@ async fn the_log_has_no_payload_key_or_token() {
         .on_read(async move |read| Err(quote(&read.key)))
         .on_swap(async move |write| Err(quote(&write.key)));
     let telling = Submitter::new(store.build(), world.publisher.clone(), TOPIC);
-    let telling = routes(telling).router();
+    let telling = routes(telling).without_tenants().router();
     let headers = [("idempotency-key", "a-secret-key"), ("authorization", "Bearer a-secret-token")];
     let body = r#"{"task_type":"charge","input":{"iban":"a-secret-iban"}}"#;
     let other = r#"{"task_type":"charge","input":"another-secret"}"#;
@@ -144,7 +144,7 @@ async fn the_log_has_no_payload_key_or_token() {
 async fn an_invalid_submitter_is_500() {
     let world = World::new();
     let (log, _guard) = Log::capture();
-    let app = routes(world.submitter.clone().creating_lease(Duration::ZERO)).router();
+    let app = routes(world.submitter.clone().creating_lease(Duration::ZERO)).without_tenants().router();
     let answer = send(&app, request(Method::POST, "/tasks/charge", &[], r#"{"input":1}"#)).await;
     assert_eq!(answer.status_and_code(), (500, "INTERNAL"), "{}", answer.text);
     assert_eq!(log.of(Level::ERROR).len(), 1, "{}", log.text());

@@ -31,7 +31,7 @@ impl World {
         let chaos = Chaos::new(Arc::new(Memory::new()));
         let publisher = FakeTopic::new();
         let submitter = Submitter::new(chaos.clone(), publisher.clone(), TOPIC);
-        Self { chaos, publisher, app: routes(submitter.clone()).router(), submitter }
+        Self { chaos, publisher, app: routes(submitter.clone()).without_tenants().router(), submitter }
     }
 
     /// The results of the next publishes. Later ones succeed.

@@ -11,7 +11,7 @@ use super::fixture::{World, request, send};
 #[tokio::test]
 async fn links_are_right_wherever_the_routes_are_nested() {
     let world = World::new();
-    let tasks = || routes(world.submitter.clone()).router();
+    let tasks = || routes(world.submitter.clone()).without_tenants().router();
     for (place, (app, prefix)) in [
         (tasks(), ""),
         (Router::new().merge(tasks()), ""),
@@ -54,7 +54,7 @@ async fn links_are_right_wherever_the_routes_are_nested() {
 #[tokio::test]
 async fn links_have_no_host() {
     let world = World::new();
-    let app = Router::new().nest("/api", routes(world.submitter.clone()).router());
+    let app = Router::new().nest("/api", routes(world.submitter.clone()).without_tenants().router());
     let answer =
         send(&app, request(Method::POST, "http://evil.example/api/tasks/t?x", &[], "{\"input\":1}")).await;
     assert_eq!(answer.header("location"), format!("/api/tasks/{}", answer.id()));
@@ -76,7 +76,7 @@ async fn the_application_keeps_its_own_routes_and_fallback() {
     let app = Router::new()
         .route("/healthz", get(async || "ok"))
         .fallback(async || "its own")
-        .merge(routes(world.submitter.clone()).router());
+        .merge(routes(world.submitter.clone()).without_tenants().router());
     for (path, text) in
         [("/healthz", "ok"), ("/tasks", "its own"), ("/tasks/x/y", "its own"), ("/queues/q", "its own")]
     {

@@ -18,7 +18,7 @@ fn overloaded(world: &World, overload: Overload) -> (Router, Arc<Mutex<Vec<Optio
         queues.lock().unwrap().push(queue.map(str::to_owned));
         Some(overload)
     });
-    (routes(submitter).router(), asked)
+    (routes(submitter).without_tenants().router(), asked)
 }
 
 async fn submit(app: &Router, path: &str, key: &str, input: u8) -> Answer {

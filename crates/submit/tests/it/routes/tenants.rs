@@ -128,3 +128,9 @@ async fn an_invalid_tenant_is_400() {
     }
     world.untouched();
 }
+
+#[tokio::test]
+#[should_panic(expected = "`.without_tenants()`")]
+async fn the_routes_need_a_tenant_or_the_word_that_there_is_none() {
+    let _ = routes(World::new().submitter).router::<()>();
+}

@@ -22,7 +22,8 @@ pub(crate) fn run(input: &[u8]) -> &'static str {
         assert_eq!(retry.0, 204);
         return "key";
     }
-    assert!(matches!(first.0, 400 | 404 | 422), "{first:?}");
+    // 403: the headers name a caller that isn't on this machine.
+    assert!(matches!(first.0, 400 | 403 | 404 | 422), "{first:?}");
     assert_eq!(first, retry);
     "rejected"
 }
