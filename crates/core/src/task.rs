@@ -26,11 +26,18 @@ pub fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()
     background().tasks.spawn(future)
 }
 
-/// Like [`spawn`], for a task that others wait for. The task that a thread has spawned last waits for that thread,
-/// which may be about to block. The second task makes tokio offer the first one to all threads.
+/// Like [`spawn`], for a task that others wait for.
 pub fn spawn_elsewhere(future: impl Future<Output = ()> + Send + 'static) {
     drop(spawn(future));
-    drop(spawn(std::future::ready(())));
+    share_last_woken();
+}
+
+/// The task that a thread has spawned or woken last waits for that thread, which may be about to block. A further task
+/// makes tokio offer it to all threads.
+pub fn share_last_woken() {
+    if Handle::try_current().is_ok() {
+        drop(spawn(std::future::ready(())));
+    }
 }
 
 /// Lets the tasks run that are ready. Unlike after tokio's `yield_now`, any thread may then continue with this one.

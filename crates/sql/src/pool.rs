@@ -137,10 +137,15 @@ impl<DB: Dialect> OwnPool<DB> {
     }
 
     pub(super) fn release(&self, mut connection: OwnConnection<DB>) {
-        let _turn = connection.turn.take();
+        let turn = connection.turn.take();
         connection.used = Instant::now();
         self.idle().push_back(connection);
         self.released.notify_waiters();
+        drop(turn);
+        // A waiter has the turn now, and must not be stuck with it behind a handler that blocks this thread.
+        if self.turns.available_permits() == 0 {
+            task::share_last_woken();
+        }
     }
 
     /// Whatever broke one connection has probably broken the idle ones too, and testing each would take too long.

@@ -21,7 +21,8 @@ async fn start_orders(files: u32) -> Instance {
         shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\"")]).arg(&program).env_clear();
         shell
     };
-    Instance::start_command(shell, "orders", &[("PUSHONCE_BIND", "127.0.0.1"), ("RUST_LOG", "off")]).await
+    let variables = [("PUSHONCE_BIND", "127.0.0.1"), ("PUSHONCE_STORE", "memory:"), ("RUST_LOG", "off")];
+    Instance::start_command(shell, "orders", &variables).await
 }
 
 /// Opens a connection and sends only these bytes.

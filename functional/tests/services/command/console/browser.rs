@@ -67,7 +67,9 @@ impl Page {
 
     /// Clicks the link or button with exactly this text, in the dialog if one is open.
     pub(super) async fn click(&self, text: &str) {
-        let control = format!("//*[self::a or self::button][.='{text}'][ancestor::dialog or not(//dialog)]");
+        // A dialog's buttons move when its dry run arrives, so a click before that could miss.
+        let is_ready = "[ancestor::dialog or not(//dialog)][not(//dialog//*[.='Checking…'])]";
+        let control = format!("//*[self::a or self::button][.='{text}']{is_ready}");
         self.act(Locator::XPath(&control), async |element| element.click().await).await;
     }
 
