@@ -31,7 +31,7 @@ const KILLED: u8 = 128 + 9;
 /// Returns the service's exit code.
 pub(super) async fn supervise(run: Run) -> Result<u8, BoxError> {
     let Run { command, service_port, start_timeout, options } = run;
-    let Env { bind, port: public, cloud_run, .. } = Env::read();
+    let Env { bind, port: public, cloud_run, push_auth: [auth, ..], .. } = Env::read();
     let public = SocketAddr::new(bind?, public?);
     let held = port::hold_public(public)?;
     let laptop = Laptop::find(&options);
@@ -61,9 +61,14 @@ pub(super) async fn supervise(run: Run) -> Result<u8, BoxError> {
         };
         upstream.set_address(address?);
         if cloud_run.is_none() && port::is_exposed(port) {
-            tracing::warn!(
+            let why = format!(
                 "the service's port {port} is not on loopback only, so other machines can bypass the guard: bind it to 127.0.0.1"
             );
+            // A laptop checks no tokens, and must start without a setting.
+            if matches!(auth.as_deref(), Ok("verify" | "platform")) {
+                return Err(why.into());
+            }
+            tracing::warn!("{why}");
         }
         let _registered = laptop.and_then(|laptop| laptop.announce(&server.paths));
         drop(held);
