@@ -37,7 +37,7 @@ async fn follow_up(State(shop): State<Arc<Shop>>, lease: Lease) -> pushonce::Res
 }
 
 fn instance(store: &Store, shop: &Arc<Shop>) -> Router {
-    let once = IdempotentLayer::new("orders", store).strict().key("/id").lease(LEASE).wait(Duration::ZERO);
+    let once = IdempotentLayer::new("orders", store).key("/id").lease(LEASE).wait(Duration::ZERO);
     Router::new().route("/", post(fulfil).layer(once)).with_state(shop.clone())
 }
 

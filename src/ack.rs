@@ -8,6 +8,7 @@ use http::{HeaderValue, StatusCode};
 use serde::Serialize;
 use serde_json::Value;
 
+use pushonce_core::__private::Handled;
 use pushonce_core::chain::chain;
 use pushonce_core::lease::{Cause, WorkError};
 use pushonce_core::outcome::{HEADER, outcome_of};
@@ -45,6 +46,7 @@ impl Ack {
 
 impl IntoResponse for Ack {
     fn into_response(self) -> Response {
+        Handled::note();
         let mut response = StatusCode::OK.into_response();
         match self.result {
             None => {}

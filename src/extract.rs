@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::body::{self, Limits, Unread};
 use crate::delivery::{BadData, Delivery, Refused};
+use pushonce_core::__private::Handled;
 use pushonce_core::disabled::disabled;
 use pushonce_core::lease::Cause;
 use pushonce_core::store::BoxError;
@@ -68,6 +69,7 @@ impl<S: Send + Sync> FromRequest<S> for Delivery {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, NotExtracted> {
         if let Some(delivery) = request.extensions().get::<Self>() {
+            Handled::note();
             return Ok(delivery.clone());
         }
         report_idle_layer();
@@ -103,6 +105,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Metadata {
     type Rejection = crate::Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
+        Handled::note();
         let delivery = parts
             .extensions
             .get::<Delivery>()

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 const ROUNDS: usize = 5;
 const CONNECTIONS: usize = 16;
 /// Comes down with each improvement.
-const MOST_INSTRUCTIONS: u64 = 32_600;
+const MOST_INSTRUCTIONS: [(&str, u64); 2] = [("layer", 32_600), ("business key", 32_600)];
 
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
@@ -42,10 +42,8 @@ async fn serve(kind: &str) {
     let route = post(|body: Bytes| async move { assert!(!body.is_empty()) });
     let route = match kind {
         "bare" => route.layer(DefaultBodyLimit::disable()),
-        _ => {
-            let store: Store = Store::memory();
-            route.layer(IdempotentLayer::new("bench", store))
-        }
+        "business key" => route.layer(IdempotentLayer::new("bench", Store::memory()).key("/id")),
+        _ => route.layer(IdempotentLayer::new("bench", Store::memory())),
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     println!("{}", listener.local_addr().unwrap().port());
@@ -136,21 +134,27 @@ async fn compare() {
 ///
 /// The count varies by up to 2% between runs of one binary, so the median decides.
 async fn count_instructions() {
-    let mut rounds = Vec::new();
-    for _ in 0..ROUNDS {
-        let (bare, layer) = (instructions("bare").await, instructions("layer").await);
-        println!("instructions of a message: bare axum {bare}, with the layer {layer}");
-        rounds.push(layer.saturating_sub(bare));
+    let (bare, mut is_slower) = (instructions("bare").await, false);
+    for (kind, limit) in MOST_INSTRUCTIONS {
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            rounds.push(instructions(kind).await.saturating_sub(bare));
+        }
+        rounds.sort_unstable();
+        let added = rounds[ROUNDS / 2];
+        println!("{kind}: adds {added} to {bare}, the median of {rounds:?} (limit {limit})");
+        is_slower |= added > limit;
     }
-    rounds.sort_unstable();
-    let added = rounds[ROUNDS / 2];
-    println!("the layer adds {added}, the median of {rounds:?} (limit {MOST_INSTRUCTIONS})");
-    assert!(added <= MOST_INSTRUCTIONS, "the layer has become slower");
+    assert!(!is_slower, "the layer has become slower");
 }
 
 /// The instructions of one message, on one thread. The start of the server is in both counts.
 async fn instructions(kind: &str) -> u64 {
     let (few, many) = (1_000, 5_000);
+    let lines: Vec<_> = (0..12)
+        .map(|line| format!(r#"{{"sku":"article-{line:04}","quantity":2,"cents":1250,"gift":false}}"#))
+        .collect();
+    let order = STANDARD.encode(format!(r#""lines":[{}]}}"#, lines.join(",")));
     let mut counts = Vec::new();
     for messages in [few, many] {
         let log = std::env::temp_dir().join(format!("instructions-{}", std::process::id()));
@@ -158,7 +162,7 @@ async fn instructions(kind: &str) -> u64 {
         callgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]);
         callgrind.arg(format!("--log-file={}", log.display())).arg(std::env::current_exe().unwrap());
         let server = Server::run(callgrind.env("TOKIO_WORKER_THREADS", "1"), kind);
-        load_over(server.port, &STANDARD.encode([0; 768]), messages, 1).await;
+        load_over(server.port, &order, messages, 1).await;
         drop(server);
         let text = std::fs::read_to_string(&log).unwrap();
         std::fs::remove_file(log).unwrap();
@@ -184,7 +188,7 @@ async fn load(port: u16, data: &str, count: u64) {
     load_over(port, data, count, CONNECTIONS).await;
 }
 
-/// Sends `count` pushes with different ids over a few connections.
+/// Sends `count` pushes with different ids over a few connections. `data` is the rest of a JSON object after its id.
 async fn load_over(port: u16, data: &str, count: u64, connections: usize) {
     static IDS: AtomicU64 = AtomicU64::new(1);
     let left = Arc::new(AtomicU64::new(count));
@@ -197,8 +201,10 @@ async fn load_over(port: u16, data: &str, count: u64, connections: usize) {
             let mut answer = [0; 4096];
             while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
                 let id = IDS.fetch_add(1, Ordering::Relaxed);
+                // 21 bytes need no padding in base64.
+                let start = STANDARD.encode(format!(r#"{{"id":"{id:012}","#));
                 let body = format!(
-                    r#"{{"message":{{"data":"{data}","messageId":"{id}","message_id":"{id}","publishTime":"2026-01-04T00:00:00.1Z","publish_time":"2026-01-04T00:00:00.1Z"}},"subscription":"projects/p/subscriptions/s"}}"#
+                    r#"{{"message":{{"data":"{start}{data}","messageId":"{id}","message_id":"{id}","publishTime":"2026-01-04T00:00:00.1Z","publish_time":"2026-01-04T00:00:00.1Z"}},"subscription":"projects/p/subscriptions/s"}}"#
                 );
                 let head = format!(
                     "POST / HTTP/1.1\r\nHost: bench\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",

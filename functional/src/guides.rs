@@ -123,7 +123,7 @@ guide!(
             ("po-1", 5, Outcome::Ran),
             ("po-1", 5, Outcome::Duplicate),
             ("po-2", 0, Outcome::DeadLettered),
-            ("po-2", 7, Outcome::Duplicate),
+            ("po-2", 7, Outcome::Conflict),
         ] {
             assert_eq!(send(&app, "/orders", json!({ "id": id, "cents": cents })).await, Some(outcome));
         }

@@ -212,3 +212,21 @@ fn number(text: &str, out: &mut String) {
         Err(_) => out.push_str(text),
     }
 }
+
+/// The plain digits of a whole number that is written with a fraction or an exponent, such as `1001.0` or `1e3`.
+pub fn whole_number(text: &str) -> Option<String> {
+    /// More zeros than any id ends with.
+    const MAX_ZEROS: usize = 40;
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let is_number = digits.bytes().all(|byte| byte.is_ascii_digit() || b".eE+-".contains(&byte));
+    if !is_number
+        || !digits.contains(['.', 'e', 'E'])
+        || !digits.starts_with(|first: char| first.is_ascii_digit())
+    {
+        return None;
+    }
+    let canonical = canonicalize(text).ok()?.text;
+    let (digits, zeros) = canonical.split_once('e').unwrap_or((&canonical, "0"));
+    let zeros = zeros.parse().ok().filter(|zeros| *zeros <= MAX_ZEROS)?;
+    Some(digits.to_owned() + &"0".repeat(zeros))
+}

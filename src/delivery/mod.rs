@@ -447,6 +447,11 @@ impl Delivery {
         self.0.message.payload.digest()
     }
 
+    /// A cheaper and shorter hash of the data.
+    pub(crate) fn short_hash(&self) -> Result<u64, BadData> {
+        self.0.message.payload.short_hash()
+    }
+
     /// The digest of the data's canonical form, if it has one.
     pub(crate) fn canonical_digest(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
         // The content type of a push says nothing about its data.

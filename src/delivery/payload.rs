@@ -1,5 +1,7 @@
 //! `Payload`: a message's data as a slice of the body, and its decoding and hashing.
 
+use std::hash::Hasher as _;
+
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -7,6 +9,7 @@ use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
 use crate::delivery::BadData;
+use pushonce_core::__private::stable_hasher;
 
 /// The symbols of one step. A multiple of four, so that no group of symbols is cut.
 const CHUNK: usize = 4096;
@@ -51,6 +54,16 @@ impl Payload {
             Self::Base64(text) => decode(text, |piece| hash.update(piece))?,
         }
         Ok(hash.finalize().into())
+    }
+
+    /// The [`stable_hash`](pushonce_core::__private::stable_hash) of the data, without holding all of it in memory.
+    pub(crate) fn short_hash(&self) -> Result<u64, BadData> {
+        let mut hash = stable_hasher();
+        match self {
+            Self::Raw(data) => hash.write(data),
+            Self::Base64(text) => decode(text, |piece| hash.write(piece))?,
+        }
+        Ok(hash.finish())
     }
 }
 

@@ -35,15 +35,24 @@ fn unescape(token: &str) -> Result<String, &'static str> {
 /// A number is the text that the sender wrote: `1.0` is not `1`. If a name comes twice the last one counts, as for most
 /// parsers.
 pub(crate) fn find(data: &[u8], path: &[String]) -> Option<String> {
+    text_of(find_json(data, path)?)
+}
+
+pub(crate) fn text_of(json: &str) -> Option<String> {
+    match json.as_bytes().first()? {
+        b'"' => serde_json::from_str(json).ok(),
+        b'{' | b'[' | b'n' => None,
+        _ => Some(json.to_owned()),
+    }
+}
+
+/// The value at the end of the path, as the sender wrote it.
+pub(crate) fn find_json<'a>(data: &'a [u8], path: &[String]) -> Option<&'a str> {
     let mut value: &RawValue = serde_json::from_slice(super::without_bom(data)).ok()?;
     for name in path {
         value = Member(name).deserialize(&mut serde_json::Deserializer::from_str(value.get())).ok()??;
     }
-    match value.get().as_bytes().first()? {
-        b'"' => serde_json::from_str(value.get()).ok(),
-        b'{' | b'[' | b'n' => None,
-        _ => Some(value.get().to_owned()),
-    }
+    Some(value.get())
 }
 
 /// One member of an object or an array.

@@ -88,10 +88,10 @@ pub enum RedriveError {
         /// The key.
         key: Key,
     },
-    /// Later work has reused the key and succeeded, so this message would be skipped as a duplicate although it never
-    /// succeeded. Nothing was published. Replay it from the start, or redrive it after the key's TTL ends.
+    /// Other work has used the key, so this message would be skipped although it never succeeded. Nothing was published.
+    /// Replay it from the start, or redrive it after the key's TTL ends.
     #[error(
-        "later work has succeeded under `{key}`, so a copy would be skipped: use `pushonce replay --from-start`, or redrive when the key's ttl is over"
+        "other work has used `{key}`, so a copy would be skipped: use `pushonce replay --from-start`, or redrive when the key's ttl is over"
     )]
     Superseded {
         /// The key.

@@ -106,6 +106,11 @@ impl Inbox {
         (event.failure.is_none() && event.status != EventStatus::Waiting).then_some(event)
     }
 
+    /// The keys under which other subscriptions have run the message of `key`.
+    pub async fn other_runs(&self, key: &Key) -> Result<Vec<Key>, StoreError> {
+        super::storage::subscriptions::Subscriptions::runs_of(self.store(), key).await
+    }
+
     /// The event with this id, if it is stored.
     pub async fn event(&self, id: &str) -> Result<Option<Summary>, StoreError> {
         match records::find(self.store(), id).await? {

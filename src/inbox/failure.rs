@@ -3,13 +3,13 @@
 use chrono::{DateTime, Utc};
 
 use super::close::discard_is_final;
-use super::state::{EventState, Rerun, assess, pending_wait};
+use super::state::{EventState, Rerun, assess, can_correct, other_work, pending_wait};
 use super::status::{EventStatus, status};
 use super::storage::letter::{DeadLetterEntry, Source};
 use super::storage::records::RequestRecord;
 use super::storage::request::StoredRequest;
 use crate::document::time;
-use pushonce_core::__private::{KeyHistory, Parked};
+use pushonce_core::__private::{KeyHistory, OtherWork, Parked};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{AttemptOutcome, Status};
 use pushonce_core::store::Stored;
@@ -48,6 +48,12 @@ pub struct OpenFailure {
     /// Whether a request to a different URL path has used this event's key. If so, this event may duplicate that request.
     #[doc(hidden)]
     pub is_of_other_route: bool,
+    /// Whether an event with another type or other data has used this event's key.
+    pub is_other_event: bool,
+    /// Whether that event is unfinished, so that this one can [take its place](super::Replay::as_correction).
+    pub can_correct: bool,
+    /// Whether another event has taken this one's place, as its correction.
+    pub is_corrected: bool,
     /// Whether a copy would be skipped after a discard.
     #[doc(hidden)]
     pub is_final: bool,
@@ -77,12 +83,10 @@ impl OpenFailure {
         let event_status = status(stored, request)?;
         let retry_at =
             request.and_then(|request| pending_wait(stored, request)).map(|wait| time(wait.due_us));
-        let is_of_other_route = event.is_some_and(|event| {
-            let is_done =
-                |key: &Stored| key.has_succeeded() && key.record.is_done_by_other_route(event.route);
-            matches!(assessed.rerun, Rerun::Gone | Rerun::Superseded)
-                && (event.is_skipped || stored.is_some_and(is_done))
-        });
+        let other = event.and_then(|event| other_work(stored, event));
+        let can_correct = event.is_some_and(|event| can_correct(stored, event));
+        let is_corrected =
+            event.zip(stored).is_some_and(|(event, key)| event.identity.is_corrected_in(&key.record));
         let is_final = request.is_some_and(|request| discard_is_final(stored, request));
         let stored = stored.filter(|_| !matches!(assessed.rerun, Rerun::Fresh | Rerun::Superseded));
         let (record, status) = (stored.map(|stored| &stored.record), stored.map(Status::of));
@@ -148,7 +152,10 @@ impl OpenFailure {
             last_at,
             is_running: matches!(assessed.rerun, Rerun::Held { .. }) && !is_parked,
             needs_from_start: event.is_some() && matches!(assessed.rerun, Rerun::Gone | Rerun::Superseded),
-            is_of_other_route,
+            is_of_other_route: other == Some(OtherWork::Route),
+            is_other_event: other == Some(OtherWork::Event),
+            can_correct,
+            is_corrected,
             is_final,
             is_overtaken: request.is_some_and(|request| request.is_overtaken),
             lacks_key: event.is_some_and(StoredRequest::lacks_key),

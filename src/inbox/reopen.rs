@@ -68,9 +68,13 @@ pub(super) async fn name_in_unfinished_key(key: &Entry, letter_id: &str) -> Resu
     name_in_key(key, letter_id, is_idle).await
 }
 
-/// The same for an event that a done key has skipped. `show` searches no requests for a done key.
-pub(crate) async fn name_in_done_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
-    name_in_key(key, request_id, Stored::has_succeeded).await
+/// The same for an event that is skipped because other work has its key. `show` searches no requests for a done key.
+pub(crate) async fn name_in_used_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
+    let is_idle = |stored: &Stored| {
+        !matches!(Status::of(stored), Status::Held { .. })
+            && KeyHistory::of(&stored.record).into_requests().len() < MAX_NAMED_BEHIND
+    };
+    name_in_key(key, request_id, |stored| stored.has_succeeded() || is_idle(stored)).await
 }
 
 async fn name_in_key(

@@ -13,11 +13,11 @@ use tower_service::Service;
 
 use super::close::read_work_key;
 use super::failure::OpenFailure;
-use super::state::{Rerun, assess, pending_wait};
+use super::state::{Rerun, assess, can_correct, pending_wait, rerun};
 use super::storage::grant;
 use super::storage::http::{HttpRequest, Supplied, to_text};
 use super::storage::records::{self, RequestRecord};
-use super::storage::request::Overrides;
+use super::storage::request::{Overrides, StoredRequest};
 use super::storage::wait::WaitReason;
 use super::summary::Summary;
 use crate::delivery::GRANT_HEADER;
@@ -51,6 +51,7 @@ pub struct Replay {
     store: Store,
     id: String,
     overrides: Overrides,
+    is_correction: bool,
     path: Option<PathAndQuery>,
     supplied: Supplied,
 }
@@ -134,13 +135,33 @@ fn refused(why: impl Into<String>) -> Conclusion {
 
 impl Replay {
     pub(super) fn new(store: Store, id: String) -> Self {
-        Self { store, id, overrides: Overrides::default(), path: None, supplied: Supplied::default() }
+        let overrides = Overrides { is_named: true, ..Overrides::default() };
+        Self { store, id, overrides, is_correction: false, path: None, supplied: Supplied::default() }
     }
 
     /// Allows the replay even if the record of the event's steps has expired, or later work under the same key has replaced
     /// it. Finished steps then run again, except for any that are still recorded for this event.
     pub fn from_start(self) -> Self {
         Self { overrides: Overrides { from_start: true, ..self.overrides }, ..self }
+    }
+
+    /// If another event under the same key is unfinished, this one takes its place, and resumes after its steps. That is the
+    /// default only if the other event is a dead letter. With [`from_start`](Self::from_start), this one runs as other work
+    /// instead, under a key of its own.
+    pub fn as_correction(self) -> Self {
+        Self { is_correction: true, ..self }
+    }
+
+    /// For a replay of many events, about which nobody has decided one by one. The event then neither takes the place of
+    /// another, nor runs a step that a deploy may have renamed.
+    pub fn in_bulk(self) -> Self {
+        Self { overrides: Overrides { is_named: false, ..self.overrides }, ..self }
+    }
+
+    fn corrects(&self, record: &RequestRecord, stored: Option<&Stored>) -> bool {
+        let is_rejected = stored.is_some_and(|stored| stored.record.is_rejected());
+        (self.is_correction || (is_rejected && self.overrides.is_named && !self.overrides.from_start))
+            && can_correct(stored, record)
     }
 
     /// Allows the replay even if the event is stale under [`newest`](crate::IdempotentLayer::newest). The handler may then
@@ -179,6 +200,10 @@ impl Replay {
     pub async fn dry_run(self) -> Result<Replayed, StoreError> {
         let Some((mut record, stored)) = self.read().await? else { return Ok(self.report(None, unknown())) };
         record.check_version().await?;
+        let now_us = record.now_us();
+        if self.corrects(&record, stored.as_ref()) {
+            make_correction(&mut record.request, stored.as_ref(), now_us);
+        }
         let rerun = assess(stored.as_ref(), Some(&record)).rerun;
         let conclusion = match (self.check(&record, stored.as_ref()), rerun) {
             (Err(conclusion), _) => conclusion,
@@ -244,7 +269,14 @@ impl Replay {
         loop {
             tries += 1;
             let conclusion = match self.read().await? {
-                Some((record, stored)) => {
+                Some((mut record, stored)) => {
+                    if self.corrects(&record, stored.as_ref())
+                        && let Some(updated) = record
+                            .update(|request, _| make_correction(request, stored.as_ref(), record.now_us()))
+                            .await?
+                    {
+                        record = updated;
+                    }
                     let conclusion =
                         self.try_once(&mut service, &record, stored.as_ref(), tries == MAX_TRIES).await?;
                     first.get_or_insert(record);
@@ -388,6 +420,15 @@ impl Replay {
         let omitted = record.filter(|_| runs).into_iter().flat_map(|record| record.omitted());
         let omitted = omitted.filter(|field| !is_supplied(field)).cloned().collect();
         Replayed { outcome, detail, key: record.and_then(|record| record.named_key()), omitted }
+    }
+}
+
+/// Lets the event resume after the steps of the other event under its key.
+fn make_correction(request: &mut StoredRequest, key: Option<&Stored>, now_us: u64) {
+    (request.is_skipped, request.identity.content) = (false, None);
+    // The other event had succeeded before a reset, and that success must not stand for this one.
+    if rerun(key, request) == Rerun::Done {
+        (request.meta.since_us, request.meta.last_arrival_us) = (Some(now_us), Some(now_us));
     }
 }
 

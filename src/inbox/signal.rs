@@ -13,6 +13,7 @@ use crate::inbox::addressee::{has_begun, is_closed};
 use crate::inbox::locked::unless_locked;
 use crate::inbox::spelling::{Consumers, find_missing_parts, resolve};
 use crate::inbox::storage::records::{RequestRecord, Space};
+use crate::inbox::storage::restarts::Restarts;
 use crate::inbox::storage::wait::{Wait, WaitReason};
 use crate::timer::hasten::hasten;
 use crate::timer::route::{find_own_queue, find_queue, has_route};
@@ -36,9 +37,10 @@ pub const DELAYED: &str = "its handler gets it only at its deadline, because thi
 pub enum Signalled {
     /// The signal is stored. A handler that is waiting for it runs now. A handler that waits later gets it then.
     Sent,
-    /// A signal with this name is already stored, perhaps by an earlier try of this call. The first value is kept.
+    /// A signal with this name and value is already stored, perhaps by an earlier try of this call.
     AlreadySent,
-    /// No handler gets the signal, because its `wait_for` has timed out, or the key is done, cancelled, replaced or discarded.
+    /// No handler gets the signal, because its `wait_for` has timed out, its name has another value already, or the key is
+    /// done, cancelled, replaced or discarded.
     Late,
     /// The signal is stored (or was already), but this process can't reach the Cloud Tasks queue that wakes the handler. The
     /// handler gets the signal only when its wait reaches the deadline. A warning in the log explains how to fix this.
@@ -97,8 +99,8 @@ impl Inbox {
     /// Sends a signal to the handler of this key, which gets `value` from [`Lease::wait_for`](crate::Lease::wait_for). You
     /// may send it before the handler waits. You may even send it before the event arrives, by at most the route's TTL.
     ///
-    /// Only the first value sent under a name is kept, so a retry is safe. A key is limited to 100 signals, totalling 32 KiB
-    /// of JSON.
+    /// Only the first value sent under a name is kept, so a retry is safe, and another value is [late](Signalled::Late). A key
+    /// is limited to 100 signals, totalling 32 KiB of JSON.
     ///
     /// ```
     /// use pushonce::{inbox::{Inbox, Signalled}, key::IntoKey};
@@ -150,16 +152,36 @@ impl Inbox {
             to_raw_value(value).map_err(|_| SignalError::Invalid("the value of a signal must be JSON"))?;
         let (store, mut signalled) =
             (self.store(), if needs_event { Signalled::NotFound } else { Signalled::Late });
-        for key in Box::pin(self.find_addressees(key)).await? {
-            let is_closed = match read_key(store, &key).await?.filter(has_begun) {
-                Some(stored) => Box::pin(is_closed(self, &key, &stored)).await?,
+        for mut key in Box::pin(self.find_addressees(key)).await? {
+            let found = read_key(store, &key).await?.filter(has_begun);
+            let (mut is_closed, is_done) = match &found {
+                Some(stored) => (Box::pin(is_closed(self, &key, stored)).await?, stored.has_succeeded()),
                 None if needs_event => continue,
-                None => false,
+                None => (false, false),
             };
-            let mailbox = Mailbox::of(store, &key)?;
-            let posted = unless_locked(store, Box::pin(mailbox.post(name, &value, is_closed))).await?;
+            // If a reset has left the key without work, the signal is for an event that `--from-start` has moved.
+            if found.is_some_and(|it| it.record.holder.is_none() && !is_done && it.record.data.is_empty())
+                && let Some(own) = Box::pin(Restarts::own_keys(store, &key)).await?.into_iter().next()
+            {
+                (key, is_closed) = (own, false);
+            }
+            let mut mailbox = Mailbox::of(store, &key)?;
+            let mut posted = unless_locked(store, Box::pin(mailbox.post(name, &value, is_closed))).await?;
+            // `--from-start` may have moved a later event of the key to a key of its own.
+            if (is_closed || is_done)
+                && matches!(posted, Posted::Late | Posted::Second | Posted::TimedOut)
+                && let Some(own) = Box::pin(Restarts::own_keys(store, &key)).await?.into_iter().next()
+            {
+                (mailbox, key) = (Mailbox::of(store, &own)?, own);
+                posted = unless_locked(store, Box::pin(mailbox.post(name, &value, false))).await?;
+            }
             signalled = match posted {
                 Posted::Late => Signalled::Late,
+                Posted::Second => {
+                    tracing::warn!(event = "signal-late", %key, signal = name,
+                        "a signal is dropped, because one with its name and another value came first");
+                    Signalled::Late
+                }
                 Posted::TimedOut => {
                     tracing::warn!(event = "signal-late", %key, signal = name,
                         "a signal is dropped, because it came after the deadline of its wait");

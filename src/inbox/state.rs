@@ -6,10 +6,13 @@ use super::storage::letter::Source;
 use super::storage::records::RequestRecord;
 use super::storage::request::{Binding, StoredRequest};
 use super::storage::wait::{Wait, WaitReason};
-use pushonce_core::__private::{KeyHistory, Subject, has_payload_value, short_digest};
+use pushonce_core::__private::{KeyHistory, OtherWork, Subject, has_payload_value, short_digest};
 use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Record, State, Verb};
+
+/// How the reason of a skipped event begins, if another event on its route has used its key. It must never change.
+pub(crate) const OTHER_EVENT: &str = "acked without a run, because another event has used its key";
 
 /// An event's state, which decides whether it may run again. For the status that the CLI shows, use
 /// [`EventStatus`](super::EventStatus) instead.
@@ -95,7 +98,7 @@ pub(crate) fn pending_wait<'a>(key: Option<&Stored>, request: &'a RequestRecord)
 }
 
 fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assessment, Option<&'a Wait>) {
-    let rerun = rerun(key, request);
+    let rerun = if gets_own_key(key, request) { Rerun::Fresh } else { rerun(key, request) };
     let own = key.filter(|_| matches!(rerun, Rerun::Resume | Rerun::Held { .. }));
     // A key normally stays parked only until a deadline. If the event's wake is merely queued behind older wakes, ignore the
     // deadline, so that the event isn't reported as stuck.
@@ -154,11 +157,14 @@ fn assess_event<'a>(key: Option<&Stored>, request: &'a RequestRecord) -> (Assess
 
 /// What would happen if the event ran again under `key`. After a change to the route's key rule, `key` may be new to it.
 pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
-    // This event was skipped because a request to a different URL path had used its key. The event may really be a duplicate
-    // of that request, so it runs only if an operator passes `--from-start`.
+    // This event was skipped because other work had used its key. The event may really be a duplicate of that work, so it
+    // runs only if an operator passes `--from-start`.
     if request.is_skipped && !request.has_run() && request.binding() != Binding::Restart {
         return match key {
             Some(key) if has_succeeded_itself(key, request) => Rerun::Done,
+            Some(key) if is_copy_of(key, request) && key.is_in_use() && !key.has_succeeded() => {
+                unfinished(key)
+            }
             Some(_) => Rerun::Superseded,
             None => Rerun::Gone,
         };
@@ -166,6 +172,9 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     let Some(stored @ Stored { record, .. }) = key else {
         return if !request.has_run() || request.key.is_none() { Rerun::Fresh } else { Rerun::Gone };
     };
+    if request.identity.conflict_with(stored).is_some() && !has_succeeded_before(record, request) {
+        return Rerun::Superseded;
+    }
     let (history, name) = (KeyHistory::of(record), request.name());
     let payloads = payload_digests(record, request);
     let subject = Subject {
@@ -194,12 +203,19 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
         && request.meta.checked_digest.is_some()
         && record.digest.is_some_and(|steps| !payloads.contains(&short_digest(&steps)));
     let is_finished = record.state == State::Done && !record.is_rejected() && !is_started(record);
-    match Status::of(stored) {
-        _ if !is_own && history.began_after(arrival) => Rerun::Superseded,
-        _ if stored.is_past_ttl() && (is_finished || (!is_own && arrival >= record.window_end())) => {
+    match () {
+        () if !is_own && history.began_after(arrival) => Rerun::Superseded,
+        () if stored.is_past_ttl() && (is_finished || (!is_own && arrival >= record.window_end())) => {
             Rerun::Fresh
         }
-        _ if is_finished || (has_other_steps && !is_own) => Rerun::Superseded,
+        () if is_finished || (has_other_steps && !is_own) => Rerun::Superseded,
+        () => unfinished(stored),
+    }
+}
+
+/// What would happen to the event whose unfinished work is under `key`.
+fn unfinished(key @ Stored { record, .. }: &Stored) -> Rerun {
+    match Status::of(key) {
         Status::Held { left } => Rerun::Held { left },
         Status::Started { .. } | Status::Expired if is_started(record) => Rerun::Lost,
         _ if record.is_incomplete() && record.verb == Verb::AtMostOnce => Rerun::Lost,
@@ -207,16 +223,66 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     }
 }
 
-/// Whether a skipped event was redelivered and succeeded, which can happen once its key is reset or its TTL has ended.
+/// Whether a skipped event or a copy of it has succeeded, which can happen once its key is reset or its TTL has ended.
 fn has_succeeded_itself(key: &Stored, request: &StoredRequest) -> bool {
-    key.has_succeeded()
-        && key
-            .record
+    let is_redelivery = || {
+        key.record
             .receipt
             .as_ref()
             .is_some_and(|done| done.message.as_deref() == request.source_message_id.as_deref())
+            && request.name().is_some_and(|name| KeyHistory::of(&key.record).has_run(&name))
+    };
+    key.has_succeeded()
         && !key.record.is_done_by_other_route(request.route)
-        && request.name().is_some_and(|name| KeyHistory::of(&key.record).has_run(&name))
+        && request.identity.separate_from(&key.record).is_none()
+        && (is_redelivery() || is_copy_of(key, request))
+}
+
+/// Whether the key's work is an event with the same content, on the same route.
+fn is_copy_of(key: &Stored, request: &StoredRequest) -> bool {
+    request.identity.has_content_of(&key.record) == Some(true)
+        && request.route.is_none_or(|route| key.record.is_of_route(route))
+        && request.version.is_none()
+}
+
+/// Whether the event's own success has ended before the key's current work began.
+fn has_succeeded_before(key: &Record, request: &StoredRequest) -> bool {
+    let history = KeyHistory::of(key);
+    request.name().is_some_and(|name| history.has_succeeded_before(&name, key))
+}
+
+/// Whether the request was stored before its delivery saw other work under the key. Its next run moves to a key of its own.
+fn gets_own_key(key: Option<&Stored>, request: &StoredRequest) -> bool {
+    !request.has_run()
+        && !request.is_skipped
+        && request.binding() == Binding::Named
+        && key.is_some_and(|key| request.identity.separate_from(&key.record).is_some())
+}
+
+/// Why the event can't resume after the steps under its key, if other work has that key.
+pub(crate) fn other_work(key: Option<&Stored>, request: &StoredRequest) -> Option<OtherWork> {
+    if gets_own_key(key, request) || !matches!(rerun(key, request), Rerun::Gone | Rerun::Superseded) {
+        return None;
+    }
+    let is_listed_for_content =
+        request.reason.as_deref().is_some_and(|reason| reason.starts_with(OTHER_EVENT));
+    match key.filter(|_| !request.has_run()).and_then(|key| request.identity.conflict_with(key)) {
+        _ if request.is_skipped && is_listed_for_content => Some(OtherWork::Event),
+        _ if request.is_skipped => Some(OtherWork::Route),
+        _ if key
+            .is_some_and(|key| key.has_succeeded() && key.record.is_done_by_other_route(request.route)) =>
+        {
+            Some(OtherWork::Route)
+        }
+        Some(OtherWork::Route) => Some(OtherWork::Route),
+        conflict => conflict.map(|_| OtherWork::Event),
+    }
+}
+
+/// Whether the event can take the place of the unfinished event under its key.
+pub(crate) fn can_correct(key: Option<&Stored>, request: &StoredRequest) -> bool {
+    other_work(key, request) == Some(OtherWork::Event)
+        && key.is_some_and(|key| key.record.state != State::Done || key.record.is_rejected())
 }
 
 /// The short digests that identify this request's payload. The first is the digest of its exact bytes. The digest in the

@@ -19,12 +19,22 @@ use std::time::Duration;
 
 use self::calendar::Calendar;
 use self::time::Time;
+use crate::canonical::{self, json::whole_number};
 use crate::delivery::{Delivery, Field, pointer};
-use pushonce_core::key::join;
+use pushonce_core::key::{join, split};
 use pushonce_core::store::BoxError;
 
 /// The attribute of a message that [`enqueue`](crate::sender::enqueue) or a handler has published: the event's own id.
 pub(crate) const EVENT_ID: &str = "pushonce-event-id";
+
+/// The attribute beside [`EVENT_ID`] with a hash of the data. If that doesn't match, a service has copied both attributes
+/// into a message of its own.
+pub(crate) const EVENT_SEAL: &str = "pushonce-event-seal";
+
+/// The value of [`EVENT_SEAL`].
+pub(crate) fn seal(data: &[u8]) -> String {
+    format!("{:016x}", canonical::short_hash(data))
+}
 
 /// The attribute with the key of work that continues in another delivery: consumer, colon and text.
 pub const CONTINUED_KEY: &str = "pushonce-key";
@@ -97,8 +107,8 @@ pub fn attribute(name: impl AsRef<str>) -> KeyRule {
 
 /// A string, number or boolean in the data, by its JSON Pointer (RFC 6901), such as `/order/id`.
 ///
-/// Null, an object and an array give no key, and neither does data that is not JSON. A number is the text that the
-/// sender wrote: `5` and `"5"` are the same key, `5` and `5.0` are two.
+/// Null, an object and an array give no key, and neither does data that is not JSON. `5`, `5.0` and `"5"` are
+/// the same key.
 pub fn json_pointer(pointer: impl AsRef<str>) -> KeyRule {
     let pointer = pointer.as_ref();
     KeyRule::of(Part::Pointer(pointer.into(), pointer::parse(pointer).map(Into::into)))
@@ -365,10 +375,46 @@ impl KeyRule {
     /// [`KeyRuleError`] if the rule is wrong or its closure fails. Return 500, and correct the rule.
     pub fn resolve(&self, delivery: &Delivery) -> Result<Option<String>, KeyRuleError> {
         self.check()?;
-        Ok(self.find(delivery, None)?.map(Cow::into_owned))
+        let Some(text) = self.find(delivery, None)? else { return Ok(None) };
+        Ok(Some(self.respell(&text, delivery, None)?.unwrap_or_else(|| text.into_owned())))
     }
 
-    /// As [`resolve`](Self::resolve), for a checked rule. If the message has a task, its id replaces the message id, so
+    /// [`find`](Self::find) returns numbers as they were written. If its result, `text`, has a whole number such as `5.0`,
+    /// this returns the text with plain digits.
+    pub(crate) fn respell(
+        &self,
+        text: &str,
+        delivery: &Delivery,
+        task: Option<&str>,
+    ) -> Result<Option<String>, KeyRuleError> {
+        fn has_whole_number(text: &str) -> bool {
+            split(text)
+                .map_or_else(|| whole_number(text).is_some(), |parts| parts.into_iter().any(has_whole_number))
+        }
+        if self.is_message_id() || !has_whole_number(text) {
+            return Ok(None);
+        }
+        Ok(self.with_whole_numbers().find(delivery, task)?.filter(|plain| plain != text).map(Cow::into_owned))
+    }
+
+    fn with_whole_numbers(&self) -> Self {
+        let parts = self.parts.iter().map(|part| match part.clone() {
+            Part::Pointer(_, Ok(path)) => Part::Closure(Arc::new(move |delivery| {
+                let data = delivery.glance().unwrap_or_default();
+                Ok(pointer::find_json(&data, &path)
+                    .and_then(|json| whole_number(json).or_else(|| pointer::text_of(json))))
+            })),
+            Part::Either(rules) => Part::Either(Arc::new((
+                rules.0.with_whole_numbers(),
+                rules.1.with_whole_numbers(),
+                AtomicU32::new(0),
+            ))),
+            part => part,
+        });
+        Self { parts: parts.collect(), ..self.clone() }
+    }
+
+    /// The text that a checked rule finds, with numbers as they were written. If the message has a task, its id replaces the message id, so
     /// that two messages of a task have the same key.
     pub(crate) fn find<'a>(
         &self,

@@ -93,6 +93,5 @@ pub(crate) mod plumbing {
     pub use super::admit::entity::RemoteHandler;
     pub use super::read::key::entity_key;
     pub use super::rejection::ServiceDown;
-    pub use super::respond::reply::OtherPath;
     pub use super::run::attempt::ServiceFailed;
 }

@@ -243,11 +243,14 @@ impl Pipeline {
         let mut writer = RequestWriter::new(&self.config, &event, &head, has_parameters);
         span::record_delivery(&self.span, &head.headers, &event.delivery, event.key());
         let mut gate = Gate::new(config, &mut event, &head, &mut writer, &mut caller);
-        let admitted = match via {
+        let mut admitted = match via {
             Via::Sender => gate.admit_sent(rejection).await,
             Via::Unready => Box::pin(gate.admit_sent(Some(Rejection::NotReady))).await,
             Via::Store(restored) => Box::pin(gate.admit_restored(*restored, rejection)).await,
         };
+        if gate.has_separate_key() {
+            admitted = Box::pin(gate.admit_separately(admitted)).await;
+        }
 
         let (ending, mut reply, lease, diagnosis) = match admitted {
             Ok(acquired) => {
@@ -255,8 +258,7 @@ impl Pipeline {
                 let mut notes = RunNotes::default();
                 let mut ran = run(config, &event, &mut writer, acquired, &mut notes, (ready, request)).await;
                 let lease = ran.lease.take().filter(|_| !matches!(notes.end, Some(RunEnd::NotRouted(..))));
-                let (ending, diagnosis) =
-                    (Ending::of_run(&event, &ran, notes.end.as_ref()), notes.diagnosis.take());
+                let (ending, diagnosis) = (Ending::of_run(&ran, notes.end.as_ref()), notes.diagnosis.take());
                 (ending, Reply::from_run(config, &event, lease.as_ref(), ran, notes), lease, diagnosis)
             }
             Err(why) => {

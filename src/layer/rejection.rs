@@ -9,7 +9,7 @@ use crate::document::time;
 use crate::inbox::replay::{HISTORY_GONE, LOST};
 use crate::key_rule::{EVENT_ID, KeyRule, KeyRuleError};
 use crate::sender::NotAccepted;
-use pushonce_core::__private::{InvalidVersion, Stale};
+use pushonce_core::__private::{InvalidVersion, OtherWork, Stale};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
@@ -48,6 +48,10 @@ pub(super) enum Rejection {
     Run(#[from] RunError),
     #[error("the message names a task that was submitted with another input")]
     Conflict,
+    #[error(
+        "other work has used its key, and this route stores no requests: change the key rule, or reset the key"
+    )]
+    NotKept,
     #[error("an earlier request has used this key")]
     Unowned(#[source] UnownedKey),
     #[error("the work is no longer wanted: {why}")]
@@ -91,15 +95,24 @@ pub(super) enum Acked {
          key, and then use `pushonce replay --from-start`"
     )]
     NewerVersion { theirs: String },
+    /// The gate lists the event before it is acked.
+    #[error("its key was used by {}", if *.0 == OtherWork::Route { "a request to another path" } else { "another event" })]
+    OtherWork(OtherWork, Skip),
 }
 
 impl Acked {
     pub(super) fn verdict(&self) -> Verdict {
         match self {
-            Self::Done { conflict: false } | Self::DoneElsewhere | Self::Discarded | Self::Listed => {
+            Self::Done { conflict: false }
+            | Self::DoneElsewhere
+            | Self::Discarded
+            | Self::Listed
+            | Self::OtherWork(OtherWork::Route, _) => {
                 Verdict::new(Outcome::Duplicate, StatusCode::NO_CONTENT)
             }
-            Self::Done { conflict: true } => Verdict::new(Outcome::Conflict, StatusCode::NO_CONTENT),
+            Self::Done { conflict: true } | Self::OtherWork(..) => {
+                Verdict::new(Outcome::Conflict, StatusCode::NO_CONTENT)
+            }
             Self::Deferred | Self::Waiting(_) => Verdict::new(Outcome::Waiting, StatusCode::ACCEPTED),
             Self::GivenUp(_) | Self::NewerVersion { .. } => {
                 Verdict::new(Outcome::DeadLettered, StatusCode::OK)
@@ -113,9 +126,8 @@ impl Acked {
 pub(super) enum NotRun {
     Acked(Acked),
     Rejected(Rejection),
-    /// The event was skipped because a request to a different URL path has used the same key. That may be a mistake, so the
-    /// event is listed as a dead letter. The inner `NotRun` decides the response.
-    OtherPath(Box<NotRun>),
+    /// The event was skipped and listed, because other work has used its key. The inner `NotRun` decides the response.
+    Skipped(OtherWork, Box<NotRun>),
 }
 
 impl From<Acked> for NotRun {
@@ -178,7 +190,7 @@ impl Rejection {
                 (Outcome::Unkeyed, StatusCode::UNPROCESSABLE_ENTITY)
             }
             Self::Run(error) => return outcome_of(error),
-            Self::Conflict | Self::Unowned(_) => (Outcome::Conflict, StatusCode::CONFLICT),
+            Self::Conflict | Self::NotKept | Self::Unowned(_) => (Outcome::Conflict, StatusCode::CONFLICT),
             Self::Unwanted { .. } => (Outcome::Skipped, StatusCode::NO_CONTENT),
             Self::TaskUnavailable(_) | Self::ServiceDown | Self::NotDeferred(_) | Self::NotReady => {
                 (Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE)
@@ -270,7 +282,7 @@ pub(super) struct UnownedKey(pub(super) Key);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReplayRefusal {
     #[error(
-        "this route doesn't accept replays: add `.allow_replay()` to its layer, or `allow-replay` in the proxy. \
+        "this route doesn't accept replays: remove `.deny_replay()` from its layer, or `allow-replay = false` in the proxy. \
          Without a deploy, use `pushonce reset` on the key, and send the event again"
     )]
     NotAllowed,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
+use super::rejection::Acked;
 use crate::delivery::{Delivery, Shape};
 use pushonce_core::chain::chain;
 use pushonce_core::key::{Consumer, Key, hidden};
@@ -50,7 +51,11 @@ impl Report<'_> {
 
     /// For a duplicate: the receipt of the run that did the work.
     pub fn receipt(&self) -> Option<&Receipt> {
-        let Skip::Duplicate { receipt, .. } = self.error?.downcast_ref()? else { return None };
+        let skip = match self.error?.downcast_ref() {
+            Some(Acked::OtherWork(_, skip)) => skip,
+            _ => self.error?.downcast_ref()?,
+        };
+        let Skip::Duplicate { receipt, .. } = skip else { return None };
         receipt.as_ref()
     }
 

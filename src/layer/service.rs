@@ -65,6 +65,7 @@ impl<S> Layer<S> for IdempotentLayer {
             timers.slots.set_limit(limit);
         }
         config.fit_to_sender();
+        config.fit_to_deadlines();
         IdempotentService::new(inner, Arc::new(config))
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{InvalidTopic, Message, Publisher};
 use crate::delivery::PUBLISHER_TRACE;
-use crate::key_rule::EVENT_ID;
+use crate::key_rule::{EVENT_ID, EVENT_SEAL, seal};
 use pushonce_core::__private::OutgoingEvent;
 use pushonce_core::lease::Destination;
 use pushonce_core::store::{BoxError, BoxFuture};
@@ -49,7 +49,11 @@ impl Topic {
 
 impl Destination for Topic {
     fn send(&self, event: OutgoingEvent) -> BoxFuture<'_, Result<String, BoxError>> {
-        let attributes = [(EVENT_ID, Some(event.id)), (PUBLISHER_TRACE, event.traceparent)];
+        let attributes = [
+            (EVENT_ID, Some(event.id)),
+            (EVENT_SEAL, Some(seal(&event.data))),
+            (PUBLISHER_TRACE, event.traceparent),
+        ];
         let message = Message {
             data: event.data,
             attributes: attributes

@@ -14,7 +14,7 @@ use super::{NotAccepted, Request, Sender, events};
 use crate::body::{self, Limits};
 use crate::delivery::{CloudEvent, Delivery, Origin, path_params};
 use crate::extract::BODY_LIMIT;
-use crate::key_rule::{EVENT_ID, KeyRule, TENANT, message_id};
+use crate::key_rule::{EVENT_ID, EVENT_SEAL, KeyRule, TENANT, message_id, seal};
 use crate::publish::{Message, Publisher};
 use pushonce_core::chain::chain;
 use pushonce_core::key::spaces::hash;
@@ -199,7 +199,8 @@ fn message(event: &Delivery) -> Result<Message, BoxError> {
         Some(Origin::Client { caller: Some(caller), .. }) => Some((TENANT.to_owned(), hash(caller))),
         _ => None,
     };
-    let attributes =
-        own.chain(of_event).chain(tenant).chain(id.map(|id| (EVENT_ID.to_owned(), id))).collect();
-    Ok(Message { data: event.data()?, attributes, ordering_key: None })
+    let data = event.data()?;
+    let id = id.map(|id| [(EVENT_ID.to_owned(), id), (EVENT_SEAL.to_owned(), seal(&data))]);
+    let attributes = own.chain(of_event).chain(tenant).chain(id.into_iter().flatten()).collect();
+    Ok(Message { data, attributes, ordering_key: None })
 }

@@ -38,6 +38,11 @@ const MAX_PAGE_SIZE: usize = 256;
 const NOT_STARTED: &str = "no timer is running: use `pushonce::serve`, or call `pushonce::timer::start(&app)` before \
     your own server. A test uses `pushonce_testing::ManualTimer`";
 
+tokio::task_local! {
+    /// Set while a rehearsal builds its app, whose timers it will run afterwards.
+    pub(super) static STARTS_SOON: ();
+}
+
 /// A router doesn't show its layers, so `start` finds them here.
 static LANES: Mutex<Vec<Weak<Lane>>> = Mutex::new(Vec::new());
 
@@ -218,7 +223,7 @@ impl Queue for Lane {
     }
 
     fn check(&self) -> Result<(), &'static str> {
-        if self.is_started() { Ok(()) } else { Err(NOT_STARTED) }
+        if self.is_started() || STARTS_SOON.try_with(|()| ()).is_ok() { Ok(()) } else { Err(NOT_STARTED) }
     }
 
     fn needs_secret(&self) -> bool {

@@ -28,6 +28,16 @@ const MAX_ROUNDS_AT_ONCE: u32 = 1000;
 type Fires = Result<Vec<Response<Body>>, StoreError>;
 
 impl Manual {
+    /// Lets `set_up` send events that set timers, before [`of_unstarted`](Self::of_unstarted) adopts their routes.
+    pub fn before_start<F: Future>(set_up: F) -> impl Future<Output = F::Output> {
+        super::local::STARTS_SOON.scope((), set_up)
+    }
+
+    /// The ids of the stored requests that have a timer.
+    pub async fn requests(&self) -> Result<Vec<String>, StoreError> {
+        Ok(self.timers().await?.iter().map(|(_, timer)| timer.request_id().to_owned()).collect())
+    }
+
     /// Takes the routes whose store is wanted.
     pub fn of(is_wanted: impl Fn(&Store) -> bool) -> Self {
         Self { lanes: adopt_lanes(|lane| is_wanted(&lane.store)) }

@@ -51,6 +51,10 @@ pub(crate) struct Details {
 }
 
 impl Details {
+    pub(crate) fn has_step(&self) -> bool {
+        self.step.is_some()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.error.is_none() && self.step.is_none() && self.since.is_none() && self.until.is_none()
     }

@@ -109,6 +109,14 @@ impl Lookup<'_> {
             let is_whole = hits.exact.is_empty() && self.reach == Reach::WholeInbox;
             self.search_inbox(store, is_whole, &mut hits).await?;
         }
+        // A whole key names one run, and a message id one for each subscription.
+        if full_readings(self.text).is_empty() {
+            let inbox = Inbox::new(store);
+            let keys: BTreeSet<_> =
+                hits.consumers.iter().flat_map(|consumer| readings(consumer, self.text)).collect();
+            let runs = try_join_all(keys.iter().map(|key| inbox.other_runs(key))).await?;
+            hits.exact.extend(read_all(store, runs.concat()).await?);
+        }
         hits.similar.retain(|key, _| !hits.exact.contains_key(key));
         Ok(hits)
     }

@@ -115,6 +115,11 @@ impl Env {
     }
 }
 
+/// The name of this deploy on Cloud Run.
+pub(crate) fn revision() -> Option<String> {
+    std::env::var("K_REVISION").ok().filter(|name| !name.is_empty())
+}
+
 /// The host in an emulator's variable, which the caller names. Empty if not set.
 pub(crate) fn emulator_host(name: &str) -> String {
     std::env::var(name).unwrap_or_default().trim().to_owned()

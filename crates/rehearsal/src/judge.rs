@@ -14,8 +14,6 @@ const GIVES_UP: &str =
 const COMPENSATES: &str = "The handler took a transient error for a final one. Return that error, and compensate only for the \
     permanent failure of a `fallible_step` whose predicate accepts only final errors. If the other step is meant to run, \
     such as an alert, call `allow_skip` for it.";
-const IGNORES: &str =
-    "The handler ignored the step's error. Return it, set `strict`, or call `accept_failure`.";
 const SWALLOWS: &str = "The provider's error was lost. A step's work must return it, and a transient error must not count as \
     permanent.";
 const DIVERGES: &str = "The retry ran other steps. Their names and conditions must be the same in each run, so read the time, \
@@ -80,7 +78,6 @@ pub(crate) fn judge(
         None => SIGNAL_TIMING,
         _ if has_failed && played.is_rejected() && has_other_end => GIVES_UP,
         _ if has_failed && has_other_steps => COMPENSATES,
-        _ if has_failed && played.has_ignored_error && !has_other_end => IGNORES,
         _ if has_failed && !played.refused.is_subset(&clean.refused) => SWALLOWS,
         _ if has_other_end => FAILS,
         _ if has_other_steps => DIVERGES,

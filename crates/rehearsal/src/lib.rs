@@ -5,6 +5,7 @@
 
 #![doc(hidden)]
 
+mod earlier;
 mod effects;
 mod fault;
 mod judge;

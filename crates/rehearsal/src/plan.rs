@@ -113,13 +113,6 @@ impl<S: Stage> Rehearsal<S> {
         if !matches!(clean.outcome, Some(Ran | Waiting | Unguarded)) && !clean.is_rejected() {
             return Some(describe_end(clean));
         }
-        // Released Rust tests may read a finished step's value by calling the step again.
-        if let Some(step) = clean.reused.as_ref().filter(|_| self.language != Language::Rust) {
-            return Some(format!(
-                "one run used the name `{step}` twice, so its second step was skipped. Name each step by its item's id, or \
-                 use `step.batch`"
-            ));
-        }
         if let Some(signal) = &clean.reopened {
             return Some(format!(
                 "the handler waited for `{signal}` again {}",

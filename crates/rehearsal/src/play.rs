@@ -15,6 +15,7 @@ use pushonce_core::__private::{Point, Probe, StepEnd, signal_name};
 use serde_json::value::RawValue;
 use tower_service::Service as _;
 
+use crate::earlier::Earlier;
 use crate::effects::surplus;
 use crate::fault::{Fault, Faults, lock};
 use crate::random::mask;
@@ -23,6 +24,7 @@ use crate::{Failed, Observed, Reply, Stage};
 /// A history stops at this wait, so that a handler which polls for a day can be rehearsed too.
 pub(crate) const MAX_WAITS: usize = 30;
 pub(crate) const MAX_FAILURES: usize = 10;
+pub(crate) const MAX_WAKES: usize = 400;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timing {
@@ -68,11 +70,8 @@ pub(crate) struct Played {
     pub(crate) optional: BTreeSet<String>,
     /// A signal for which the handler has waited again after its deadline.
     pub(crate) reopened: Option<String>,
-    /// A step that was skipped, because its run had already used the name.
-    pub(crate) reused: Option<String>,
     /// The steps that have failed permanently.
     pub(crate) refused: BTreeSet<String>,
-    pub(crate) has_ignored_error: bool,
     pub(crate) has_interrupted_publish: bool,
     pub(crate) failed_runs: usize,
     /// Whether `max_failures` has made the event a dead letter.
@@ -124,9 +123,7 @@ impl Played {
         );
         let steps = lease.holder().steps().unwrap_or_default();
         self.reopened = self.reopened.take().or(steps.reopened_signal);
-        self.reused = self.reused.take().or(steps.reused_name);
-        (self.key, self.has_ignored_error) =
-            (Some(lease.key().clone()), lease.holder().unfinished_step().is_some());
+        self.key = Some(lease.key().clone());
     }
 }
 
@@ -141,6 +138,7 @@ struct Seen {
 struct Player {
     app: Router,
     timers: Manual,
+    earlier: Earlier,
     faults: Faults,
     seen: Arc<Mutex<Seen>>,
     unsent: Vec<Signal>,
@@ -151,7 +149,7 @@ struct Player {
 pub(crate) async fn play(stage: &impl Stage, history: &History, key: Option<Key>) -> Result<Played, Failed> {
     let faults = Faults::default();
     history.fault.iter().for_each(|fault| faults.add(fault.clone()));
-    let mut player = Player::new(stage.set_up(&faults).await?, faults, history, key);
+    let mut player = Player::new(stage.set_up(&faults).await?, faults, history, key).await?;
     player.send_signals(|signal, _| signal.timing == Timing::BeforeEvent).await?;
     let (mut retries, mut is_acked, mut failures) = (0, false, 0);
     let mut next = Some(player.send(stage.request(0, retries)).await?);
@@ -191,6 +189,9 @@ pub(crate) async fn play(stage: &impl Stage, history: &History, key: Option<Key>
             player.wake().await?;
         }
     }
+    if !player.earlier.is_empty() && player.played.outcome != Some(Outcome::Waiting) {
+        player.wake().await?;
+    }
     // The lease holds the probe, which holds this.
     lock(&player.seen).lease = None;
     let (mut observed, mut played) = (stage.observe().await?, player.played);
@@ -202,7 +203,9 @@ pub(crate) async fn play(stage: &impl Stage, history: &History, key: Option<Key>
 }
 
 impl Player {
-    fn new(app: Router, faults: Faults, history: &History, key: Option<Key>) -> Self {
+    async fn new(app: Router, faults: Faults, history: &History, key: Option<Key>) -> Result<Self, Failed> {
+        let timers = Manual::of_unstarted();
+        let earlier = Earlier::of(&app, &timers).await?;
         let seen = Arc::<Mutex<Seen>>::default();
         let (striking, seeing) = (faults.clone(), seen.clone());
         let probe = Probe(Arc::new(move |lease, point| {
@@ -220,10 +223,13 @@ impl Player {
             striking.pass(lease, point)
         }));
         let (app, played) = (app.layer(Extension(probe)).with_state(()), Played { key, ..Played::default() });
-        Self { app, timers: Manual::of_unstarted(), faults, seen, unsent: history.signals.clone(), played }
+        Ok(Self { app, timers, earlier, faults, seen, unsent: history.signals.clone(), played })
     }
 
     async fn call(&self, request: Request) -> Response {
+        if self.earlier.owns(&request) {
+            return self.earlier.wake(request).await;
+        }
         let Ok(response) = self.app.clone().call(request).await;
         response
     }
@@ -246,7 +252,7 @@ impl Player {
         played.is_exhausted = is_exhausted
             || (reply.outcome == Some(Outcome::DeadLettered) && lease.is_none() && played.failed_runs > 0);
         played.failed_runs += usize::from(is_exhausted);
-        // Only a route that allows replays tells these apart, and the effects show whether the ignored step matters.
+        // The effects show whether a step after the commit matters.
         played.outcome = reply.outcome.map(|end| if end == Outcome::Incomplete { Outcome::Ran } else { end });
         played.error = reply.error.or(Some(format!("the response is {}", reply.status)));
         lease
@@ -286,7 +292,8 @@ impl Player {
     /// Lets time pass until a timer has called the route. `None` if no timer is left.
     async fn wake(&self) -> Result<Option<Reply>, Failed> {
         let failed = |error| format!("the timers can't fire: {error}");
-        while let Some(due) = Box::pin(self.timers.next_due()).await.map_err(failed)? {
+        for _ in 0..MAX_WAKES {
+            let Some(due) = Box::pin(self.timers.next_due()).await.map_err(failed)? else { break };
             let mut last = None;
             for response in
                 Box::pin(self.timers.advance(due, |wake| self.call(wake))).await.map_err(failed)?

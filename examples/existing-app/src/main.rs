@@ -34,7 +34,6 @@ async fn main() -> anyhow::Result<()> {
 
     let store = pushonce::store::from_env()?;
     let once = IdempotentLayer::new("orders", &store)
-        .strict()
         // An order id is only unique within its tenant.
         .key(path_param("tenant").and("/id"))
         .dead_letters(publisher, variable("DEAD_LETTER_TOPIC")?);

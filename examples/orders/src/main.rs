@@ -16,7 +16,7 @@ async fn main() -> pushonce::Result<()> {
         url => Some(Url::parse(url).map_err(|error| format!("`SUPPLIER_URL` is not a URL: {error}"))?),
     };
     let store = pushonce::store::from_env()?;
-    let once = |consumer| IdempotentLayer::new(consumer, store.clone()).strict();
+    let once = |consumer| IdempotentLayer::new(consumer, store.clone());
     once("orders").check()?;
     let order = || attribute("po_id").or(json_pointer("/po_id"));
 

@@ -131,7 +131,8 @@ def test_an_order_runs_once_and_its_correction_can_be_replayed(start):
         orders = [("po-1", 5), ("po-1", 5), ("po-2", 0), ("po-2", 7)]
         for id, cents in orders:
             app.push("/orders", id=id, cents=cents)
-        app.cli(*re.search(r"`pushonce (replay \S+)` runs the later", app.cli("show", "orders:po-2"))[1].split())
+        advice = re.search(r"`pushonce (replay --prefer-newest \S+)` runs the later", app.cli("show", "orders:po-2"))
+        app.cli(*advice[1].split())
         assert app.printed() == "charging po-1 5, mailing po-1, charging po-2 7, mailing po-2"
         assert app.query("SELECT order_id FROM sales") == ["po-1", "po-2"]
 

@@ -51,9 +51,8 @@ def follow_advice(app, key):
 def test_no_write_is_acked_and_lost_and_no_refusal_repeats_work(app):
     (app.folder / "down").touch()
     assert push(app, "outside", "/strict") == 500
-    assert "the handler has ended with writes that are not committed" in app.log()
-    assert push(app, "recorded", "/lenient") == 200
-    assert "dead-letter" in cli(app, "list")
+    assert "the commit has failed" in app.log()
+    assert push(app, "recorded", "/lenient") == 500
     (app.folder / "down").unlink()
     assert push(app, "outside", "/strict") == 200
 
@@ -62,10 +61,10 @@ def test_no_write_is_acked_and_lost_and_no_refusal_repeats_work(app):
     follow_advice(app, "strict:refused")
     assert push(app, "refused", "/strict") == 200
     follow_advice(app, "lenient:recorded")
-    cli(app, "replay", "lenient:recorded", "--url", str(app.client.base_url))
+    assert push(app, "recorded", "/lenient") == 200
     assert sales(app) == ["outside", "recorded", "refused"]
 
-    assert push(app, "background", "/strict") == 200
+    assert push(app, "background", "/strict") == 500
     assert "has only queued a background task" in app.log() and "late-step" not in app.log()
 
 

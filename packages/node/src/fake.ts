@@ -38,7 +38,7 @@ export interface FakeProxyOptions {
   attributes?: Record<string, string>;
   /** `step.run.period`. If the key of `route` has a calendar period, the default is that of 15 January 2026. */
   period?: string;
-  /** Whether the route is `strict`. */
+  /** Whether the route is `strict`. The default is the route's setting, or true without a route. */
   strict?: boolean;
   /** The path of a route in `routes`, from which it takes `strict`, `timers` and the topics of `publish`. */
   route?: string;
@@ -64,7 +64,7 @@ export class FakeProxy {
   #test = findTestName();
   #isUnused = true;
 
-  constructor({ data, attributes = {}, period, strict = false, route, routes = "routes.toml" }: FakeProxyOptions = {}) {
+  constructor({ data, attributes = {}, period, strict, route, routes = "routes.toml" }: FakeProxyOptions = {}) {
     const options = { data: Buffer.from(toBytes(data)).toString("base64"), attributes, period, strict, route, routes: resolve(routes) };
     this.#fake = (ask("new", options) as { fake: number }).fake;
     const receive: Transport = (...request) => (this.#noteUse(), this.#send("/signals", request));

@@ -25,7 +25,7 @@ export interface RehearseOptions<Effect = unknown> extends Pick<FakeProxyOptions
   headers?: Record<string, string>;
   /** The proxy's file, which must have a route for the path. The default is `routes.toml`, if it exists and has one. */
   routes?: string;
-  /** Whether to act as a `strict` route. The default is the route's setting, or false without a route. */
+  /** Whether to act as a `strict` route. The default is the route's setting, or true without a route. */
   strict?: boolean;
 }
 

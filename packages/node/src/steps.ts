@@ -10,7 +10,7 @@ import { Order, requireAwait } from "./order.js";
 import { publish, type PublishOptions } from "./publish.js";
 import { describeSignal, describeTarget, sendToKey, type Cancelled, type Key, type Signalled } from "./signal.js";
 import { IN_TRANSACTION, isInTransaction } from "./transaction.js";
-import { findTransport, isFake, type Transport } from "./transport.js";
+import { findTransport, type Transport } from "./transport.js";
 import { describeFailure, encode, isObservable, settle, type Json, type Stored } from "./value.js";
 import { describeEnd, readTime, retryAfter, sleep, TOO_EARLY, toSeconds, type Time, type Wait } from "./wait.js";
 
@@ -140,9 +140,7 @@ export function trackedSteps(headers: RequestHeaders, track: <T>(call: Promise<T
   const outsideTransaction = <T>(name: string, options: { allowTransaction?: boolean } | undefined, call: () => Promise<T>) => {
     if (options?.allowTransaction || !isInTransaction()) return inOrder(call);
     const error = new StepFailed(`${name}: ${IN_TRANSACTION}`);
-    if (isFake(direct)) return track(reportFailure(transport, error, name).then(() => Promise.reject(error)));
-    console.warn(`pushonce: ${error.message}`);
-    return inOrder(call);
+    return track(reportFailure(transport, error, name).then(() => Promise.reject(error)));
   };
   const step = (name: string, work: Work<unknown>, options: StepOptions = {}) =>
     outsideTransaction(name, options, () => runStep(transport, name, work, options));
@@ -288,18 +286,14 @@ function checkResult(name: string, result: unknown, strict: boolean | undefined)
   if (isObservable(result)) {
     throw new StepFailed(`${name}: its work returned an Observable, which has not run: wrap it in \`lastValueFrom\``);
   }
-  const rejection = Object.hasOwn(Object(result), "pushonce-dead-letter") ? INNER_DEAD_LETTER : undefined;
-  if (rejection && strict) return { refusal: rejection };
+  if (Object.hasOwn(Object(result), "pushonce-dead-letter")) return { refusal: INNER_DEAD_LETTER };
   const value = encode(result);
+  if (!strict) return value;
   const status = "json" in value ? value.badStatus : undefined;
-  const failure = status === undefined ? (rejection ?? describeFailure(result)) : `its HTTP request returned ${status}`;
-  if (failure && strict) throw new StepFailed(`${name}: ${failure}`);
-  if (failure) {
-    console.warn(`pushonce: ${name}: ${failure}, and is recorded as done: throw instead, or set \`strict\` on the route`);
-  } else if (Array.isArray(result) && result.some((item) => describeFailure(item))) {
-    // A retry would repeat the items that have succeeded.
-    console.warn(`pushonce: ${name}: some of its items have failed, and it is recorded as done: use \`step.batch\``);
-  }
+  const failure = status === undefined ? describeFailure(result) : `its HTTP request returned ${status}`;
+  if (failure) throw new StepFailed(`${name}: ${failure}`);
+  // A retry would repeat the items that have succeeded.
+  if (Array.isArray(result) && result.some((item) => describeFailure(item))) return { refusal: "some of its items have failed: use `step.batch`" };
   return value;
 }
 

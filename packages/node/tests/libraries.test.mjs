@@ -44,10 +44,8 @@ test("a transaction of Drizzle belongs inside its step, and a list of queries ru
   await step("inside", () => db.transaction(async (tx) => void (await tx.insert(sales).values({ id: "inside" }))));
   await step("list", () => ["a", "b"].map((id) => db.insert(sales).values({ id }).returning()));
 
-  const warn = context.mock.method(console, "warn", () => {});
-  await around(steps(await proxy.message().deliver()), "logged");
-  assert.match(warn.mock.calls[0].arguments[0], /Open the transaction inside the step/);
-  assert.deepEqual((await db.select().from(sales)).map(({ id }) => id).sort(), ["a", "allowed", "b", "inside", "logged"]);
+  await assert.rejects(around(steps(await proxy.message().deliver()), "proxied"), /Open the transaction inside the step/);
+  assert.deepEqual((await db.select().from(sales)).map(({ id }) => id).sort(), ["a", "allowed", "b", "inside"]);
 });
 
 test("a promise in a value is awaited, and its failure is the step's", async () => {
@@ -68,7 +66,7 @@ test("the fake follows its route", async () => {
   for (const [handler, outcomes] of [
     [() => {}, ["ran", "ran"]],
     [() => deadLetter("no"), ["dead-lettered", "dead-lettered"]],
-    [({ step }) => step("mail", assert.fail).catch(() => {}), ["ran", "failed"]],
+    [({ step }) => step("mail", assert.fail).catch(() => {}), ["failed", "failed"]],
     [({ step }) => step.sleep("trial", { seconds: 3 }), ["failed", "waiting"]],
     [({ step }) => step.retryAfter({ seconds: 3 }), ["misuse", "waiting"]],
     [({ step }) => step.publish("announce", "sales", 1), ["failed", "ran"]],

@@ -47,11 +47,9 @@ test("HTTP responses are stored as their status", async (context) => {
   const server = createServer((request, response) => response.writeHead(Number(request.url.slice(1))).end('{"a":1}'));
   await event(server.listen(0, "127.0.0.1"), "listening");
   context.after(() => server.close().closeAllConnections());
-  const warn = context.mock.method(console, "warn", () => {});
   const url = (status) => `http://127.0.0.1:${server.address().port}/${status}`;
   const [lenient, strict] = [false, true].map((strict) => steps(new FakeProxy({ strict }).deliver()));
   assert.deepEqual(await lenient("a", () => fetch(url(503))), { ok: false, status: 503 });
-  assert.equal(warn.mock.callCount(), 1);
   await assert.rejects(strict("a", () => Promise.all([fetch(url(200)), fetch(url(503))])), /returned 503/);
   assert.deepEqual(await strict("a", () => fetch(url(201))), { ok: true, status: 201 });
   assert.deepEqual(await strict("b", () => axios.get(url(200))), { ok: true, status: 200, data: { a: 1 } });
@@ -64,14 +62,13 @@ test("the fake survives a reset of the modules", async () => {
   assert.equal(await require("pushonce").steps(fake.deliver())("a", () => 1), 1);
 });
 
-test("a value that stands for a failure fails a strict step, and is logged otherwise", async (context) => {
-  const warn = context.mock.method(console, "warn", () => {});
-  const [lenient, strict] = [false, true].map((strict) => steps(new FakeProxy({ strict }).deliver()));
-  for (const [index, value] of [new Error(), { data: null, error: {} }, () => {}, (async function* () {})(), deadLetter("no")].entries()) {
+test("a value that stands for a failure fails its step, unless the route is not strict", async () => {
+  const [lenient, strict] = [false, undefined].map((strict) => steps(new FakeProxy({ strict }).deliver()));
+  for (const [index, value] of [new Error(), { data: null, error: {} }, () => {}, (async function* () {})()].entries()) {
     await assert.rejects(strict(`a${index}`, () => value), StepFailed);
     await lenient(`a${index}`, () => value);
   }
-  await strict("b", () => Promise.allSettled([1, Promise.reject(new Error())]));
+  await assert.rejects(lenient("d", () => deadLetter("no")), StepFailed);
+  await assert.rejects(strict("b", () => Promise.allSettled([1, Promise.reject(new Error())])), /step.batch/);
   await strict("c", () => ({ data: null, error: null, status: "rejected", reason: "fraud" }));
-  assert.equal(warn.mock.callCount(), 6);
 });

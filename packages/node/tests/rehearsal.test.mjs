@@ -95,7 +95,6 @@ const BUGS = {
     },
     /transient failure of `ship`.*extra:\s+refund\s+The handler took a transient error for a final one/s,
   ],
-  "an ignored error": [(step) => keyed(step, "ship").catch(() => {}), /missing:\s+ship\s+The handler ignored/],
   "a rejection after any error": [(step) => keyed(step, "ship").catch(() => deadLetter("no")), /ended as dead-lettered.*A transient error must/s],
   "a `permanent` that matches any error": [
     (step) => keyed(step, "ship", { permanent: () => true }),
@@ -106,7 +105,7 @@ const BUGS = {
     /failed in 1 of 6 histories:\s+after a transient failure of `ship`.*extra:\s+refund/s,
   ],
   "an effect in a finally block": [(step) => keyed(step, "ship").finally(() => call("mail")), /the handler's end.*extra:\s+mail\s+Code outside/s],
-  "a name that is used twice": [async (step) => [await keyed(step, "mail"), await keyed(step, "mail")], /used the name `mail` twice/],
+  "a name that is used twice": [async (step) => [await keyed(step, "mail"), await keyed(step, "mail")], /already used its name/],
   "an effect without steps or a key": [() => call("mail"), /crash at the handler's end.*`step.run.effectId`/s],
   "an uncaught permanent failure": [
     (step) => step("ship", () => Promise.reject(new Refused("no")), { permanent: () => true }),
@@ -412,7 +411,7 @@ test("the route's settings apply", async (context) => {
   const ignores = (step) => keyed(step, "ship").catch(() => {});
   const routes = writeRoutes('path = "/orders"\nconsumer = "orders"\nstrict = true');
   await play(ignores, { routes });
-  await failsWith(play(ignores, { routes, strict: false }), /ignored the step's error/);
+  await play(ignores, { routes, strict: false });
   await failsWith(play((step) => step.sleep("trial", DAY), { routes }), /`timers` in the proxy/);
   await failsWith(play((step) => step.publish("announce", "sales", 1), { routes }), /no such topic/);
   assert.equal((await play(() => call("mail"), { routes: writeRoutes('path = "/orders"\nconsumer = "orders"\nat-most-once = true') })).histories, 3);
@@ -423,7 +422,7 @@ test("the route's settings apply", async (context) => {
   process.chdir(dirname(routes));
   await play(ignores);
   process.chdir(dirname(other));
-  await failsWith(play(ignores), /ignored the step's error/);
+  await play(ignores);
 });
 
 test("once gets the data of an envelope, and the request has the envelope and the headers", async () => {

@@ -12,8 +12,8 @@ test("a signal needs a proxy", () => assert.rejects(signal("c", 1, "paid"), NotG
 test("the newest fake gets a signal from outside a run", async () => {
   const [older, fake] = [new FakeProxy(), new FakeProxy()];
   await assert.rejects(steps(fake.deliver()).waitFor("paid", { days: 3 }), Waiting);
-  const results = [await signal("c", 1, "paid", 7), await signal("c", 1, "paid", 8), await signal("c", 2, "paid", 9)];
-  assert.deepEqual(results, ["sent", "already-sent", "already-sent"]);
+  const results = [await signal("c", 1, "paid", 7), await signal("c", 1, "paid", 7), await signal("c", 2, "paid", 9)];
+  assert.deepEqual(results, ["sent", "already-sent", "late"]);
   assert.deepEqual(fake.signalled, [{ consumer: "c", key: ["1"], name: "paid", value: 7 }, { consumer: "c", key: ["2"], name: "paid", value: 9 }]);
   assert.deepEqual([await steps(fake.deliver()).waitFor("paid", { days: 3 }), older.signalled], [7, []]);
 });

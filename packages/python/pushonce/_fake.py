@@ -35,7 +35,7 @@ class FakeProxy:
         data: What a handler with `@once` gets as the message's data: bytes, or a value that is encoded as JSON.
         attributes: Those of the handler's `Message`, whose id and publish time are the same in each delivery.
         period: `step.run.period`. If the key of `route` has a calendar period, the default is that of 15 January 2026.
-        strict: Whether the route is `strict`.
+        strict: Overrides the route's `strict`.
         route: The path of a route in `routes`, from which it takes `strict`, `timers` and the topics of `publish`.
         routes: The proxy's file.
     """
@@ -65,7 +65,7 @@ class FakeProxy:
         *,
         attributes: Mapping[str, str] | None = None,
         period: str | None = None,
-        strict: bool = False,
+        strict: bool | None = None,
         route: str | None = None,
         routes: str | PathLike[str] = "routes.toml",
     ) -> None:

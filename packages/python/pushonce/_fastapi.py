@@ -107,8 +107,8 @@ class RequestEnd:
         # The outermost of the request's exit stacks. Where it is missing, dependencies end before the response.
         stack = scope.get("fastapi_middleware_astack", scope.get("fastapi_astack")) if isinstance(scope, dict) else None
         self.is_held = stack is not None
-        self.steps_at_risk: list[str] = []
-        """Those that were recorded with writes that the dependency has yet to commit."""
+        self.check: Callable[[], None] = lambda: None
+        """Raises an error if the dependencies have ended without committing the handler's writes."""
         if stack is not None:
             stack.push_async_exit(self._end)
 
@@ -117,7 +117,11 @@ class RequestEnd:
         run_blocking(self._transport, self._report_end({}))
 
     async def _end(self, _: object, error: BaseException | None, __: object) -> bool:
-        await run_async(self._transport, self._report_end(self._describe(error)))
+        try:
+            self.check()
+        except StepFailed as lost:
+            error = error or lost
+        await run_async(self._transport, self._report_end({"error": summarize(error)} if error else {}))
         return False
 
     def _report_end(self, report: dict[str, str]) -> Exchange[None]:
@@ -127,14 +131,3 @@ class RequestEnd:
                 if report:
                     yield "POST", "", "", json.dumps(report).encode()
                 yield "POST", "", "", b'{"ended": true}'
-
-    def _describe(self, error: BaseException | None) -> dict[str, str]:
-        if error is None:
-            return {}
-        if not self.steps_at_risk:
-            return {"error": summarize(error)}
-        step = self.steps_at_risk[0]
-        return {
-            "dead_letter": f"{type(error).__name__} has rolled back the writes of the step `{step}`, which a retry would "
-            f"skip. Commit inside the step, then use `pushonce reset KEY --step {step}`, and replay"
-        }

@@ -194,13 +194,21 @@ class _Run:
     def watching(self) -> Iterator[None]:
         token = BACKGROUND_TASKS.set(self._tasks)
         try:
-            with watch_handler(self._kwargs.values(), self._end.steps_at_risk, is_test=is_fake(self.transport)) as writes:
+            with watch_handler(self._kwargs.values(), is_test=is_fake(self.transport)) as writes:
                 yield
         finally:
             BACKGROUND_TASKS.reset(token)
-        if writes and writes.are_uncommitted():
-            if is_fake(self.transport):
+
+        def check() -> None:
+            if writes and writes.are_uncommitted():
                 raise OpenTransaction(_UNCOMMITTED)
+
+        if is_fake(self.transport) or self._event is not None:
+            check()
+        elif self._end.is_held and not self._tasks:
+            self._end.check = check
+        elif writes and writes.are_uncommitted():
+            # A framework's teardown may still commit them.
             logging.getLogger("pushonce").warning(_UNCOMMITTED)
 
     def respond(self, result: Any) -> Any:

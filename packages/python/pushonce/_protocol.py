@@ -1,7 +1,6 @@
 """One call of a step in the proxy's protocol, shared by the sync and the async client."""
 
 import json
-import logging
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -44,7 +43,6 @@ _BACKGROUND_TASK = (
     "the step has only queued a background task, which runs after the ack and is lost if it fails: do that work inside "
     "the step"
 )
-_log = logging.getLogger("pushonce")
 
 
 def report_failure(transport: Transport, error: BaseException, step: str | None = None) -> None:
@@ -95,16 +93,13 @@ class StepCall:
         self._writes: Writes | None = None
         self._has_queued_tasks = False
         self._stored = b""
-        self._is_strict = False
 
     def begin(self, at_most_once: bool) -> Exchange[str | None]:
         """Returns the effect id if the work must run."""
         outer = json.dumps({"outer": self._outer}).encode() if self._outer else b""
         status, body = yield from self._send("POST", "at-most-once" if at_most_once else "", outer)
         if status == 201:
-            effect_id, strict = self._read_members(body, "id", "strict")
-            self._is_strict = strict is True
-            return effect_id
+            return self._read_members(body, "id", "strict")[0]
         self._stored = body
         return None
 
@@ -124,20 +119,14 @@ class StepCall:
     def judge(self, value: object) -> "bytes | Unserializable | StepFailed":
         """Returns what to record. Raises an error of the work, if it has returned without having had its effect."""
         raise_if_not_done(self._name, value)
-        mistakes: list[tuple[StepFailed, bool]] = []
         if isinstance(value, dict) and "pushonce-dead-letter" in value:
-            mistakes.append((StepFailed(_INNER_DEAD_LETTER), self._is_strict))
+            return StepFailed(_INNER_DEAD_LETTER)
         if has_failed_part(value):
-            mistakes.append((StepFailed(_FAILED_PART), True))
+            return StepFailed(_FAILED_PART)
         if self._writes and self._writes.are_uncommitted():
-            mistakes.append((OpenTransaction(_UNCOMMITTED), self._is_strict))
-            self._writes.steps_at_risk.extend([] if self._is_strict else [self._name])
+            return OpenTransaction(_UNCOMMITTED)
         if self._has_queued_tasks:
-            mistakes.append((StepFailed(_BACKGROUND_TASK), is_fake(self._transport)))
-        for mistake, is_refused in mistakes:
-            if is_refused:
-                return mistake
-            _log.warning("%s: %s", self._name, mistake)
+            return StepFailed(_BACKGROUND_TASK)
         return encode_typed(value)
 
     def complete(self, value: "bytes | Unserializable | StepFailed") -> Exchange[None]:

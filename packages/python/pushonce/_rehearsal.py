@@ -77,7 +77,7 @@ def rehearse(
         attributes: Those of the handler's `Message`.
         period: As for `FakeProxy`.
         routes: The proxy's file, which must have a route for `path`. By default `./routes.toml` is used if it has one.
-        strict: Overrides the route's `strict`. Without a route the default is False.
+        strict: Overrides the route's `strict`.
 
     Raises:
         AssertionError: With the story of each kind of history that differs, and the likely remedy.

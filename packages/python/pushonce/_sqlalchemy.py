@@ -39,10 +39,8 @@ def watch_sessions() -> None:
 class Writes:
     """What one step has written, or the whole handler."""
 
-    def __init__(self, sessions: "WeakSet[Any]", steps_at_risk: list[str], is_test: bool) -> None:
+    def __init__(self, sessions: "WeakSet[Any]", is_test: bool) -> None:
         self.sessions = sessions
-        # The steps of the run that were recorded with uncommitted writes.
-        self.steps_at_risk = steps_at_risk
         self.is_test = is_test
         self.pending_before = _find_pending(sessions)
         self.transactions: set[Any] = set()
@@ -60,7 +58,7 @@ class Writes:
 
 
 @contextmanager
-def watch_handler(arguments: Iterable[object], steps_at_risk: list[str], *, is_test: bool) -> Iterator[Writes | None]:
+def watch_handler(arguments: Iterable[object], *, is_test: bool) -> Iterator[Writes | None]:
     """A dependency may have loaded objects into a session that the handler gets."""
     if "sqlalchemy.orm" in sys.modules:
         for argument in arguments:
@@ -68,7 +66,7 @@ def watch_handler(arguments: Iterable[object], steps_at_risk: list[str], *, is_t
                 session = getattr(argument, "sync_session", argument)
                 if isinstance(session, sys.modules["sqlalchemy.orm"].Session):
                     _note_session(session, None)
-    with _watch(steps_at_risk, is_test) as writes:
+    with _watch(is_test) as writes:
         yield writes
     if writes and is_test:
         # A fixture begins its transaction before the delivery, or binds the session to it.
@@ -79,7 +77,7 @@ def watch_handler(arguments: Iterable[object], steps_at_risk: list[str], *, is_t
 @contextmanager
 def watch_step(*, is_enabled: bool, is_test: bool) -> Iterator[Writes | None]:
     outer = _WRITES.get()
-    with _watch(outer.steps_at_risk if outer else [], is_test) as writes:
+    with _watch(is_test) as writes:
         yield writes if is_enabled else None
     if outer and writes and not is_enabled:
         outer.pending_before |= _find_pending(writes.sessions) - writes.pending_before
@@ -107,7 +105,7 @@ def collecting_sessions() -> Iterator[None]:
 
 
 @contextmanager
-def _watch(steps_at_risk: list[str], is_test: bool) -> Iterator[Writes | None]:
+def _watch(is_test: bool) -> Iterator[Writes | None]:
     if "sqlalchemy.event" not in sys.modules:
         yield None
         return
@@ -115,7 +113,7 @@ def _watch(steps_at_risk: list[str], is_test: bool) -> Iterator[Writes | None]:
     # Each step has its own set, because it may run beside another one's session.
     with _SESSIONS_LOCK:
         sessions = WeakSet(_SESSIONS.get() or ())
-    writes = Writes(sessions, steps_at_risk, is_test)
+    writes = Writes(sessions, is_test)
     tokens = _SESSIONS.set(writes.sessions), _WRITES.set(writes)
     try:
         yield writes

@@ -119,7 +119,7 @@ def test_uncommitted_writes_and_background_steps_fail_under_the_fake(tmp_path):
         await step.do("mail", mail)
 
     for handler in outside, inside, after_waiver:
-        with pytest.raises(OpenTransaction, match="commit there"):
+        with pytest.raises(OpenTransaction, match="not committed"):
             post(handler, FakeProxy())
     with pytest.raises(StepFailed, match="background task"):
         post(background, FakeProxy())
@@ -163,7 +163,7 @@ def swallow(step):
     [
         (lambda: None, ["ran", "ran"]),
         (lambda: dead_letter("no"), ["dead-lettered", "dead-lettered"]),
-        (swallow, ["ran", "failed"]),
+        (swallow, ["failed", "failed"]),
         (lambda step: step.sleep("trial", 3), ["failed", "waiting"]),
         (lambda step: step.retry_after(3), ["misuse", "waiting"]),
         (lambda step: step.publish("announce", "sales", 1), ["failed", "ran"]),

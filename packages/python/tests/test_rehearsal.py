@@ -192,11 +192,10 @@ def original_class_caught(step):
         (swallowed_error_without_steps, "after a provider's transient error,\n", "was lost"),
         (permanent_for_providers_error, "error at `ship`,\n  the event ended as failed", "must not count as permanent"),
         (refund_for_any_error, "failure of `ship`,\n  these effects were extra:\n    refund\n", "for a final one"),
-        (ignored_error, "failure of `charge`,\n  these effects were missing:\n    charge\n", "call `accept_failure`"),
         (rejected_for_any_error, "`charge`,\n  the event ended as dead-lettered: no charge", "only if no retry can help"),
         (permanent_for_any_error, "a transient failure of `charge`", "must not count as permanent"),
         (changing_condition, "the handler's end,\n  these effects were extra:\n    update\n", "ran other steps"),
-        (reused_name, "without a fault, one run used the name `mail` twice", "use `step.batch`"),
+        (reused_name, "the handler has already used its name", "name each step by its item's id"),
         (original_class_caught, "ended as failed: PermanentFailure: no such street", "catch `PermanentFailure`"),
         (lambda: shop.call("mail"), "a crash at the handler's end", "`step.run.effect_id`"),
         (lambda step: step.do("load", str) and None, "nothing to compare", "pass a function as `effects`"),
@@ -633,14 +632,11 @@ def test_the_text_of_an_effect_has_no_order_of_keys_and_no_address(build, text):
 
 def test_the_route_is_read_from_the_folder_or_the_given_file(tmp_path):
     routes = tmp_path / "routes.toml"
-    routes.write_text('[[route]]\npath = "/other"\nstrict = true')
-    assert "ignored the step's error" in story(ignored_error)
-    assert play(ignored_error, strict=True).effects == ["charge"]
+    routes.write_text('[[route]]\npath = "/other"\nat-most-once = true')
+    assert play(ignored_error).effects == play(ignored_error, strict=False).effects == ["charge"]
     with pytest.raises(ValueError, match="has no route for /orders"):
         play(ignored_error, routes=routes)
-    routes.write_text('[[route]]\npath = "/orders"\nconsumer = "orders"\nstrict = true')
-    assert play(ignored_error).effects == ["charge"]
-    assert "ignored the step's error" in story(ignored_error, strict=False)
+    routes.write_text('[[route]]\npath = "/orders"\nconsumer = "orders"')
     assert "`timers` in the proxy" in story(lambda step: step.sleep("rest", 60))
     assert "no such topic" in story(lambda step: step.publish("announce", "orders", 1))
 

@@ -26,7 +26,8 @@ def test_a_signal_without_a_value_is_no_timeout(value, expected):
     with pytest.raises(Waiting):
         Steps(fake.deliver()).wait_for("paid", 60)
     fake.signal("paid", value)
-    fake.signal("paid", "second")
+    with pytest.raises(ValueError, match="late"):
+        fake.signal("paid", "second")
     assert Steps(fake.deliver()).wait_for("paid", 60) == expected
 
 
@@ -135,8 +136,8 @@ def test_the_signal_of_a_page_reaches_the_newest_fake(monkeypatch):
     older, fake = FakeProxy(), FakeProxy()
     with pytest.raises(Waiting):
         Steps(fake.deliver()).wait_for("paid", 60)
-    results = [pushonce.signal("trials", key, "paid", cents) for key, cents in [("ada", 7), ("ada", 8), ("bob", 9)]]
-    assert results == ["sent", "already-sent", "already-sent"]
+    results = [pushonce.signal("trials", key, "paid", cents) for key, cents in [("ada", 7), ("ada", 7), ("bob", 9)]]
+    assert results == ["sent", "already-sent", "late"]
     assert Steps(fake.deliver()).wait_for("paid", 60) == 7
     assert fake.signalled[0] == {"consumer": "trials", "key": ["ada"], "name": "paid", "value": 7}
     assert (len(fake.signalled), older.signalled) == (2, [])

@@ -61,10 +61,10 @@ def run(request, file):
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
-def test_an_uncommitted_write_is_a_warning_or_a_strict_error(run, write, caplog):
-    lenient, strict = FakeProxy(), FakeProxy(strict=True)
-    run(lenient, write)
-    assert "save" in lenient.values and "not committed" in caplog.text
+def test_an_uncommitted_write_fails_its_step(run, write):
+    with pytest.raises(OpenTransaction):
+        run(FakeProxy(strict=False), write)
+    strict = FakeProxy()
     with pytest.raises(OpenTransaction):
         run(strict, write)
     assert strict.values == {}

@@ -11,10 +11,12 @@ use super::letter::DeadLetterEntry;
 use super::marker::parse_key;
 use super::records::id_of;
 use super::request::{Binding, Flags, StoredRequest};
+use super::subscriptions::with_part;
 use crate::delivery::Delivery;
 use crate::delivery::unwrapped::is_transport;
 use crate::document::{Document, read_key};
 use crate::pubsub::dead_letter::is_of_dead_letter;
+use pushonce_core::__private::{Identity, OtherWork};
 use pushonce_core::key::{Consumer, Key, hex};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
@@ -47,6 +49,8 @@ pub(crate) struct Original {
     /// The payload's short digest, if a success with another payload must not make the message done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) own_payload: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) identity: Option<Identity>,
 }
 
 impl Document for LastAttempt {
@@ -106,8 +110,11 @@ impl LastAttempt {
             let at = attributes
                 .and_then(|all| entry(store, subscription, published.timestamp_millis(), data, all));
             if let Some(at) = at
-                && let Some(found) = Self::unexpired(read_key(store, &at.key).await?.as_ref())?
+                && let Some(mut found) = Self::unexpired(read_key(store, &at.key).await?.as_ref())?
             {
+                if let Some(original) = &mut found.original {
+                    original.leave_other_route(store, subscription).await?;
+                }
                 return Ok(Some((at, found)));
             }
         }
@@ -141,6 +148,18 @@ impl LastAttempt {
 impl Original {
     pub(crate) fn key(&self) -> Option<Key> {
         parse_key(&self.key)
+    }
+
+    /// A delivery that has failed early names the plain key, even if another route has that.
+    async fn leave_other_route(&mut self, store: &Store, subscription: &str) -> Result<(), StoreError> {
+        if let Some((key, identity)) = self.key().zip(self.identity)
+            && let Some(plain) = read_key(store, &key).await?
+            && identity.separate_from(&plain.record) == Some(OtherWork::Route)
+            && let Some(own) = with_part(&key, subscription)
+        {
+            self.key = own.in_full();
+        }
+        Ok(())
     }
 
     /// Makes a forwarded message an event of its key, as if its route had stored it during its last delivery.

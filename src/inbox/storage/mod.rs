@@ -14,6 +14,7 @@ pub(crate) mod payload;
 pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod restarts;
+pub(crate) mod subscriptions;
 pub(crate) mod timer;
 pub(crate) mod upsert;
 mod version;

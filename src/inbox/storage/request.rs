@@ -9,7 +9,7 @@ use super::letter::{DeadLetterEntry, DeadLetterState, Source};
 use super::wait::{Awaited, Wait, WaitReason};
 use crate::canonical;
 use crate::document::{self, Document};
-use pushonce_core::__private::{Blob, UrlTag, Waiter, event_name};
+use pushonce_core::__private::{Blob, Identity, UrlTag, Waiter, event_name};
 use pushonce_core::key::{Key, hex, join};
 use pushonce_core::store::{Record, StoreError};
 
@@ -29,9 +29,15 @@ pub(crate) struct StoredRequest {
     /// A hash of the request's path, to detect two paths that use one key. `None` if `shared_consumer`, say, allows that.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) route: Option<u32>,
-    /// Whether the event was acked without a run, because a request to another path had already used the same key.
+    /// What tells the event from other work under its key.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) identity: Identity,
+    /// Whether the event was acked without a run, because other work had already used the same key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_skipped: bool,
+    /// Takes the place of `id` in the key of a restart, so that all copies of the event restart under one key.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) restart_id: Option<String>,
     /// The signal that the event most recently waited for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) signal: Option<Box<Awaited>>,
@@ -92,6 +98,11 @@ pub(crate) struct StoredVersion {
     /// Whether the event has a task that `follow` tracks. Only a delivery can end that task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_task: bool,
+}
+
+/// The separate key of an event that has restarted. Its form is stored, so it must never change.
+pub(crate) fn restart_key(named: &Key, id: &str) -> Option<Key> {
+    Key::new(named.consumer().clone(), join(&["replay".to_owned(), id.to_owned()])).ok()
 }
 
 /// Which key an event runs under. The "named key" is the one in the stored request's `key` field.
@@ -218,6 +229,9 @@ pub(crate) struct Overrides {
     /// End the sleep that the event is in.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) skips_wait: bool,
+    /// Run new steps in the place of finished ones, if the event was held back for that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) is_named: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -254,7 +268,9 @@ impl From<DeadLetterEntry> for StoredRequest {
             by_value: None,
             entity: None,
             route: None,
+            identity: Identity::default(),
             is_skipped: false,
+            restart_id: None,
             signal: None,
             version: None,
             closed_as: None,
@@ -313,6 +329,7 @@ impl StoredRequest {
             by_value: self.by_value,
             closed_as: self.closed_as,
             route: self.route,
+            restart_id: self.restart_id,
             erasing,
             ..letter.into()
         }
@@ -432,9 +449,7 @@ impl StoredRequest {
     pub(crate) fn work_key(&self) -> Option<Key> {
         let key = self.named_key()?;
         match self.binding() {
-            Binding::Restart => {
-                Key::new(key.consumer().clone(), join(&["replay".to_owned(), self.id.clone()])).ok()
-            }
+            Binding::Restart => restart_key(&key, self.restart_id.as_ref().unwrap_or(&self.id)),
             _ => Some(key),
         }
     }
@@ -451,6 +466,7 @@ impl StoredRequest {
             (own.key_tag, own.rule, own.key_inputs) = (key_tag, rule, key_inputs);
             (own.flags.has_own_key, own.flags.lacks_alias) = (flags.has_own_key, flags.lacks_alias);
             self.letter.key.clone_from(&tombstone.key);
+            self.restart_id.clone_from(&tombstone.restart_id);
         }
         self
     }

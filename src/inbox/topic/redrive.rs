@@ -13,6 +13,7 @@ use crate::inbox::state::Rerun;
 use crate::inbox::storage::letter::{DeadLetterEntry, DeadLetterState, Republished, Source};
 use crate::inbox::storage::lock::with_lock;
 use crate::inbox::storage::records::{self, RequestRecord, Space};
+use crate::inbox::storage::request::Binding;
 use crate::publish::{Message, PublishError, Publisher};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Entry, Status};
@@ -159,6 +160,10 @@ impl Redrive {
         prediction: &mut Prediction,
     ) -> Result<(Option<Key>, Option<Key>), RedriveError> {
         let (event, Some(key)) = (&record.request, record.named_key()) else { return Ok((None, None)) };
+        // Its copy would derive the key of the other work.
+        if record.binding() == Binding::Restart {
+            return Err(RedriveError::Superseded { key });
+        }
         let rejected =
             |stored: &Stored| stored.record.receipt.as_ref().and_then(|receipt| receipt.message.clone());
         // A dead letter from a topic names its key in message attributes, so a publisher could forge them to reset any key.

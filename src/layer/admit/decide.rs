@@ -167,8 +167,8 @@ pub(super) enum RequestPath {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Listing {
     Nothing,
-    /// The event is skipped because a request to another URL path used its key or id. It may be different work, so list it.
-    SkippedForOtherPath,
+    /// The event is skipped because another event, or a request to another path, used its key or id. It may be different work, so list it.
+    Skipped,
     /// A wake could not run the event, and a later wake would fail too, so the event becomes a dead letter.
     DeadLetter,
 }
@@ -212,10 +212,11 @@ pub(super) fn decide(
 pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, paths: Paths) -> Listing {
     use Outcome::{Conflict, Misuse, Refused, Unkeyed};
     let is_skipped = match (trigger, why) {
+        (_, NotRun::Acked(Acked::OtherWork(..))) => true,
         (Trigger::Wake { .. }, NotRun::Rejected(why))
             if matches!(why.verdict().outcome, Conflict | Unkeyed | Refused | Misuse) =>
         {
-            return if paths.is_done_by_other { Listing::SkippedForOtherPath } else { Listing::DeadLetter };
+            return if paths.is_done_by_other { Listing::Skipped } else { Listing::DeadLetter };
         }
         (Trigger::Wake { .. } | Trigger::Replay { .. }, _) => false,
         // If the stored request with this id came from another URL path, the timer runs that request and skips this event.
@@ -228,7 +229,7 @@ pub(super) fn decide_listing(trigger: Trigger, why: &NotRun, is_nacked: bool, pa
         }
         _ => false,
     };
-    if is_skipped { Listing::SkippedForOtherPath } else { Listing::Nothing }
+    if is_skipped { Listing::Skipped } else { Listing::Nothing }
 }
 
 fn admit_sent(
@@ -362,6 +363,7 @@ fn choose_key(
         _ if !from_start => refuse(ReplayRefusal::HistoryGone),
         (_, (Some(Gone), _)) => bind(Target::Stored, true),
         (_, (_, Some(Fresh | Resume))) => bind(Target::Current, true),
+        (_, (_, Some(Held { left }))) => in_progress(left),
         _ => bind(Target::Restart, true),
     };
     let steps = |key: Option<&Candidate>| key.map(|key| key.steps);

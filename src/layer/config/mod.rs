@@ -52,6 +52,8 @@ pub(super) struct Config {
     /// The part of the key rule that finds a calendar period.
     pub(super) period: Option<KeyRule>,
     pub(super) has_fallback: bool,
+    /// The paths of the members that `.compare()` names.
+    pub(super) compared_paths: Vec<Vec<String>>,
     pub(super) mode: Mode,
     pub(super) sizing_warnings: Vec<Finding>,
 }
@@ -97,9 +99,18 @@ impl Config {
         self.check != PayloadCheck::Off || self.mode == Mode::Api
     }
 
-    /// Whether a dead letter is saved in the store, rather than only published to a topic or not kept at all.
+    /// Whether a dead letter is saved in the store and can be replayed.
     pub(super) fn stores_dead_letters(&self) -> bool {
-        (self.dead_letters.is_none() || self.allows_replay) && self.mode == Mode::Events && !self.is_disabled
+        self.allows_replay && self.mode == Mode::Events && !self.is_disabled
+    }
+
+    /// Whether a message that its handler rejects is stored. By default, a topic takes it instead.
+    pub(super) fn stores_rejections(&self) -> bool {
+        let is_wanted = self.explicit.replay
+            || self.keeps_requests
+            || self.max_failures.is_some()
+            || self.newest.is_some();
+        self.stores_dead_letters() && (self.dead_letters.is_none() || is_wanted)
     }
 
     /// Whether each request is stored before its run.
@@ -156,6 +167,21 @@ impl Config {
             Some(sender) => verdict.with_status(sender.status(verdict.outcome, verdict.status)),
             None => verdict,
         }
+    }
+
+    /// Finds the earliest time limit or deadline, so that a success can wait out an outage of the store and still be acked.
+    pub(super) fn fit_to_deadlines(&mut self) {
+        let [_, time_limit, _, ack_deadline, ..] =
+            Env::read().sizing.map(|set| self.reads_env && matches!(set, Ok(Some(_))));
+        let subscription =
+            self.subscription.clone().ok().flatten().filter(|_| ack_deadline && self.sender.is_none());
+        let configured = [
+            (time_limit || self.explicit.time_limit).then_some(self.settings.time_limit),
+            subscription.map(|subscription| subscription.ack_deadline),
+        ];
+        let patience = self.sender.as_ref().map(|sender| sender.patience().answer);
+        self.options.settings.outlasts_outage = configured.iter().any(Option::is_some);
+        self.options.settings.request_timeout = configured.into_iter().flatten().chain(patience).min();
     }
 
     /// Adapts the settings to the sender. The wait is capped at half of the sender's timeout. The lease is capped so that it

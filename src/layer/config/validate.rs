@@ -3,6 +3,7 @@
 use super::{Config, Mode};
 use crate::__private::PushAuth;
 use crate::body::Limits;
+use crate::delivery::pointer;
 use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::{KeyRule, KeyRuleError};
 use crate::layer::options::Options;
@@ -44,6 +45,14 @@ impl Config {
             return Err(InvalidLayer::Period { hours: needed.as_secs() / 3600 });
         }
         let has_fallback = options.rules().any(KeyRule::has_fallback);
+        let compared_paths =
+            options.compared.iter().map(|member| pointer::parse(member.trim())).collect::<Result<_, _>>();
+        let compared_paths = compared_paths.map_err(InvalidLayer::Compare)?;
+        if options.explicit.check && !options.compared.is_empty() {
+            return Err(InvalidLayer::Compare(
+                "`payload_check` compares the whole data, or nothing: remove one of them",
+            ));
+        }
         let config = Self {
             options,
             consumer,
@@ -53,6 +62,7 @@ impl Config {
             field_policy,
             period,
             has_fallback,
+            compared_paths,
             mode,
             sizing_warnings,
         };
@@ -105,11 +115,24 @@ impl Config {
     }
 
     fn check_dead_letters(&self) -> Result<(), &'static str> {
+        let needs_requests = self.keeps_requests || self.newest.is_some();
         match self.max_failures {
-            _ if self.allows_replay && self.mode == Mode::Api => Err(
-                "this sender's clients retry by themselves, so its requests are neither kept nor replayed: remove \
+            _ if !self.allows_replay
+                && (needs_requests || (self.max_failures.is_some() && self.dead_letters.is_none())) =>
+            {
+                Err(
+                    "`keep_requests`, `timers`, `deferred`, `newest` and `max_failures` store requests, which `deny_replay` \
+                 (`allow-replay = false` in the proxy) forbids: remove one of them",
+                )
+            }
+            _ if self.mode == Mode::Api
+                && (self.explicit.replay || self.keeps_requests || self.max_failures.is_some()) =>
+            {
+                Err(
+                    "this sender's clients retry by themselves, so its requests are neither kept nor replayed: remove \
                  `keep_requests`, `max_failures` and `allow_replay`",
-            ),
+                )
+            }
             Some(0) => Err("`max_failures` is zero: expected at least 1"),
             Some(_) if self.settings.verb == Verb::AtMostOnce => {
                 Err("`at_most_once` never runs a handler again: remove `max_failures`")
@@ -206,6 +229,9 @@ pub enum InvalidLayer {
     /// A key rule can never find a key.
     #[error(transparent)]
     Key(KeyRuleError),
+    /// A pointer of `compare` is invalid, or the route also has a `payload_check`.
+    #[error("`compare` can't work: {0}")]
+    Compare(&'static str),
     /// The settings of the sender are invalid.
     #[error("{0}")]
     Sender(&'static str),

@@ -21,7 +21,7 @@ use crate::layer::read::key::Event;
 use crate::layer::request::marker::{UPDATE_TIMEOUT, marker_of, report_remarks, warn_outdated};
 use crate::layer::request::{KnownMarker, RequestWriter};
 use crate::layer::task_tracking;
-use pushonce_core::__private::{DEAD_LETTER_TTL, Mailbox, PayloadHint};
+use pushonce_core::__private::{DEAD_LETTER_TTL, Mailbox};
 use pushonce_core::key::hidden;
 use pushonce_core::lease::Lease;
 use pushonce_core::store::{BoxError, StoreError, Stored};
@@ -230,14 +230,11 @@ fn compare_payloads(writer: &RequestWriter, event: &Event, closed: &StoredReques
     let (Some(key), own) = (event.key(), writer.arrived(event)) else { return };
     let is_other =
         closed.name() != own.name() && closed.meta.fingerprint.is_some() && !closed.has_same_content(own);
-    let is_silenced = writer.config().explicit.check && !writer.config().compares_payloads();
     // `Source::Duplicate` means that `closed` was waiting behind another event's dead letter and never ran, so warn.
     // Deleting the dead letter itself needs no warning, because the successful event is often its corrected version.
     if is_other && closed.is_open() && closed.source == Source::Duplicate {
         let (id, closed_message_id) =
             (closed.id.as_str(), closed.source_message_id.as_deref().map(|id| hidden([key], id)));
         tracing::warn!(target: "pushonce::layer::keeper", event = "behind-dead-letter", %key, id, closed_message_id, "{NEVER_RAN}");
-    } else if is_other && closed.is_pending() && !is_silenced {
-        PayloadHint::warn(key, &writer.config().payload_warned_at);
     }
 }

@@ -39,17 +39,15 @@ pub(in crate::layer) enum Ending {
 
 impl Ending {
     /// Derives the ending from the handler's result, `end`. Any other error, such as a store error, gives `Failed`.
-    pub(in crate::layer) fn of_run(event: &Event, ran: &Ran<()>, end: Option<&RunEnd>) -> Self {
+    pub(in crate::layer) fn of_run(ran: &Ran<()>, end: Option<&RunEnd>) -> Self {
         let error = match &ran.result {
             Ok(()) => None,
             Err(RunError::Work(error)) => Some(error),
             Err(_) => return Self::Failed,
         };
         match (error, end) {
-            (Some(_), Some(RunEnd::Incomplete { .. })) if event.delivery.is_replay() => Self::DeadLettered,
             (Some(error), _) if error.is::<AfterCommit>() => Self::Incomplete,
-            (_, Some(RunEnd::Incomplete { is_stored: true, .. })) => Self::DeadLettered,
-            (_, Some(RunEnd::Incomplete { .. })) => Self::Incomplete,
+            (_, Some(RunEnd::Incomplete(_))) => Self::Incomplete,
             (None, _) => Self::Succeeded,
             (_, Some(RunEnd::GivenUp | RunEnd::Stale))
                 if !matches!(ran.uncertain, Some(Uncertain::FencedOut)) =>
@@ -66,7 +64,7 @@ impl Ending {
         let why = match why {
             NotRun::Acked(Acked::Done { .. }) => return Self::AlreadyDone,
             NotRun::Acked(Acked::DoneElsewhere) => return Self::Duplicate,
-            NotRun::Acked(_) | NotRun::OtherPath(_) => return Self::Settled,
+            NotRun::Acked(_) | NotRun::Skipped(..) => return Self::Settled,
             NotRun::Rejected(why) => why,
         };
         match why {

@@ -103,9 +103,8 @@ impl Snapshot {
                 KnownMarker::Written => MarkerState::Written,
             },
             has_alias: writer.has_alias(),
-            has_signals: lease
-                .and_then(|lease| lease.holder().steps())
-                .is_some_and(|steps| steps.has_signals)
+            // A signal may have come although the handler never waited for it.
+            has_signals: (lease.is_some() && config.queue().is_some())
                 || matches!(request, Request::Open { has_awaited_signal: true, .. }),
             has_siblings: !writer.siblings().is_empty(),
             has_task: event.task_id.is_some(),

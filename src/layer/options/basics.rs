@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Explicit, IdempotentLayer, Options, PayloadCheck};
 use crate::body::Limits;
 use crate::extract::BODY_LIMIT;
+use crate::inbox::storage::subscriptions::KnownNames;
 use crate::key_rule::KeyRule;
 use crate::layer::any_body::AnyBody;
 use crate::layer::config::{Config, InvalidLayer};
@@ -28,14 +29,17 @@ impl IdempotentLayer {
         Self { options }
     }
 
-    /// Treats a 2xx as a failure if the work may be unfinished, so that the sender retries. Use it for every new route.
-    ///
-    /// The work may be unfinished if the handler used a step's name twice, or returned a whole HTML page (often a catch-all
-    /// route). The same goes for a step that failed, was dropped or is still running;
-    /// [`accept_failure`](crate::Lease::accept_failure) exempts a step. Without `strict`, such a run is acked and logged,
-    /// and a run with an unfinished step is also listed as incomplete.
+    /// Treats a 2xx as a failure if it is a whole HTML page, such as a login page, so that the sender retries. This is the
+    /// default.
     pub fn strict(mut self) -> Self {
         self.options.is_strict = true;
+        self
+    }
+
+    /// Turns [`strict`](Self::strict) off, for a handler whose success is an HTML page. A step that fails or doesn't finish
+    /// still fails the run, unless the handler calls [`accept_failure`](crate::Lease::accept_failure).
+    pub fn lenient(mut self) -> Self {
+        self.options.is_strict = false;
         self
     }
 
@@ -68,7 +72,7 @@ impl IdempotentLayer {
     /// use tower::ServiceBuilder;
     ///
     /// # let [limit, trace] = [(); 2].map(|()| tower::layer::util::Identity::new());
-    /// let once = IdempotentLayer::new("charge", Store::memory()).strict().key("/id");
+    /// let once = IdempotentLayer::new("charge", Store::memory()).key("/id");
     /// let stack = ServiceBuilder::new().layer(limit).layer(once.any_body()).layer(trace);
     /// let app: Router = Router::new().route("/charge", post(async || Ack).layer(stack));
     /// ```
@@ -107,11 +111,12 @@ impl IdempotentLayer {
             explicit: Explicit::default(),
             warnings: Warnings::default(),
             allow_unguarded: false,
-            is_strict: false,
+            is_strict: true,
             shares_consumer: false,
             has_keys_per_route: false,
             check: PayloadCheck::default(),
-            payload_warned_at: Arc::default(),
+            compared: Vec::new(),
+            subscriptions: KnownNames::default(),
             key_in_logs: KeyInLogs::default(),
             limits: Limits::of("`body_limit`", BODY_LIMIT),
             hooks: Vec::new(),
@@ -122,7 +127,7 @@ impl IdempotentLayer {
             stored_fields: Vec::new(),
             omitted_fields: Vec::new(),
             max_failures: None,
-            allows_replay: false,
+            allows_replay: true,
             replay_lookups: Arc::default(),
             timers: None,
             concurrency: None,

@@ -17,21 +17,34 @@ impl IdempotentLayer {
         self
     }
 
-    /// Whether a duplicate's payload is compared with the first payload under its key. If the key is the message id, a
-    /// mismatch means that two messages share an id. The second message then gets 500 under both `Alert` and `Refuse`.
-    ///
-    /// By default a mismatch doesn't change the response. It logs a warning, at most once a minute, that different work may
-    /// be sharing one key. An explicit [`Off`](PayloadCheck::Off) silences that warning.
+    /// What happens to a message whose key was used with another payload. By default it is acked, kept and listed.
     pub fn payload_check(mut self, check: PayloadCheck) -> Self {
         (self.options.check, self.options.explicit.check) = (check, true);
         self
     }
 
-    /// Gives each path under this layer its own keys, so that one layer can wrap a whole `Router`. Two subscriptions of one
-    /// topic then both handle each message. By default, all paths share the consumer's keys.
+    /// Names the members of the data that tell two events with one key apart, as JSON pointers. By default the whole data
+    /// counts. Use it if a publisher stamps each copy of an event with a new time.
+    ///
+    /// ```
+    /// use pushonce::{IdempotentLayer, Store};
+    ///
+    /// let once = IdempotentLayer::new("charge", Store::memory()).key("/id").compare(["/cents", "/lines"]);
+    /// # once.check().unwrap();
+    /// ```
+    ///
+    /// If a message has none of them, its whole data counts. Startup fails with a [`payload_check`](Self::payload_check).
+    pub fn compare(mut self, members: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.options.compared.extend(members.into_iter().map(Into::into));
+        self
+    }
+
+    /// Gives each path under this layer its own keys, so that two routes both run for one business key. Without it, the
+    /// second route's event is kept and listed. Under the default key, both routes run anyway.
     ///
     /// The path becomes the first part of each key, as in `shop:/charge | po-1`, and of each entity of
-    /// [`serialize`](Self::serialize) that has no scope. A route that moves to another path therefore forgets its keys.
+    /// [`serialize`](Self::serialize) that has no scope. A route that moves to another path therefore forgets its keys. Each
+    /// message costs one more read, by which a route finds the work that it has done without this option.
     ///
     /// ```
     /// use axum::{Router, routing::post};
@@ -40,7 +53,7 @@ impl IdempotentLayer {
     /// let app: Router = Router::new()
     ///     .route("/charge", post(async || "charged"))
     ///     .route("/email", post(async || "sent"))
-    ///     .route_layer(IdempotentLayer::new("shop", &Store::memory()).keys_per_route());
+    ///     .route_layer(IdempotentLayer::new("shop", &Store::memory()).key("/id").keys_per_route());
     /// ```
     pub fn keys_per_route(mut self) -> Self {
         self.options.has_keys_per_route = true;
@@ -50,7 +63,7 @@ impl IdempotentLayer {
     /// Declares that several URL paths share this consumer's keys on purpose. For example, an order that is sent to both
     /// `/v1/orders` and `/v2/orders` should run only once.
     ///
-    /// By default the request to the second path is also skipped, but it is logged and listed as a dead letter.
+    /// Without it, a second subscription's route runs too under the default key. Otherwise the second path's event is listed.
     pub fn shared_consumer(mut self) -> Self {
         self.options.shares_consumer = true;
         self

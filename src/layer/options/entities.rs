@@ -23,8 +23,7 @@ impl IdempotentLayer {
     }
 
     /// Skips an event if a newer event of the same [entity](Self::serialize) has already begun to run, and acks it as
-    /// [`Stale`](crate::Outcome::Stale). Use it only if each event has the entity's whole state. It implies
-    /// [`allow_replay`](Self::allow_replay).
+    /// [`Stale`](crate::Outcome::Stale). Use it only if each event has the entity's whole state.
     ///
     /// `version` is a rule that finds a number or an RFC 3339 time, such as `"/created"` or
     /// [`event_time`](crate::key::event_time). An event gets 422 if it has no version, or if its time is more than a day ahead.
@@ -43,7 +42,7 @@ impl IdempotentLayer {
     #[doc(alias("out_of_order", "last_write_wins", "stale"))]
     pub fn newest(mut self, version: impl Into<KeyRule>) -> Self {
         self.options.newest = Some(version.into());
-        self.allow_replay()
+        self
     }
 
     /// Lets a newer event replace an unfinished older one, even if the older one has finished some steps. The older event is

@@ -8,18 +8,18 @@ use crate::publish::Publisher;
 /// # Keep failed events, and run them again
 impl IdempotentLayer {
     /// Stores each event before it runs, so that a webhook that is never retried survives a crash or a failure. The event is
-    /// kept until it is done, at most 30 days after its last arrival. It implies [`allow_replay`](Self::allow_replay).
+    /// kept until it is done, at most 30 days after its last arrival.
     ///
     /// A successful request costs two more writes, but the latency of only one. Credentials are not stored. A request that
     /// can't be stored gets 503 and doesn't run. Startup fails if the sender stores responses (`IdempotencyKey`).
     #[doc(alias("inbox"))]
     pub fn keep_requests(mut self) -> Self {
         self.options.keeps_requests = true;
-        self.allow_replay()
+        self
     }
 
     /// Makes a message a dead letter after this many failed runs. By default the sender decides when to give up; a message
-    /// that a [timer](Self::timers) retries gets 20 runs. It implies [`allow_replay`](Self::allow_replay).
+    /// that a [timer](Self::timers) retries gets 20 runs.
     ///
     /// Errors, panics, timeouts and crashes count as failures. Waiting for a key, overload and shutdowns don't, and
     /// `Lease::sleep` resets the count. If the last allowed run panics, times out or crashes, the message becomes a dead
@@ -33,22 +33,33 @@ impl IdempotentLayer {
     #[doc(alias("max_attempts", "poison"))]
     pub fn max_failures(mut self, runs: u32) -> Self {
         self.options.max_failures = Some(runs);
-        self.allow_replay()
+        self
     }
 
-    /// Lets `pushonce replay` run this route's [dead letters](crate::inbox) again. By default a replay gets 403.
+    /// Stores this route's [dead letters](crate::inbox), and lets `pushonce replay` run them again. This is the default,
+    /// except with `IdempotencyKey`, whose clients retry by themselves.
     ///
     /// A replay needs write access to the store, but no signature or token from the sender. The handler can detect a replay
     /// with [`Delivery::is_replay`](crate::Delivery::is_replay).
     pub fn allow_replay(mut self) -> Self {
-        self.options.allows_replay = true;
+        (self.options.allows_replay, self.options.explicit.replay) = (true, true);
+        self
+    }
+
+    /// Turns [`allow_replay`](Self::allow_replay) off, for a route whose payloads must not be stored. A message that would be
+    /// kept is nacked instead, unless [`dead_letters`](Self::dead_letters) takes it. The values of steps are still stored.
+    ///
+    /// Startup fails with an option that needs stored requests: `keep_requests`, `timers`, `newest`, or `max_failures` without
+    /// a topic.
+    pub fn deny_replay(mut self) -> Self {
+        (self.options.allows_replay, self.options.explicit.replay) = (false, false);
         self
     }
 
     /// Publishes rejected messages to the dead-letter topic `topic` (`projects/p/topics/t`).
     ///
-    /// A handler rejects a message with a [`DeadLetter`](crate::DeadLetter). Without this setting
-    /// it becomes a [dead letter in the store](crate::inbox).
+    /// A handler rejects a message with a [`DeadLetter`](crate::DeadLetter). Without this setting it becomes a
+    /// [dead letter in the store](crate::inbox). With an explicit `allow_replay`, `keep_requests` or `max_failures`, it is both.
     pub fn dead_letters(mut self, publisher: Arc<dyn Publisher>, topic: impl Into<Arc<str>>) -> Self {
         self.options.dead_letters = Some((publisher, topic.into()));
         self

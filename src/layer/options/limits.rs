@@ -9,8 +9,9 @@ impl IdempotentLayer {
     /// Cancels a handler after this time and returns 504. Default 15 minutes.
     ///
     /// A retry must then wait for the lease to expire, because work that the cancelled handler started may still be running.
+    /// While the store is down, a success waits for it until shortly before this time, so keep it below the request's timeout.
     pub fn time_limit(mut self, limit: Duration) -> Self {
-        self.options.settings.time_limit = limit;
+        (self.options.settings.time_limit, self.options.explicit.time_limit) = (limit, true);
         self
     }
 

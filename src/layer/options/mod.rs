@@ -22,6 +22,7 @@ use http::{Method, StatusCode};
 
 use crate::body::Limits;
 use crate::follow::Follow;
+use crate::inbox::storage::subscriptions::KnownNames;
 use crate::key_rule::KeyRule;
 use crate::layer::report::Hook;
 use crate::layer::warnings::Warnings;
@@ -35,16 +36,18 @@ use pushonce_core::outcome::Outcome;
 use pushonce_core::store::Store;
 use pushonce_core::verbs::Settings;
 
-/// Whether a duplicate's payload is compared with the recorded one, by the SHA-256 of the data.
+/// What happens to a message whose key was used with another payload. Without a check, it is acked, kept and listed.
 ///
-/// The comparison ignores the member order and whitespace of JSON, and the boundary of a multipart body.
+/// The comparison ignores the member order and whitespace of JSON. `Alert` and `Refuse` compare a SHA-256 of the data, which
+/// also ignores the boundary of a multipart body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum PayloadCheck {
-    /// Payloads are not compared.
+    /// Payloads are not compared, so every message with a used key is a duplicate.
     #[default]
     Off,
-    /// If the payload differs under a business key, the message is acked (204) and logged as `conflict`.
+    /// As without a check, but the retries of one event and the ticks of one period are compared too, and logged as
+    /// `conflict`.
     Alert,
     /// If the payload differs under a business key, the message gets 409. Pub/Sub then sends it again.
     Refuse,
@@ -58,6 +61,8 @@ pub(crate) struct Explicit {
     pub(in crate::layer) wait: bool,
     pub(in crate::layer) ttl: bool,
     pub(in crate::layer) check: bool,
+    pub(in crate::layer) time_limit: bool,
+    pub(in crate::layer) replay: bool,
     pub(in crate::layer) body_limit: bool,
     /// The name of the setter, `key` or `serialize`, that was called twice. Startup warns that only the last call counts.
     pub(in crate::layer) repeated: Option<&'static str>,
@@ -88,8 +93,9 @@ pub(crate) struct Options {
     pub(in crate::layer) shares_consumer: bool,
     pub(in crate::layer) has_keys_per_route: bool,
     pub(in crate::layer) check: PayloadCheck,
-    /// When the layer last warned that a duplicate had a different payload. Limits that warning to once a minute.
-    pub(in crate::layer) payload_warned_at: Arc<std::sync::Mutex<Option<tokio::time::Instant>>>,
+    /// The JSON pointers of `.compare()`. If there are none, the whole data counts.
+    pub(in crate::layer) compared: Vec<String>,
+    pub(in crate::layer) subscriptions: KnownNames,
     pub(in crate::layer) key_in_logs: KeyInLogs,
     pub(crate) limits: Limits,
     pub(in crate::layer) hooks: Vec<(Outcome, Arc<Hook>)>,
@@ -139,15 +145,17 @@ impl fmt::Debug for Options {
 
 /// A [`tower_layer::Layer`] that guards the pushes of a route. See [the manual](crate::layer).
 ///
-/// The consumer's name is part of every key, so give each route's layer a different name. If two handlers of one topic share
-/// a name, the first to get a message runs it, and the second skips it as a duplicate.
+/// The consumer's name is part of every key. One layer can wrap a whole router: each route runs once for each message of its
+/// own subscription.
 ///
 /// ```
 /// use axum::{Router, routing::post};
 /// use pushonce::{Ack, IdempotentLayer, Store};
 ///
-/// let once = IdempotentLayer::new("charge", Store::memory()).strict().key("/id");
-/// let app: Router = Router::new().route("/charge", post(async || Ack).layer(once));
+/// let app: Router = Router::new()
+///     .route("/charge", post(async || Ack))
+///     .route("/email", post(async || Ack))
+///     .route_layer(IdempotentLayer::new("shop", Store::memory()));
 /// ```
 ///
 /// # With your own `axum::serve`

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 
+use super::former::Spellings;
 use super::{isolation, per_route, version};
 use crate::delivery::{Delivery, Origin};
 use crate::document::read_key;
@@ -173,14 +174,27 @@ impl Event {
         let delivery = &self.delivery;
         let id = config.follow.as_deref().and_then(|follow| task_id(follow, delivery));
         self.task_id = id.map(str::to_owned);
-        let Some(key) = find_key(config, &head.method, delivery, id)? else {
+        let Some(spellings) = find_key(config, &head.method, delivery, id)? else {
             if !config.is_disabled {
                 self.keyless_job = entity_job(config, delivery, &delivery.note())?;
             }
             self.is_unguarded = true;
             return Ok(());
         };
-        let mut job = job_under(config, delivery, key)?;
+        let mut former = None;
+        if spellings.has_former() {
+            let _permit = Box::pin(config.store.admit()).await?;
+            self.is_admitted = true;
+            former = Box::pin(spellings.find_former(config, self, head)).await?;
+            // During a rollout, another instance may still derive the spelling of the sender.
+            if let Some(key) = spellings
+                .as_written
+                .filter(|_| former.is_none() && !config.is_deferred && !delivery.is_restored())
+            {
+                self.alias_job = Some(Box::new(job_under(config, delivery, key)?));
+            }
+        }
+        let mut job = job_under(config, delivery, former.unwrap_or(spellings.key))?;
         if let Some(entity) = job.entity.as_mut().filter(|_| head.extensions.get::<NoWait>().is_some()) {
             entity.settings.wait = Duration::ZERO;
         }
@@ -201,7 +215,7 @@ impl Event {
                     && let Ok(Some(other)) =
                         find_key(config, &head.method, &delivery.clone().with_message_id(whole.clone()), id)
                 {
-                    key = Box::pin(isolation::choose_stored(config, key, other)).await?;
+                    key = Box::pin(isolation::choose_stored(config, key, other.key)).await?;
                 }
                 job.entry = Arc::new(Entry { store: config.store.clone(), key });
             }
@@ -242,7 +256,7 @@ fn find_key(
     method: &Method,
     delivery: &Delivery,
     task_id: Option<&str>,
-) -> Result<Option<Key>, Rejection> {
+) -> Result<Option<Spellings>, Rejection> {
     if config.is_disabled {
         return Ok(None);
     }
@@ -278,13 +292,29 @@ fn find_key(
             Err(Unkeyed::new(delivery, "key", &config.key).into())
         };
     };
-    // A PUT or a DELETE is not a duplicate of the POST with the same id, so the method becomes a part of the key.
-    let text =
-        if config.adds_method(method) { join(&[method.to_string(), text.into_owned()]).into() } else { text };
-    // A continued key has its route already. A task is tracked under its id, so only one route can run it.
-    let text =
-        if continued.is_some() || task_id == Some(&*text) { text } else { per_route::scoped(delivery, text) };
-    Ok(Some(Key::new(config.consumer.clone(), text).map_err(RunError::Key)?))
+    let respelled = if continued.is_none() { config.key.respell(&text, delivery, task_id)? } else { None };
+    let (text, as_written) = match respelled {
+        Some(plain) => (Cow::Owned(plain), Some(text)),
+        None => (text, None),
+    };
+    let mut without_route = Vec::new();
+    let mut build = |text: Cow<'_, str>| {
+        let key = |text| Key::new(config.consumer.clone(), text).map_err(RunError::Key);
+        // A PUT or a DELETE is not a duplicate of the POST with the same id, so the method becomes a part of the key.
+        let text = if config.adds_method(method) {
+            join(&[method.to_string(), text.into_owned()]).into()
+        } else {
+            text
+        };
+        // A continued key has its route already. A task is tracked under its id, so only one route can run it.
+        if !config.has_keys_per_route || continued.is_some() || task_id == Some(&*text) {
+            return key(text);
+        }
+        without_route.push(key(text.clone())?);
+        key(per_route::scoped(delivery, text))
+    };
+    let (key, as_written) = (build(text)?, as_written.map(&mut build).transpose()?);
+    Ok(Some(Spellings { key, as_written, without_route }))
 }
 
 /// Builds the job that claims `key` and, under `serialize`, also locks the message's entity.

@@ -1,8 +1,10 @@
 //! Reads a request: authenticates it, decodes its events, and derives their keys.
 
+mod former;
+pub(super) mod identity;
 mod isolation;
 pub(super) mod key;
-mod per_route;
+pub(super) mod per_route;
 pub(super) mod replay;
 pub(super) mod request;
 mod version;

@@ -27,6 +27,15 @@ pub(super) fn scoped<'a>(delivery: &Delivery, text: Cow<'a, str>) -> Cow<'a, str
     join(&[route].into_iter().chain(parts).map(str::to_owned).collect::<Vec<_>>()).into()
 }
 
+/// The parts of a key without its route, in one spelling.
+pub(in crate::layer) fn without_route(delivery: &Delivery, text: &str) -> String {
+    let mut parts = split(text).unwrap_or_else(|| vec![text]);
+    if delivery.route() == parts.first().copied() {
+        parts.remove(0);
+    }
+    join(&parts.into_iter().map(str::to_owned).collect::<Vec<_>>())
+}
+
 /// The message id in the text of a default key, with or without a route.
 pub(super) fn message_id_in(text: &str) -> &str {
     match split(text).as_deref() {

@@ -76,7 +76,7 @@ pub(super) fn rebuild(
 }
 
 async fn redeem(config: &Config, head: &Parts) -> Result<(Grant, RequestRecord, String), Rejection> {
-    if !config.allows_replay || config.is_disabled {
+    if !config.stores_dead_letters() {
         return Err(ReplayRefusal::NotAllowed.into());
     }
     let value = head.headers.get(GRANT_HEADER).and_then(|value| value.to_str().ok());

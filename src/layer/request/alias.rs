@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
-use pushonce_core::__private::{ClaimOptions, Tracking, acquire};
+use pushonce_core::__private::{ClaimOptions, Identity, Tracking, acquire};
 use pushonce_core::lease::{Continued, RunError, Skip};
 use pushonce_core::store::record::{Progress, Verb};
 use pushonce_core::task::{self, outlive_caller};
@@ -31,8 +31,13 @@ impl Alias {
             note: current.note.clone(),
             entity: None,
         };
-        let tracking = options.tracking.map(|tracking| Tracking { route: None, ..tracking });
-        let options = ClaimOptions { stops_at_history: false, tracking, ..options };
+        let tracking = options.tracking.map(|tracking| Tracking {
+            route: None,
+            identity: Identity { origin: None, ..tracking.identity },
+            ..tracking
+        });
+        let options =
+            ClaimOptions { stops_at_history: false, stops_at_other_work: false, tracking, ..options };
         let (job, acquired) = outlive_caller(|mut caller| async move {
             let acquired = acquire(&job, &mut caller, &options).await;
             (job, acquired)

@@ -5,11 +5,10 @@
 //! *second id*, which also hashes its key and payload. The payload's hash ignores formatting, such as JSON whitespace, if
 //! the sender gives an id or the route checks payloads.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use http::request::Parts;
-use http::{Method, Uri};
+use http::{Extensions, HeaderMap, Method, Uri};
 use percent_encoding::percent_decode;
 use sha2::{Digest as _, Sha256};
 
@@ -33,36 +32,34 @@ use pushonce_core::store::Stored;
 pub(super) struct Head {
     method: Method,
     uri: Uri,
-    /// The whole head. `None` if the headers won't be stored.
-    whole: Option<Box<Parts>>,
+    /// `None` if the request won't be stored.
+    headers: Option<HeaderMap>,
+    /// `None` if nothing in them is needed.
+    extensions: Option<Extensions>,
     pub(super) has_parameters: bool,
 }
 
 impl Head {
-    pub(super) fn of(config: &Config, delivery: &Delivery, head: &Parts, has_parameters: bool) -> Self {
-        // A wrapped push has the whole message in its body, so its headers usually needn't be copied.
-        let has_headers = config.stores_dead_letters()
-            && (delivery.shape() != Shape::Wrapped
-                || config.allows_replay
-                || has_parameters
-                || !config.fields.is_empty());
-        let whole = has_headers.then(|| Box::new(head.clone()));
-        let uri = if has_headers { &head.uri } else { full_uri(head) };
-        Self { method: head.method.clone(), uri: uri.clone(), whole, has_parameters }
+    pub(super) fn of(config: &Config, head: &Parts, has_parameters: bool) -> Self {
+        let headers = config.stores_dead_letters().then(|| head.headers.clone());
+        // They have the path's parameters, and what a sender has found out about the request.
+        let is_needed = headers.is_some() && (has_parameters || config.sender.is_some());
+        let extensions = is_needed.then(|| head.extensions.clone());
+        let uri = if is_needed { &head.uri } else { full_uri(head) };
+        Self { method: head.method.clone(), uri: uri.clone(), headers, extensions, has_parameters }
     }
 
-    fn parts(&self) -> Cow<'_, Parts> {
-        if let Some(whole) = &self.whole {
-            return Cow::Borrowed(whole);
-        }
+    fn parts(&self) -> Parts {
         let (mut parts, ()) = http::Request::new(()).into_parts();
         (parts.method, parts.uri) = (self.method.clone(), self.uri.clone());
-        Cow::Owned(parts)
+        parts.headers = self.headers.clone().unwrap_or_default();
+        parts.extensions = self.extensions.clone().unwrap_or_default();
+        parts
     }
 
     /// Whether `field`, such as `header:NAME`, is a credential that has authenticated the webhook sender.
     pub(super) fn is_senders_credential(&self, field: &str) -> bool {
-        let credentials = self.whole.as_ref().and_then(|head| head.extensions.get::<Credentials>());
+        let credentials = self.extensions.as_ref().and_then(Extensions::get::<Credentials>);
         credentials.is_some_and(|credentials| credentials.fields.iter().any(|own| own.to_string() == field))
     }
 
@@ -86,7 +83,12 @@ pub(super) fn tag(delivery: &Delivery, url: UrlTag) -> EventTag {
 }
 
 /// Hashes the URL path, without credentials, with FNV-1a. The result is stored, so the algorithm must never change.
-pub(super) fn route_of(config: &Config, event: &Event, head: &Parts, has_parameters: bool) -> Option<u32> {
+pub(in crate::layer) fn route_of(
+    config: &Config,
+    event: &Event,
+    head: &Parts,
+    has_parameters: bool,
+) -> Option<u32> {
     // The hash detects two paths that share a key by mistake. `shared_consumer` shares keys on purpose, and with
     // `Idempotency-Key` the key already includes the path.
     if config.shares_consumer || config.mode == Mode::Api {
@@ -119,7 +121,6 @@ pub(in crate::layer) fn may_share_id(config: &Config, event: &Event) -> bool {
 pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -> StoredRequest {
     let (delivery, parts) = (&event.delivery, head.parts());
     let mut request = HttpRequest::capture(&parts, delivery, &config.field_policy, config.sender.as_deref());
-    request.omitted.extend(head.whole.is_none().then(|| "header:*".to_owned()));
     if event.is_undecoded {
         request.format = Format::Push;
     }

@@ -57,6 +57,7 @@ impl RequestWriter {
             arrival_us: self.arrival(),
             own_payload: (delivery.digest().ok().as_ref().map(short_digest))
                 .filter(|_| identity::needs_own_payload(config, event)),
+            identity: Some(self.identity).filter(|identity| identity.is_default_key),
         });
         let link = LastAttempt {
             request: self.open_record().map(|own| own.id.clone()).unwrap_or_default(),

@@ -45,7 +45,10 @@ impl RequestWriter {
 
         let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
             Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),
-            _ if key.is_some_and(|key| Status::of(key).is_free()) && is_done_elsewhere(&others).await? => {
+            _ if key.is_some_and(|key| {
+                Status::of(key).is_free() || self.identity.conflict_with(key).is_some()
+            }) && is_done_elsewhere(&others).await? =>
+            {
                 if let Some(own) = self.record.take() {
                     own.delete().await?;
                 }

@@ -19,6 +19,7 @@ use http::request::Parts;
 use self::alias::Alias;
 use self::identity::Head;
 use super::config::Config;
+use super::read::identity::describe;
 use super::read::key::Event;
 use super::read::replay::Restored;
 use crate::inbox::storage::http::full_uri;
@@ -27,7 +28,7 @@ use crate::inbox::storage::request::StoredRequest;
 use crate::timer::slots::Slot;
 use crate::timer::wake::Token;
 use pushonce_core::__private::NoWait;
-use pushonce_core::__private::{ClaimOptions, EventTag, KeyHistory, UrlTag};
+use pushonce_core::__private::{ClaimOptions, EventTag, Identity, KeyHistory, UrlTag};
 use pushonce_core::lease::RunError;
 use pushonce_core::store::{Record, StoreError, Version};
 use pushonce_core::time::micros;
@@ -49,8 +50,7 @@ pub(super) enum KnownMarker {
 pub(super) struct RequestWriter {
     config: Arc<Config>,
     head: Head,
-    /// When the delivery arrived, in microseconds since the Unix epoch. On a route that doesn't allow replays, this is zero,
-    /// and `arrival()` reads the clock instead.
+    /// When the delivery arrived, in microseconds since the Unix epoch.
     arrival: u64,
     arrived: OnceLock<Box<StoredRequest>>,
     /// The event's stored request or tombstone, once this delivery has found or written it.
@@ -69,14 +69,16 @@ pub(super) struct RequestWriter {
     marker: KnownMarker,
     /// A hash of the request's URL path. `None` if paths must not be compared, as with `shared_consumer`.
     route: Option<u32>,
+    identity: Identity,
     alias: Option<Box<Alias>>,
 }
 
 impl RequestWriter {
     pub(super) fn new(config: &Arc<Config>, event: &Event, head: &Parts, has_parameters: bool) -> Self {
+        let route = identity::route_of(config, event, head, has_parameters);
         Self {
-            head: Head::of(config, &event.delivery, head, has_parameters),
-            arrival: if config.allows_replay { micros(config.store.clock().wall()) } else { 0 },
+            head: Head::of(config, head, has_parameters),
+            arrival: micros(config.store.clock().wall()),
             config: config.clone(),
             arrived: OnceLock::new(),
             record: None,
@@ -87,7 +89,8 @@ impl RequestWriter {
             moved_to: None,
             siblings: Vec::new(),
             marker: KnownMarker::Unknown,
-            route: identity::route_of(config, event, head, has_parameters),
+            route,
+            identity: describe(config, event, route),
             alias: None,
         }
     }
@@ -120,6 +123,16 @@ impl RequestWriter {
         }
         if key.may_have_requests() {
             self.siblings = KeyHistory::of(key).into_requests();
+        }
+    }
+
+    /// Prepares a sender's delivery for another key. A request that names the present key and has not run is deleted, and
+    /// is stored anew by the next admission.
+    pub(super) async fn start_over(&mut self) -> Result<(), StoreError> {
+        (self.arrived, self.is_new) = (OnceLock::new(), false);
+        match self.record.take().filter(|own| own.is_pending() && !own.has_run() && own.meta.wait.is_none()) {
+            Some(own) => own.delete().await.map(drop),
+            None => Ok(()),
         }
     }
 
@@ -183,19 +196,23 @@ impl RequestWriter {
         self.route
     }
 
+    pub(super) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
     pub(super) fn now_us(&self) -> u64 {
         micros(self.config.store.clock().wall())
     }
 
     pub(super) fn arrival(&self) -> u64 {
-        if self.arrival == 0 { self.now_us() } else { self.arrival }
+        self.arrival
     }
 
     /// The request as it arrived in this delivery, without any updates from the store.
     pub(super) fn arrived(&self, event: &Event) -> &StoredRequest {
         self.arrived.get_or_init(|| {
             let request = identity::build(&self.config, event, &self.head, self.arrival());
-            Box::new(StoredRequest { route: self.route, ..request })
+            Box::new(StoredRequest { route: self.route, identity: self.identity, ..request })
         })
     }
 

@@ -1,53 +1,94 @@
-//! Lists an event that is skipped because a request to another path, or an older version, has used its key.
+//! Lists an event that is skipped because a request to another path, another event or an older version has used its key.
 //!
-//! To detect the former, keys and stored requests record a hash of the URL path. With `shared_consumer`, they don't.
+//! To detect the first, keys and stored requests record a hash of the URL path. With `shared_consumer`, they don't.
 
 use super::RequestWriter;
-use crate::inbox::reopen::name_in_done_key;
-use crate::inbox::storage::letter::Source;
-use crate::inbox::storage::records::{Space, id_of};
-use crate::inbox::storage::request::StoredRequest;
+use crate::document::read_key;
+use crate::inbox::reopen::name_in_used_key;
+use crate::inbox::state::OTHER_EVENT;
+use crate::inbox::storage::letter::{DeadLetterState, Source};
+use crate::inbox::storage::records::{RequestRecord, Space, id_of};
+use crate::inbox::storage::request::{Binding, StoredRequest, restart_key};
 use crate::inbox::storage::upsert::{Merge, upsert};
 use crate::layer::read::key::Event;
+use crate::layer::read::per_route::without_route;
+use crate::layer::rejection::Rejection;
+use pushonce_core::__private::OtherWork;
 use pushonce_core::store::StoreError;
 
-const SKIPPED: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
-    `.keys_per_route().allow_replay()` to their layer, and use `pushonce replay --from-start ID`. Or give each route a consumer \
-    name of its own, or add the path's tenant to the key rule, and send this event to its own path. Each remedy changes the \
-    keys, so a late or republished copy runs again. To share keys on purpose, set `shared_consumer` (`shared-consumer` in the \
-    proxy), and discard it";
+const OTHER_PATH: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
+    `.keys_per_route()` to their layer, and use `pushonce replay --from-start ID`. Or give each route a consumer name of its own, \
+    which changes its keys, so that a late or republished copy runs again. To share keys on purpose, set `shared_consumer` \
+    (`shared-consumer` in the proxy), and discard it";
+const REMEDIES: &str = "If both must run, add what tells them \
+    apart to the key rule, and use `pushonce replay --from-start ID`. If it corrects an unfinished event, replay it with \
+    `--prefer-newest`. If it is a copy, discard it, and name the members that count with `compare`";
+
+fn reason(other: OtherWork) -> String {
+    if other == OtherWork::Route { OTHER_PATH.to_owned() } else { format!("{OTHER_EVENT}. {REMEDIES}") }
+}
 
 impl RequestWriter {
-    /// Lists a skipped delivery from the sender. If the path has no parameters, it is not part of the event's id. The event
-    /// that ran on the other path may then have the same id, so the skipped event is stored under `skipped_id` instead.
-    pub(in crate::layer) async fn list_skipped(&mut self, event: &Event) -> Result<(), StoreError> {
-        let id = self.skipped_id(event);
+    /// Lists a skipped delivery from the sender. The event that has run may have the same id, so the skipped event is stored
+    /// under `skipped_id` instead. That isn't needed for another path with parameters, which is part of the event's id.
+    pub(in crate::layer) async fn list_skipped(
+        &mut self,
+        event: &Event,
+        other: OtherWork,
+    ) -> Result<(), Rejection> {
+        let id = self.skipped_id(event, other);
         let Some(at) =
             Space::Requests.entry(&self.config.store, &id).filter(|_| self.config.stores_dead_letters())
         else {
-            log(event, None);
-            return Ok(());
+            return Err(Rejection::NotKept);
         };
-        if self.head.has_parameters {
-            return self.list_under_usual_id(event).await;
+        if self.head.has_parameters && other == OtherWork::Route {
+            return Ok(self.list_under_usual_id(event, other).await?);
         }
         let mut request: StoredRequest = self.arrived(event).clone();
-        mark_skipped(&mut request);
+        mark(&mut request, &reason(other));
         request.id.clone_from(&id);
+        let is_old = |found: &StoredRequest| {
+            (request.received_at - found.received_at)
+                .to_std()
+                .is_ok_and(|age| age >= self.config.settings.ttl)
+        };
+        let merge = |found: StoredRequest| match found.state {
+            // This may be the copy for which a redrive has closed the letter.
+            DeadLetterState::Redriven => Merge::Replace,
+            // After the TTL, a new message is no copy of the event that an operator has dealt with.
+            DeadLetterState::Discarded
+                if is_old(&found) && found.source_message_id != request.source_message_id =>
+            {
+                Merge::Replace
+            }
+            _ => Merge::Leave,
+        };
         let permit = self.config.store.admit().await?;
-        if upsert(at, request, |_| Merge::Leave).await?.is_new {
-            announce(event, &id).await;
+        let mut written = upsert(at.clone(), request.clone(), merge).await?;
+        // A reset of the key lifts a discard.
+        if written.record.is_discarded() && !self.discard_stands(&written.record, event).await? {
+            written =
+                upsert(at, request, |found| if found.is_open() { Merge::Leave } else { Merge::Replace })
+                    .await?;
+        }
+        if written.is_new {
+            announce(event, &id, other).await;
         }
         drop(permit);
-        self.delete_own_request().await
+        Ok(self.delete_own_request().await?)
     }
 
     /// Like `list_skipped`, but for a wake, whose request is already stored.
-    pub(in crate::layer) async fn list_skipped_wake(&mut self, event: &Event) -> Result<(), StoreError> {
-        if Space::Requests.read(&self.config.store, &self.skipped_id(event)).await?.is_some() {
+    pub(in crate::layer) async fn list_skipped_wake(
+        &mut self,
+        event: &Event,
+        other: OtherWork,
+    ) -> Result<(), StoreError> {
+        if Space::Requests.read(&self.config.store, &self.skipped_id(event, other)).await?.is_some() {
             return self.delete_own_request().await;
         }
-        self.list_under_usual_id(event).await
+        self.list_under_usual_id(event, other).await
     }
 
     /// Makes the event a dead letter that stays listed when other work completes its key.
@@ -59,7 +100,8 @@ impl RequestWriter {
         self.write_after_run(event, &|request| mark(request, reason)).await
     }
 
-    async fn list_under_usual_id(&mut self, event: &Event) -> Result<(), StoreError> {
+    async fn list_under_usual_id(&mut self, event: &Event, other: OtherWork) -> Result<(), StoreError> {
+        let mark_skipped = |request: &mut StoredRequest| mark(request, &reason(other));
         let was_stored = self.record.is_some();
         match was_stored {
             true => self.write_after_run(event, &mark_skipped).await?,
@@ -71,19 +113,50 @@ impl RequestWriter {
             }
         }
         if was_stored || self.is_new {
-            announce(event, &self.id(event)).await;
+            announce(event, &self.id(event), other).await;
         }
         Ok(())
     }
 
-    fn skipped_id(&self, event: &Event) -> String {
-        let (id, key) = (self.arrived(event).id.clone(), self.arrived(event).meta.key_tag.clone());
-        id_of(&[
-            "skipped".to_owned(),
-            id,
-            key.unwrap_or_default(),
-            self.route.unwrap_or_default().to_string(),
-        ])
+    /// A copy of the event may be listed under `skipped_id`, so this one restarts under the same key as that one.
+    pub(in crate::layer) async fn share_restart(&mut self, event: &Event) -> Result<(), StoreError> {
+        let id = self.skipped_id(event, OtherWork::Event);
+        let is_first =
+            |own: &RequestRecord| own.id != id && !own.has_run() && own.binding() != Binding::Restart;
+        if self.identity.content.is_none() || !self.open_record().is_some_and(is_first) {
+            return Ok(());
+        }
+        self.update_open(&|request| request.restart_id = Some(id.clone())).await
+    }
+
+    /// Whether a copy of the event has begun to run under that key.
+    pub(in crate::layer) async fn has_restarted_copy(&self, event: &Event) -> Result<bool, StoreError> {
+        let key = event.key().filter(|_| self.identity.content.is_some());
+        match key.and_then(|key| restart_key(key, &self.skipped_id(event, OtherWork::Event))) {
+            Some(key) => Ok(read_key(&self.config.store, &key).await?.is_some_and(|key| key.is_in_use())),
+            None => Ok(false),
+        }
+    }
+
+    /// All copies of an event get one id, so that an operator can't run it twice.
+    fn skipped_id(&self, event: &Event, other: OtherWork) -> String {
+        let content =
+            self.identity.content.filter(|_| other != OtherWork::Route || !self.identity.is_default_key);
+        let id = match content {
+            Some(content) => format!("{} {:x}", self.config.consumer, content.value),
+            None => self.arrived(event).id.clone(),
+        };
+        let meta = &self.arrived(event).meta;
+        let named = event.key().cloned().or_else(|| self.record()?.named_key());
+        let key = match named.filter(|_| content.is_some()) {
+            // The id outlasts a switch to `keys_per_route`.
+            Some(key) => {
+                let path = meta.url.path.as_deref().filter(|_| self.head.has_parameters);
+                format!("{} {}", without_route(&event.delivery, key.text()), path.unwrap_or_default())
+            }
+            None => meta.key_tag.clone().unwrap_or_default(),
+        };
+        id_of(&["skipped".to_owned(), id, key, self.route.unwrap_or_default().to_string()])
     }
 
     async fn delete_own_request(&mut self) -> Result<(), StoreError> {
@@ -94,10 +167,6 @@ impl RequestWriter {
     }
 }
 
-fn mark_skipped(request: &mut StoredRequest) {
-    mark(request, SKIPPED);
-}
-
 fn mark(request: &mut StoredRequest, reason: &str) {
     if !request.is_pending() {
         return;
@@ -106,15 +175,16 @@ fn mark(request: &mut StoredRequest, reason: &str) {
     (request.meta.busy_until_age_ms, request.meta.error) = (None, None);
 }
 
-async fn announce(event: &Event, id: &str) {
-    log(event, Some(id));
+async fn announce(event: &Event, id: &str, other: OtherWork) {
+    let (key, reason) = (event.key().map(ToString::to_string), reason(other));
+    if other == OtherWork::Route {
+        tracing::error!(target: "pushonce::layer::shared_name", event = "shared-consumer", key, id, "{reason}");
+    } else {
+        // The delivery's own line, `conflict`, has the event.
+        tracing::warn!(target: "pushonce::layer::keeper", key, id, "{reason}");
+    }
     if let Some(job) = &event.job {
         // This write is best effort, because a listing finds the request anyway.
-        let _ = name_in_done_key(&job.entry, id).await;
+        let _ = name_in_used_key(&job.entry, id).await;
     }
-}
-
-fn log(event: &Event, id: Option<&str>) {
-    let key = event.key().map(ToString::to_string);
-    tracing::error!(target: "pushonce::layer::shared_name", event = "shared-consumer", key, id, "{SKIPPED}");
 }

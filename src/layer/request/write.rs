@@ -18,9 +18,6 @@ use pushonce_core::__private::heartbeat_period;
 use pushonce_core::key::Key;
 use pushonce_core::store::StoreError;
 
-const BY_REPLAY: &str = "replay it by its id";
-const BY_RESET: &str = "reset the key, then send it again or redrive it";
-
 type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);
 
 /// How long a request counts as in progress while it waits for its next slice. This is Pub/Sub's longest backoff.
@@ -139,11 +136,8 @@ impl RequestWriter {
         &mut self,
         event: &Event,
     ) -> Result<(), StoreError> {
-        let remedy = match self.config.allows_replay {
-            _ if !self.arrived(event).can_replay() => "redrive it by its id",
-            true => BY_REPLAY,
-            false => BY_RESET,
-        };
+        let remedy =
+            if self.arrived(event).can_replay() { "replay it by its id" } else { "redrive it by its id" };
         let reason = format!(
             "acked without a run, because another event with its key was rejected. If this one should run, {remedy}. It \
              skips that event's finished steps"

@@ -23,10 +23,6 @@ use pushonce_core::verbs::{Ran, Uncertain};
 const MAX_RETRY_AFTER: u64 = 600;
 const FAILED: Verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR);
 
-/// A response extension for the proxy. The event was skipped, because a request to another path has used its key.
-#[derive(Debug, Clone, Copy)]
-pub struct OtherPath;
-
 pub(in crate::layer) struct Reply {
     pub(in crate::layer) verdict: Verdict,
     pub(in crate::layer) response: Response<Bytes>,
@@ -63,9 +59,10 @@ impl Reply {
 
     pub(in crate::layer) fn not_admitted(config: &Config, event: &Event, why: NotRun) -> Self {
         match why {
-            NotRun::OtherPath(why) => {
+            NotRun::Skipped(other, why) => {
+                // A function has no replay, so the proxy turns this extension into a failure.
                 let mut reply = Self::not_admitted(config, event, *why);
-                reply.response.extensions_mut().insert(OtherPath);
+                reply.response.extensions_mut().insert(other);
                 reply
             }
             NotRun::Acked(why) => {
@@ -74,7 +71,9 @@ impl Reply {
                     Acked::Done { .. } | Acked::DoneElsewhere => {
                         event.is_wake().then_some(End::Completed(None))
                     }
-                    Acked::GivenUp(_) | Acked::NewerVersion { .. } => Some(End::DeadLettered),
+                    Acked::GivenUp(_) | Acked::NewerVersion { .. } | Acked::OtherWork(..) => {
+                        Some(End::DeadLettered)
+                    }
                     _ => None,
                 };
                 Self { end, ..Self::new(why.verdict(), why) }
@@ -105,13 +104,7 @@ impl Reply {
         let completed = || Some(End::Completed(lease.and_then(result_of)));
         let succeeded = |body| Self { end: completed(), ..Self::succeeded(config, event, body, uncertain) };
         let reply = match (result, end) {
-            (Err(RunError::Work(_)), Some(RunEnd::Incomplete { .. })) if event.delivery.is_replay() => {
-                return Self::new(FAILED, "the replay has left a step unfinished");
-            }
-            (Ok(()), Some(RunEnd::Succeeded(response)))
-            | (Ok(()) | Err(RunError::Work(_)), Some(RunEnd::Incomplete { response, .. })) => {
-                succeeded(response)
-            }
+            (Ok(()), Some(RunEnd::Succeeded(response) | RunEnd::Incomplete(response))) => succeeded(response),
             (Ok(()), _) => succeeded(Response::default()),
             (Err(RunError::Work(error)), _) if error.is::<AfterCommit>() => {
                 Self { end: completed(), handler_status, ..Self::new(outcome_of(&*error), error) }

@@ -9,12 +9,8 @@ use pushonce_core::store::BoxError;
 /// How the handler's run has ended. A failure to complete or release the key can still overrule this.
 pub(in crate::layer) enum RunEnd {
     Succeeded(Response<Bytes>),
-    /// The handler has succeeded with an unfinished step. `is_stored` is true if the event was stored so that a replay can
-    /// finish the step. Its key is then rejected instead of completed.
-    Incomplete {
-        response: Response<Bytes>,
-        is_stored: bool,
-    },
+    /// The handler's transaction has completed the key, and a step has not finished.
+    Incomplete(Response<Bytes>),
     /// The handler has failed, and may run again.
     Failed {
         verdict: Verdict,

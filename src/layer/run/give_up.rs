@@ -14,7 +14,7 @@ use crate::pubsub::dead_letter::{
     CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
     SUBSCRIPTION_PROJECT,
 };
-use pushonce_core::__private::{Point, UnfinishedStep};
+use pushonce_core::__private::{HELD_BACK, Point, UnfinishedStep};
 use pushonce_core::chain::chain;
 use pushonce_core::key::hidden;
 use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
@@ -43,9 +43,10 @@ pub(super) async fn give_up_if_due(
         None => 0,
     };
     let failed = failed.into_error();
-    let (source, reason) = match DeadLetter::find(&*failed) {
+    let held_back = lease.and_then(|lease| lease.holder().steps()?.held_back);
+    let (source, reason) = match held_back.or_else(|| Some(DeadLetter::find(&*failed)?.reason)) {
         _ if config.dead_letters.is_none() && !config.stores_dead_letters() => return (None, failed),
-        Some(letter) => (Source::Handler, letter.reason),
+        Some(reason) => (Source::Handler, reason),
         None if max_failures.is_some_and(|max| failures >= max) => {
             lease.inspect(|lease| lease.holder().pass(Point::GiveUp));
             (Source::Failures, format!("gave up after {failures} failed runs"))
@@ -67,41 +68,20 @@ pub(super) async fn give_up_if_due(
     }
 }
 
-/// Logs a success with an unfinished step. If a replay can finish the step, stores a dead letter and returns true.
-pub(super) async fn record_incomplete(run: &mut Run<'_>, step: UnfinishedStep) -> Result<bool, BoxError> {
-    let Run { config, event, lease, .. } = *run;
-    let is_committed = lease.is_some_and(|lease| lease.holder().is_result_final());
-    let is_replayable = config.allows_replay && config.stores_dead_letters() && !is_committed;
-    let reason = config.text_to_store(&step.to_string());
-    // If a step began after the handler's transaction committed, the delivery's log line reports it. Don't warn twice.
-    let late = lease.filter(|lease| lease.holder().steps().is_some_and(|steps| steps.late.is_some()));
-    if let Some(lease) = late.filter(|_| !is_replayable) {
-        lease.holder().report().incomplete = Some(step);
-        return Ok(false);
+/// Records a step that has not finished although the handler's transaction has completed the key.
+pub(super) fn record_incomplete(Run { event, lease, .. }: &Run<'_>, step: UnfinishedStep) {
+    // If the step began after the commit, the delivery's log line reports it.
+    if lease.and_then(|lease| lease.holder().steps()?.late).is_none() {
+        tracing::warn!(
+            target: "pushonce::layer::handler",
+            event = "incomplete",
+            key = event.key().map(ToString::to_string),
+            step = step.name,
+            error = hidden(event.key(), &step.cause),
+            "the handler has committed its key, so its unfinished step is not retried"
+        );
     }
-    if is_replayable {
-        match give_up(run, Source::Incomplete, &reason).await {
-            Ok(()) => {}
-            Err(NotOurs::Committed) => return Err(step.into()),
-            Err(NotOurs::Unknown(why)) => {
-                return Err(
-                    RepublishError { what: "not stored as incomplete", why, source: step.into() }.into()
-                );
-            }
-        }
-    }
-    tracing::warn!(
-        target: "pushonce::layer::handler",
-        event = "incomplete",
-        key = event.key().map(ToString::to_string),
-        step = step.name,
-        error = hidden(event.key(), &step.cause),
-        "the handler succeeded although a step did not. {}. Fail the run after a step's error, set `strict`, or accept \
-         the step's failure",
-        if is_replayable { "`pushonce replay KEY` finishes it" } else { "The step is not retried" }
-    );
     lease.inspect(|lease| lease.holder().report().incomplete = Some(step));
-    Ok(is_replayable)
 }
 
 /// Stores and publishes a dead letter. It first renews the lease, so a run that has lost its key does neither.
@@ -115,11 +95,10 @@ pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> 
     if let Some(lease) = lease {
         lease.holder().retain_steps().await.map_err(not_stored)?;
     }
-    if config.stores_dead_letters() {
+    if config.stores_rejections() || (config.stores_dead_letters() && reason.starts_with(HELD_BACK)) {
         run.writer.give_up(event, source, reason).await.map_err(not_stored)?;
     }
-    let Some((publisher, topic)) = config.dead_letters.as_ref().filter(|_| source != Source::Incomplete)
-    else {
+    let Some((publisher, topic)) = &config.dead_letters else {
         return Ok(());
     };
     publish(&**publisher, topic, dead_letter(config, event, reason), limit).await

@@ -63,7 +63,7 @@ where
 
 /// Calls the handler and reads its response to the end, because a streamed body may do work. With `Idempotency-Key`, any
 /// final response except a [`Failure`](crate::Failure) counts as a success, and is stored for duplicates.
-pub(super) async fn call<B>(
+pub(super) async fn call<B: 'static>(
     mut ready: impl Handler<B>,
     mut request: Request<B>,
     lease: Option<Lease>,
@@ -72,12 +72,16 @@ pub(super) async fn call<B>(
     layer_guards();
     if let Some(lease) = &lease {
         let traceparent = span::traceparent(request.headers(), request.extensions().get());
-        lease.holder().prepare(config.is_strict, traceparent, request.extensions().get::<Probe>().cloned());
+        lease.holder().prepare(traceparent, request.extensions().get::<Probe>().cloned());
         request.extensions_mut().insert(lease.clone());
     }
-    let routing = Routing::of(config, &request);
+    let routing = Routing::of(config, &mut request);
     let (response, created) = {
-        let (response, created) = Intent::observe(pin!(ready.call(request))).await;
+        let mut handler = pin!(ready.call(request));
+        let (response, created) = match &routing.fallback {
+            None => Intent::observe(handler.as_mut()).await,
+            Some(handled) => handled.watch(Intent::observe(handler.as_mut())).await,
+        };
         (response.map_err(|error| Unsuccessful::Error(error.into()))?, created)
     };
     let (parts, body) = response.into_parts();
@@ -95,7 +99,7 @@ pub(super) async fn call<B>(
             stored_response::omit_body(response.headers_mut());
         }
     }
-    if let Some(why) = routing.explain(&response) {
+    if let Some(why) = routing.explain(&mut response) {
         return Err(Unsuccessful::NotRouted(Box::new(response), why));
     }
     if !response.status().is_success() && response.extensions().get::<ServiceDown>().is_some() {

@@ -14,8 +14,8 @@ use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::request::RequestWriter;
 use crate::layer::request::marker::{UPDATE_TIMEOUT, mark_failure, report_remarks};
-use pushonce_core::__private::{Acquired, FOREIGN_STEPS, Point, Remark, UnfinishedStep};
-use pushonce_core::lease::{Continued, Lease, Rejected};
+use pushonce_core::__private::{Acquired, FOREIGN_STEPS, HELD_BACK, Point, Remark, UnfinishedStep};
+use pushonce_core::lease::{Continued, Lease};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::BoxError;
 use pushonce_core::task::box_in_place;
@@ -48,6 +48,10 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
                 vec![Remark::finding(step, FOREIGN_STEPS.to_owned())],
             ))
             .await;
+        }
+        let reason = run.writer.open_record().and_then(|own| own.meta.error.as_ref().or(own.reason.as_ref()));
+        if event.overrides.is_named && reason.is_some_and(|reason| reason.contains(HELD_BACK)) {
+            lease.inspect(|lease| lease.holder().release_new_steps());
         }
         if run.writer.needs_link_before_run(event, lease) {
             let linked = Box::pin(run.writer.write_link(event, lease));
@@ -98,18 +102,16 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             Box::pin(audit(config, event, lease)).await;
         }
         match result {
-            Ok(mut response) => match response.extensions_mut().remove::<UnfinishedStep>() {
-                None => {
-                    notes.end = Some(RunEnd::Succeeded(response));
-                    Ok(())
-                }
-                Some(step) => {
-                    let error = step.clone().into();
-                    let is_stored = Box::pin(record_incomplete(run, step)).await?;
-                    notes.end = Some(RunEnd::Incomplete { response, is_stored });
-                    if is_stored { Err(Rejected { source: error }.into()) } else { Ok(()) }
-                }
-            },
+            Ok(mut response) => {
+                notes.end = Some(match response.extensions_mut().remove::<UnfinishedStep>() {
+                    None => RunEnd::Succeeded(response),
+                    Some(step) => {
+                        record_incomplete(run, step);
+                        RunEnd::Incomplete(response)
+                    }
+                });
+                Ok(())
+            }
             // No route matched, which must not count as a failed run. The `Continued` error only releases the key.
             Err(Unsuccessful::NotRouted(response, why)) => {
                 Err(notes.stop((RunEnd::NotRouted(*response, why), Continued.into())))

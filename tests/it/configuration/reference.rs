@@ -41,6 +41,8 @@ fn the_page_lists_exactly_the_variables_that_are_read() {
         None
     });
     let mut read = read.into_inner();
+    // Each run reads it, whatever its layer's options.
+    read.insert("K_REVISION".to_owned());
     // The proxy's flags and the emulators' clients name their own variables.
     let others = ["crates/cli/src/proxy", "crates/datastore/src", "crates/submit/src", "src/timer"]
         .map(source)

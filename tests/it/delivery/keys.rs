@@ -152,7 +152,7 @@ fn a_pointer_finds_strings_numbers_and_booleans() {
     assert_eq!(at("/order/lines/0/sku").as_deref(), Some("é"));
     assert_eq!(at("/order/yes").as_deref(), Some("true"));
     assert_eq!(at("/order/n"), at("/n"), "a number and a string of the same digits name the same thing");
-    assert_ne!(at("/order/n"), at("/order/f"));
+    assert_eq!(at("/order/n"), at("/order/f"));
     for pointer in ["", "/order", "/order/none", "/order/lines", "/order/lines/1/sku", "/missing", "/n/x"] {
         assert_eq!(at(pointer), None, "{pointer}");
     }

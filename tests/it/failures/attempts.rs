@@ -26,7 +26,7 @@ async fn a_first_success_stores_nothing_more() {
     let app = app(Runs::default().answering(&[200]), world.layer().max_failures(3));
     assert_eq!(push(&app, "m").await.result(), (200, "ran"));
     assert_eq!(world.chaos.take(), Trips { reads: 0, swaps: 2 });
-    assert!(members(&world.record(("orders", "m")).await.unwrap()).is_empty());
+    assert!(members(&world.record(("orders", "m")).await.unwrap()).keys().eq(["origin"]));
     assert_eq!(world.live_records().await, 1);
 }
 

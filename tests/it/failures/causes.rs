@@ -1,8 +1,5 @@
 //! Responses that no handler has made, what a failure says about them, and a key that is too coarse.
 
-use std::time::Duration;
-
-use axum::http::StatusCode;
 use axum::response::Redirect;
 use axum::routing::post;
 use axum::{Json, Router};
@@ -81,25 +78,6 @@ async fn only_a_json_body_gets_a_content_type() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn another_payload_is_logged_once_a_minute_at_no_cost() {
-    for (is_off, warnings) in [(false, 2), (true, 0)] {
-        let ((log, _guard), world) = (Log::capture(), World::new());
-        let layer = world.layer().key("/id");
-        let app = app(post(async || ()), if is_off { layer.payload_check(PayloadCheck::Off) } else { layer });
-        let event = |kind: &str| Push::json(&json!({ "id": "po-1", "type": kind })).send(&app);
-        assert_eq!([event("created").await.status, event("created").await.status], [200, 204]);
-        assert_eq!(mentions(&log, "another payload"), 0);
-        for pause in [0, 0, 61] {
-            sleep(Duration::from_secs(pause)).await;
-            assert_eq!(event("paid").await.status, 204);
-        }
-        assert_eq!(mentions(&log, "another payload"), warnings);
-        assert_eq!((world.chaos.trips().swaps, world.chaos.trips().reads), (6, 0));
-        assert_eq!(world.record(("orders", "po-1")).await.unwrap().digest, None);
-    }
-}
-
 /// What the first event does when the second arrives.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum First {
@@ -133,7 +111,7 @@ async fn send_second(
     let app = started(app(post(handler), if first == First::Sleeps { layer } else { layer.deferred() }));
     assert_eq!(Push::bytes(CREATED).id("a").send(&app).await.status, 202);
     sleep(2 * SECOND).await;
-    assert_eq!(Push::bytes(second.to_owned()).id("b").send(&app).await.status, 202);
+    assert!(Push::bytes(second.to_owned()).id("b").send(&app).await.status.is_success());
     let inbox = world.inbox();
     // At once, after the first event's success, and after every wake.
     let after_success = if first == First::Sleeps { 7 * SECOND } else { 3 * SECOND };
@@ -150,8 +128,7 @@ async fn send_second(
         "{first:?}, {check:?}, {second}"
     );
     let failures = inbox.failures().await.unwrap().found.len();
-    assert_eq!(mentions(&log, "dead-lettered orders:po-1"), failures);
-    (mentions(&log, "If they are different events"), mentions(&log, "conflict orders:po-1"), failures)
+    (mentions(&log, "dead-lettered orders:po-1"), mentions(&log, "conflict orders:po-1"), failures)
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,16 +138,16 @@ async fn an_event_with_a_timer_has_its_payload_compared_as_a_senders_has() {
     for first in [First::IsDone, First::Runs, First::Sleeps] {
         for (check, second, expected) in [
             (None, CREATED, (0, 0, 0)),
-            (None, paid, (1, 0, 0)),
+            (None, paid, (0, 1, 1)),
             (Some(Off), paid, (0, 0, 0)),
             (Some(Alert), reformatted, (0, 0, 0)),
-            (Some(Alert), paid, (0, 1, 0)),
+            (Some(Alert), paid, (0, 1, 1)),
             (Some(Refuse), reformatted, (0, 0, 0)),
-            (Some(Refuse), paid, (0, 0, 1)),
+            (Some(Refuse), paid, (1, 0, 1)),
         ] {
             let found = Box::pin(send_second(first, check, second, false)).await;
             assert_eq!(found, expected, "{first:?}, {check:?}, {second}");
-            // A listing may delete a done event before its wake has logged it, but never a refused one.
+            // A listing may delete a done event before its wake, but never another one.
             let (.., failures) = Box::pin(send_second(first, check, second, true)).await;
             assert_eq!(failures, expected.2, "{first:?}, {check:?}, {second}, with listings");
         }
@@ -186,7 +163,7 @@ async fn a_deferred_event_is_compared_by_value_with_the_steps_of_its_key() {
         for (check, second, expected) in [
             (Alert, reformatted, (0, 0)),
             (Refuse, reformatted, (0, 0)),
-            (Alert, paid, (1, 0)),
+            (Alert, paid, (0, 1)),
             (Refuse, paid, (1, 1)),
         ] {
             let ((log, _guard), world) = (Log::capture(), World::paused());
@@ -220,27 +197,6 @@ async fn a_deferred_event_is_compared_by_value_with_the_steps_of_its_key() {
     }
 }
 
-#[tokio::test]
-async fn another_payload_is_logged_if_a_success_closes_its_request() {
-    for (check, warnings) in [(None, 1), (Some(PayloadCheck::Alert), 1), (Some(PayloadCheck::Off), 0)] {
-        for (second, warnings) in [("paid", warnings), ("created", 0)] {
-            let ((log, _guard), world) = (Log::capture(), World::new());
-            let layer = || {
-                check
-                    .into_iter()
-                    .fold(world.layer().key("/id").keep_requests(), IdempotentLayer::payload_check)
-            };
-            let event = |id: &str, kind: &str| Push::json(&json!({ "id": "po-1", "type": kind })).id(id);
-            let failing = app(post(async || StatusCode::BAD_GATEWAY), layer());
-            assert_eq!(event("a", "created").send(&failing).await.status, 502);
-            assert_eq!(event("b", second).send(&app(post(async || ()), layer())).await.status, 200);
-
-            assert_eq!(mentions(&log, "If they are different events"), warnings, "{check:?}, {second}");
-            assert!(world.failures().await.is_empty());
-        }
-    }
-}
-
 #[cfg(feature = "webhooks")]
 #[tokio::test]
 async fn a_retry_of_stripe_may_have_another_payload() {
@@ -251,7 +207,7 @@ async fn a_retry_of_stripe_may_have_another_payload() {
     {
         let event = json!({ "id": id, "pending_webhooks": pending, "data": { "id": "in_1" } });
         assert_eq!(Push::json(&event).webhook(stripe()).send(&app).await.status, status);
-        assert_eq!(mentions(&log, "another payload"), warnings);
+        assert_eq!(mentions(&log, "another event has used its key"), warnings);
     }
 }
 

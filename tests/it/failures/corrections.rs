@@ -34,10 +34,11 @@ async fn reject_and_correct(world: &World, app: &Router) -> OpenFailure {
     let (log, _guard) = Log::capture();
     assert_eq!(message(app, &with_data("m1", WRONG)).await.result(), (200, "dead-lettered"));
     for (id, data) in [("m1", WRONG), ("m1-again", WRONG), ("m2", CORRECTED), ("m2", CORRECTED)] {
-        assert_eq!(message(app, &with_data(id, data)).await.result(), (204, "duplicate"));
+        let outcome = if data == WRONG { "duplicate" } else { "conflict" };
+        assert_eq!(message(app, &with_data(id, data)).await.result(), (204, outcome));
     }
     let mut found = world.failures().await;
-    assert_eq!((found.len(), mentions(&log, "another event with its key was rejected")), (2, 1));
+    assert_eq!((found.len(), mentions(&log, "another event has used its key")), (2, 1));
     assert_eq!(mentions(&log, "because it repeats a dead letter"), 2);
     let key = ("orders", "po-1").into_key().unwrap();
     assert_eq!(world.inbox().failures_of(&key).await.unwrap().len(), 2);
@@ -51,12 +52,6 @@ async fn a_correction_on_a_default_route_runs_after_a_reset() {
         let (world, runs) = (World::new(), Runs::default());
         let app = orders(world.layer(), &runs);
         let failure = reject_and_correct(&world, &app).await;
-        assert!(
-            failure.error.contains("reset the key, then send it again or redrive it"),
-            "{}",
-            failure.error
-        );
-
         let _ = world.inbox().reset(&failure.key.unwrap(), Force::No).await.unwrap();
         assert_eq!(message(&app, &with_data(id, CORRECTED)).await.result(), (200, "ran"));
         assert_eq!(message(&app, &with_data("m2", CORRECTED)).await.result(), (204, "duplicate"));
@@ -65,12 +60,12 @@ async fn a_correction_on_a_default_route_runs_after_a_reset() {
 }
 
 #[tokio::test]
-async fn a_correction_on_a_default_route_runs_after_a_redrive() {
+async fn a_correction_runs_after_a_redrive() {
     let (world, runs) = (World::new(), Runs::default());
     let (app, inbox, topic) = (orders(world.layer(), &runs), world.inbox(), FakeTopic::new());
     let id = reject_and_correct(&world, &app).await.request.unwrap().id;
     let _ = inbox.reset(&("orders", "po-1").into_key().unwrap(), Force::No).await.unwrap();
-    inbox.redrive(id).to(&topic.publisher(), TOPIC).await.unwrap();
+    inbox.redrive(id).from_start().to(&topic.publisher(), TOPIC).await.unwrap();
 
     let published = topic.take_messages().remove(0);
     let mut copy = with_data("m3", &published.data);
@@ -93,12 +88,12 @@ async fn a_redriven_message_is_listed_if_its_key_is_rejected_again() {
 }
 
 #[tokio::test]
-async fn a_correction_on_a_route_with_replays_runs_by_a_replay() {
-    for options in [IdempotentLayer::allow_replay, IdempotentLayer::keep_requests] {
+async fn a_correction_runs_by_a_replay() {
+    for options in [std::convert::identity, IdempotentLayer::keep_requests] {
         let (world, runs) = (World::new(), Runs::default());
         let app = orders(options(world.layer()), &runs);
         let failure = reject_and_correct(&world, &app).await;
-        assert!(failure.error.contains("replay it by its id"), "{}", failure.error);
+        assert!(failure.can_correct && failure.error.contains("--prefer-newest"), "{}", failure.error);
 
         let replayed = world.inbox().replay(failure.request.unwrap().id).send(app).await.unwrap();
         assert_eq!((replayed.outcome, runs.count(), world.listed().await), (ReplayOutcome::Succeeded, 1, 0));
@@ -106,27 +101,26 @@ async fn a_correction_on_a_route_with_replays_runs_by_a_replay() {
 }
 
 #[tokio::test]
-async fn a_success_of_the_rejected_event_warns_that_its_correction_never_ran() {
+async fn a_success_of_the_rejected_event_leaves_the_other_one_listed() {
     let (world, runs) = (World::new(), Runs::default());
     let layer = || world.layer().key("/order").allow_replay();
     let correction = reject_and_correct(&world, &orders(world.layer().allow_replay(), &runs)).await;
     let rejected = world.letters().await.into_iter().find(|letter| letter.source == Source::Handler);
 
-    let ((log, _guard), inbox) = (Log::capture(), world.inbox());
+    let inbox = world.inbox();
     inbox.replay(rejected.unwrap().id).send(app(post(async || ()), layer())).await.unwrap();
-    assert_eq!(mentions(&log, "a listed event is deleted without a run"), 1);
-    assert_eq!(inbox.status(&correction.request.unwrap().id).await.unwrap(), None);
+    assert_eq!(world.failure().await.request.unwrap().id, correction.request.unwrap().id);
 }
 
 #[tokio::test]
-async fn a_correction_is_logged_if_dead_letters_only_go_to_a_topic() {
-    let (world, (log, _guard)) = (World::new(), Log::capture());
+async fn a_correction_is_listed_if_dead_letters_only_go_to_a_topic() {
+    let world = World::new();
     let layer = world.layer().dead_letters(FakeTopic::new(), TOPIC);
     let app = orders(layer, &Runs::default());
-    for (id, data) in [("m1", WRONG), ("m1", WRONG), ("m2", CORRECTED)] {
+    for (id, data) in [("m1", WRONG), ("m1", WRONG), ("m1-again", WRONG), ("m2", CORRECTED)] {
         message(&app, &with_data(id, data)).await;
     }
-    assert_eq!(mentions(&log, "not stored, because another event with its key was rejected"), 1);
+    assert_eq!(world.letter().await.source_message_id.as_deref(), Some("m2"));
 }
 
 #[tokio::test]

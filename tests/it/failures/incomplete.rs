@@ -1,10 +1,10 @@
-//! A handler that succeeds although a step has not finished, by default and with `strict`.
+//! A handler that succeeds although a step has not finished.
 
 use std::sync::atomic::Ordering;
 
 use axum::response::Html;
 use axum::routing::{MethodRouter, post};
-use pushonce::inbox::{EventState, OpenFailure, ReplayOutcome};
+use pushonce::inbox::{EventState, ReplayOutcome};
 use pushonce::key::IntoKey as _;
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::Force;
@@ -54,45 +54,10 @@ impl Shop {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_statuses_stay_and_the_step_is_logged_and_listed() {
-    for mistake in MISTAKES {
-        let ((log, _guard), world, shop) = (Log::capture(), World::new(), Shop::default());
-        let app = app(shop.route_with(mistake), world.layer());
-        assert_eq!(push(&app, "m").await.result(), (200, "ran"));
-        assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
-        let OpenFailure { state, step, request, .. } = world.failure().await;
-        assert_eq!(
-            (state, step.as_deref(), request),
-            (EventState::Incomplete, Some("mail"), None),
-            "{mistake:?}"
-        );
-        assert_eq!(mentions(&log, "although a step did not"), 1);
-        assert!(world.record(("orders", "m")).await.unwrap().data.is_empty());
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_replay_finishes_it() {
-    for (mistake, keeps) in MISTAKES.into_iter().zip([false, true, false]) {
-        let (world, shop) = (World::new(), Shop::default());
-        let layer = if keeps { world.layer().keep_requests() } else { world.layer().allow_replay() };
-        let app = app(shop.route_with(mistake), layer);
-        assert_eq!(push(&app, "m").await.result(), (200, "ran"));
-        assert_eq!(world.record(("orders", "m")).await.unwrap().receipt.unwrap().result, Some(7.into()));
-        assert_eq!(replay_all(&app, &world.store).await[0].outcome, ReplayOutcome::Failed);
-        assert_eq!(push(&app, "m").await.result(), (204, "duplicate"));
-        assert_eq!(world.failure().await.state, EventState::Incomplete);
-        shop.fix();
-        assert_eq!(replay_all(&app, &world.store).await[0].outcome, ReplayOutcome::Succeeded);
-        assert_eq!((shop.counts(), world.listed().await, world.letters().await.len()), ([1, 1], 0, 0));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_strict_route_fails_it_and_the_retry_does_the_rest() {
+async fn it_fails_and_the_retry_does_the_rest() {
     for mistake in MISTAKES {
         let (world, shop) = (World::new(), Shop::default());
-        let app = app(shop.route_with(mistake), world.layer().strict());
+        let app = app(shop.route_with(mistake), world.layer().lenient());
         assert_eq!(push(&app, "m").await.result(), (500, "failed"));
         assert_eq!(world.failure().await.step.as_deref(), Some("mail"));
         shop.fix();
@@ -102,25 +67,22 @@ async fn a_strict_route_fails_it_and_the_retry_does_the_rest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_api_stores_the_success_only_without_strict() {
-    for (is_strict, statuses) in [(false, [200, 200]), (true, [500, 200])] {
-        let (world, shop) = (World::new(), Shop::default());
-        let layer = world.layer().sender(IdempotencyKey::of_anyone());
-        let app = app(shop.route_with(Mistake::Ignores), if is_strict { layer.strict() } else { layer });
-        for status in statuses {
-            assert_eq!(send(&app, http("POST /", &[("idempotency-key", "k")], "{}")).await.status, status);
-            shop.fix();
-        }
-        assert_eq!((shop.mails.count(), world.listed().await), (is_strict.into(), (!is_strict).into()));
+async fn an_api_does_not_store_such_a_success() {
+    let (world, shop) = (World::new(), Shop::default());
+    let app = app(shop.route_with(Mistake::Ignores), world.layer().sender(IdempotencyKey::of_anyone()));
+    for status in [500, 200] {
+        assert_eq!(send(&app, http("POST /", &[("idempotency-key", "k")], "{}")).await.status, status);
+        shop.fix();
     }
+    assert_eq!((shop.mails.count(), world.listed().await), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_at_most_once_run_is_replayed_only_after_a_reset() {
     let (world, shop) = (World::new(), Shop::default());
     let app = app(shop.route_with(Mistake::Ignores), world.layer().at_most_once().keep_requests());
-    assert_eq!(push(&app, "m").await.result(), (200, "ran"));
-    assert_eq!(world.failure().await.state, EventState::Incomplete);
+    assert_eq!(push(&app, "m").await.result(), (500, "lost"));
+    assert_eq!(world.failure().await.state, EventState::Lost);
     shop.fix();
     assert_eq!(replay_all(&app, &world.store).await[0].outcome, ReplayOutcome::Refused);
     let _ = world.inbox().reset(&("orders", "m").into_key().unwrap(), Force::No).await.unwrap();
@@ -143,19 +105,19 @@ async fn an_accepted_a_permanent_and_a_retried_failure_are_successes() {
         Ok(Ack)
     };
     let world = World::new();
-    assert_eq!(push(&app(post(handler), world.layer().strict()), "m").await.result(), (200, "ran"));
+    assert_eq!(push(&app(post(handler), world.layer()), "m").await.result(), (200, "ran"));
     assert_eq!(world.listed().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeated_name_fails_a_strict_run_even_if_its_error_is_ignored() {
+async fn a_repeated_name_fails_a_run_even_if_its_error_is_ignored() {
     for side_by_side in [false, true] {
         let handler = async move |lease: Lease| {
             let ship = || lease.run_step("ship", async |_| timeout(2 * SECOND, sleep(SECOND)).await);
             if side_by_side { drop(tokio::join!(ship(), ship())) } else { drop((ship().await, ship().await)) }
         };
         let world = World::new();
-        assert_eq!(push(&app(post(handler), world.layer().strict()), "m").await.status, 500);
+        assert_eq!(push(&app(post(handler), world.layer()), "m").await.status, 500);
         assert!(world.failure().await.error.contains("already used its name"));
     }
 }
@@ -176,14 +138,9 @@ async fn only_a_whole_page_is_in_doubt() {
     for (body, is_page) in
         [("OK", false), ("<p>thanks</p>", false), ("\n<!DOCTYPE html><title>Shop</title>", true)]
     {
-        let ((log, _guard), world) = (Log::capture(), World::new());
-        let route = || post(async move || Html(body));
-        assert_eq!(push(&app(route(), world.layer()), "1").await.status, 200);
-        assert_eq!(mentions(&log, "HTML page"), usize::from(is_page));
-        assert_eq!(
-            push(&app(route(), world.layer().strict()), "2").await.status,
-            if is_page { 500 } else { 200 }
-        );
+        let (world, route) = (World::new(), || post(async move || Html(body)));
+        assert_eq!(push(&app(route(), world.layer().lenient()), "1").await.status, 200);
+        assert_eq!(push(&app(route(), world.layer()), "2").await.status, if is_page { 500 } else { 200 });
     }
 }
 
@@ -230,24 +187,29 @@ async fn a_failed_run_records_the_steps_that_it_has_spawned() {
 }
 
 #[tokio::test]
-async fn a_success_that_hides_a_failed_step_is_logged() {
-    let (world, (log, _guard)) = (World::new(), Log::capture());
-    let nested = post(async |lease: Lease| {
-        let mail =
-            async |_| Ok::<_, String>(lease.run_step("mail", async |_| Err::<(), _>("down")).await.is_ok());
-        lease.run_step("fulfil", mail).await.unwrap();
+async fn an_outer_step_is_not_recorded_over_a_failed_inner_one() {
+    let (world, mails) = (World::new(), Runs::default());
+    let tries = mails.clone();
+    let nested = post(async move |lease: Lease| {
+        let send = async |_| if tries.add() == 0 { Err("down") } else { Ok(()) };
+        let _ = lease
+            .run_step("fulfil", async |_| Ok::<_, String>(lease.run_step("mail", send).await.is_ok()))
+            .await;
     });
-    let nested = app(nested, world.layer().strict());
+    let nested = app(nested, world.layer());
     assert_eq!([push(&nested, "m").await.status, push(&nested, "m").await.status], [500, 200]);
-    assert_eq!(mentions(&log, "never reached the step"), 1);
-    assert_eq!(mentions(&log, "no retry will reach"), 1);
+    assert_eq!((mails.count(), world.listed().await), (2, 0));
+}
 
+#[tokio::test]
+async fn a_name_that_has_failed_may_be_tried_again() {
+    let (world, (log, _guard)) = (World::new(), Log::capture());
     let looped = post(async |lease: Lease| {
         for result in [Err("bounced"), Ok(())] {
             let _ = lease.run_step("mail", async |_| result).await;
         }
     });
-    assert_eq!(push(&app(looped, world.layer().strict()), "n").await.status, 200);
+    assert_eq!(push(&app(looped, world.layer()), "n").await.status, 200);
     assert_eq!(mentions(&log, "name each step by its item's id"), 1);
 }
 
@@ -265,7 +227,7 @@ async fn a_retry_notices_a_name_that_inner_steps_share() {
         lease.step_batch("parcel", ["a", "b"], |parcel| *parcel, 1, label, |_| false).await?;
         Ok(pushonce::Ack)
     });
-    let app = app(route, world.layer().strict());
+    let app = app(route, world.layer());
     for _ in 0..3 {
         assert_eq!(push(&app, "m").await.status, 500);
     }
@@ -278,5 +240,5 @@ async fn an_accepted_failure_never_stands_for_a_list_with_a_repeated_id() {
         let mail = async |_, _| Ok::<_, String>(());
         lease.step_batch("mail", [1, 2, 1], |user| *user, 1, mail, |_| false).await.unwrap_err();
     });
-    assert_eq!(push(&app(route, World::new().layer().strict()), "m").await.status, 500);
+    assert_eq!(push(&app(route, World::new().layer()), "m").await.status, 500);
 }

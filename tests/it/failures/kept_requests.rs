@@ -31,7 +31,7 @@ async fn a_request_is_stored_before_its_run_and_deleted_after_its_success() {
                 (0, 0, 0)
             );
         }
-        assert!(members(&world.record(("orders", "m")).await.unwrap()).keys().eq(["windows"]));
+        assert!(members(&world.record(("orders", "m")).await.unwrap()).keys().eq(["origin", "windows"]));
     }
 }
 

@@ -100,11 +100,10 @@ async fn it_conflicts_with_a_shared_consumer() {
 
 #[tokio::test]
 async fn the_remedy_runs_only_the_skipped_route() {
-    let kinds: [Options; 4] = [
-        |layer| layer,
+    let kinds: [Options; 3] = [
         |layer| layer.key("/id"),
         |layer| layer.key("/id").max_failures(5),
-        |layer| layer.keep_requests(),
+        |layer| layer.key("/id").keep_requests(),
     ];
     for (kind, options) in kinds.into_iter().enumerate() {
         let (world, shops) = (World::new(), <[Shop; 2]>::default());

@@ -142,9 +142,9 @@ async fn a_grant_is_secret_single_use_and_short_lived() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lookups_are_opt_in_and_bounded() {
+async fn lookups_are_bounded() {
     let (world, guess) = (World::new(), format!("dl-{:032}.0", 0));
-    let closed = app(Shop::default().route(), world.layer().allow_unguarded());
+    let closed = app(Shop::default().route(), world.layer().allow_unguarded().deny_replay());
     assert_eq!(with_grant(&closed, "POST /", &guess).await.result(), (403, "refused"));
     assert_eq!(world.chaos.take().reads, 0);
     let open = app(Shop::default().route(), world.layer().sender(Stripe::secret(STRIPE)).allow_replay());

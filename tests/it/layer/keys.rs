@@ -114,7 +114,7 @@ async fn a_business_key_skips_a_republished_message() {
 }
 
 #[tokio::test]
-async fn a_key_without_the_state_skips_later_states() {
+async fn a_key_without_the_state_lists_later_states() {
     for order in [
         ["04a-cloud-build-queued.json", "04b-cloud-build-success.json"],
         ["04b-cloud-build-success.json", "04a-cloud-build-queued.json"],
@@ -124,7 +124,7 @@ async fn a_key_without_the_state_skips_later_states() {
         let state = world.layer().key(attribute("buildId").and(attribute("status")));
         let state = app(runs.answering(&[200]), state);
         for (at, name) in order.into_iter().enumerate() {
-            let expected = if at == 0 { (200, "ran") } else { (204, "duplicate") };
+            let expected = if at == 0 { (200, "ran") } else { (204, "conflict") };
             assert_eq!(send(&build, file(name)).await.result(), expected);
             assert_eq!(send(&state, file(name)).await.result(), (200, "ran"));
             assert_eq!(send(&state, file(name)).await.result(), (204, "duplicate"));

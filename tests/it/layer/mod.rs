@@ -9,6 +9,7 @@ mod batches;
 mod bodies;
 mod callers;
 mod dead_letters;
+mod defaults;
 mod erase;
 mod exposure;
 mod follow;

@@ -22,10 +22,11 @@ async fn another_payload_under_a_business_key_is_a_conflict() {
         assert_eq!(message(&app, &order("m-1", "a")).await.result(), (200, "ran"));
         // Attributes are not the payload.
         assert_eq!(message(&app, &order("m-2", "a")).await.result(), (204, "duplicate"));
-        let (before, (log, _guard)) = (world.record(("orders", "1")).await, Log::capture());
+        let receipt = async || world.record(("orders", "1")).await.unwrap().receipt;
+        let (before, (log, _guard)) = (receipt().await, Log::capture());
         assert_eq!(message(&app, &order("m-3", "b")).await.result(), (status, "conflict"));
         assert_outcome(&log, "conflict", Level::ERROR);
-        assert_eq!((runs.count(), world.record(("orders", "1")).await), (1, before));
+        assert_eq!((runs.count(), receipt().await), (1, before));
     }
 }
 
@@ -71,7 +72,7 @@ async fn data_that_cannot_be_decoded_is_refused_before_the_claim() {
 
 #[tokio::test]
 async fn another_payload_does_not_inherit_steps() {
-    for check in [PayloadCheck::Alert, PayloadCheck::Refuse] {
+    for (check, status) in [(PayloadCheck::Alert, 204), (PayloadCheck::Refuse, 409)] {
         let runs = Runs::default();
         let handler = axum::routing::post(async move |lease| {
             let ack = crate::fixture::two_steps(lease).await;
@@ -79,7 +80,7 @@ async fn another_payload_does_not_inherit_steps() {
         });
         let app = app(handler, World::new().layer().key(attribute("po")).payload_check(check));
         assert_eq!(message(&app, &order("m-1", "100")).await.result(), (500, "failed"));
-        assert_eq!(message(&app, &order("m-2", "99900")).await.result(), (409, "conflict"));
+        assert_eq!(message(&app, &order("m-2", "99900")).await.result(), (status, "conflict"));
         assert_eq!(message(&app, &order("m-1", "100")).await.result(), (200, "ran"));
     }
 }

@@ -41,7 +41,7 @@ async fn an_event_that_is_published_twice_runs_once_downstream() {
 }
 
 #[tokio::test]
-async fn a_reused_event_id_with_another_payload_is_logged() {
+async fn an_unsealed_event_id_with_another_payload_is_listed() {
     let (log, _guard) = pushonce_testing::support::log::Log::capture();
     let next = app(post(async || ()), World::new().layer());
     for (id, data, warnings) in [("1", "YQ==", 0), ("2", "YQ==", 0), ("3", "Yg==", 1)] {
@@ -50,6 +50,6 @@ async fn a_reused_event_id_with_another_payload_is_logged() {
             &json!({ "messageId": id, "data": data, "attributes": { "pushonce-event-id": "a".repeat(64) } }),
         )
         .await;
-        assert_eq!(crate::fixture::mentions(&log, "on the publisher's route"), warnings, "{id}");
+        assert_eq!(crate::fixture::mentions(&log, "another event has used its key"), warnings, "{id}");
     }
 }

@@ -104,7 +104,7 @@ async fn the_first_signal_before_the_event_is_found() {
     let (app, _timer) = shop.manual(0);
     assert_eq!(
         [shop.pay("m", "first").await, shop.pay("m", "second").await],
-        [Signalled::Sent, Signalled::AlreadySent]
+        [Signalled::Sent, Signalled::Late]
     );
     sleep(6 * DAY).await;
     assert_eq!((push(&app, "m").await.result(), shop.branches()), (RAN, json!(["first"])));
@@ -173,9 +173,7 @@ async fn only_a_reset_that_drops_the_wait_drops_its_signal() {
     let _ = shop.inbox.reset(&key("kept"), Force::No).await.unwrap();
     let _ = shop.inbox.restart(&key("all"), Force::No).await.unwrap();
     let _ = shop.inbox.rerun_step(&key("one"), "paid", Force::No).await.unwrap();
-    for (text, expected) in
-        [("kept", Signalled::AlreadySent), ("all", Signalled::Sent), ("one", Signalled::Sent)]
-    {
+    for (text, expected) in [("kept", Signalled::Late), ("all", Signalled::Sent), ("one", Signalled::Sent)] {
         assert_eq!(shop.pay(text, "new").await, expected, "{text}");
         push(&app, text).await;
     }

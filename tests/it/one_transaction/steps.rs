@@ -98,7 +98,7 @@ async fn a_step_with_an_unknown_commit_is_found_when_the_store_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_that_ignores_an_unknown_commit_is_done() {
+async fn a_run_that_ignores_an_unknown_commit_fails() {
     let world = World::with_commit_fault(Fault::LostBefore);
     let careless = move |sql: Arc<FakeSql>, lease: Lease| async move {
         sql.down(true);
@@ -106,9 +106,9 @@ async fn a_run_that_ignores_an_unknown_commit_is_done() {
         sql.down(false);
         Ok(())
     };
-    world.run(careless).await.unwrap();
-    assert!(matches!(run(&world, false).await, Err(RunError::Skipped(_))));
+    assert!(matches!(world.run(careless).await, Err(RunError::Work(_))));
     assert_eq!(world.sql.effects(), [""; 0]);
+    run(&world, false).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,13 +154,13 @@ async fn other_steps_are_kept_beside_one_that_is_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_finished_step_can_be_read_after_the_key_is_committed() {
+async fn no_step_runs_after_the_key_is_committed() {
     let world = World::new();
     let work = move |sql: Arc<FakeSql>, lease: Lease| async move {
-        step(&sql, &lease, "first").await?;
+        let first = step(&sql, &lease, "first").await?;
         effect(sql.clone(), lease.clone()).await?;
         assert!(step(&sql, &lease, "second").await.is_err());
-        step(&sql, &lease, "first").await
+        Ok(first)
     };
     assert_eq!(world.run(work).await.unwrap(), 0);
     assert_eq!(world.sql.effects(), ["first", "k"]);

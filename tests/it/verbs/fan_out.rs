@@ -61,16 +61,14 @@ async fn two_items_with_one_id_fail_before_any_runs() {
 }
 
 #[tokio::test]
-async fn an_ignored_step_and_a_dead_letter_are_logged() {
+async fn an_ignored_step_fails_a_lock_and_a_dead_letter_is_logged() {
     let ((log, _guard), store) = (Log::capture(), Store::memory());
     let ignore = |lease: Lease| async move {
         Ok(lease.run_step("mail", async |_| Err::<(), _>("down")).await.is_ok())
     };
-    lock(("orders", "1"), &store).run_with(ignore).await.unwrap();
+    lock(("orders", "1"), &store).run_with(ignore).await.unwrap_err();
+    lock(("orders", "1"), &store).run(async { Ok(()) }).await.unwrap();
     let reject = async { Err::<(), _>(DeadLetter { reason: "no such item".to_owned() }.into()) };
     lock(("orders", "2"), &store).run(reject).await.unwrap_err();
-    assert_eq!(
-        [mentions(&log, "`accept_failure`"), mentions(&log, "only the layer stores dead letters")],
-        [1, 1]
-    );
+    assert_eq!(mentions(&log, "only the layer stores dead letters"), 1);
 }

@@ -159,18 +159,17 @@ async fn settings_range_from_a_millisecond_to_a_century() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_step_name_in_a_loop_is_logged_once() {
-    let (world, (log, _guard)) = (World::paused(), Log::capture());
+async fn one_step_name_in_a_loop_fails_the_work() {
+    let world = World::paused();
     // A replay in a later run is no reuse.
-    for (rounds, warnings) in [(1, 0), (1, 0), (3, 1)] {
+    for (rounds, error) in [(1, "later"), (1, "later"), (3, "already used its name")] {
         let ran = world.lock("k").run_with(move |lease| async move {
             for _ in 0..rounds {
                 lease.run_step("mail", async |_| std::io::Result::Ok(())).await?;
             }
             Err::<(), _>("later".into())
         });
-        ran.await.unwrap_err();
-        assert_eq!(lines_with(&log, "already used its name").len(), warnings);
+        assert!(pushonce_core::chain::chain(&ran.await.unwrap_err()).contains(error));
     }
 }
 

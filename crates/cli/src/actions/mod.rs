@@ -33,6 +33,7 @@ pub(crate) enum Action {
     Replay,
     ReplayNow,
     ReplayFromStart,
+    ReplayAsCorrection,
     Redrive,
     Reset { is_forced: bool, steps: StepChange },
     Cancel,
@@ -152,9 +153,10 @@ impl Case {
             ),
             (Action::Signal(_), _) => refuse("it doesn't wait for that signal", []),
             (Action::Redrive, Some(event)) => redrive(event),
-            (Action::Replay | Action::ReplayNow | Action::ReplayFromStart, Some(event)) => {
-                self.replay(action, event)
-            }
+            (
+                Action::Replay | Action::ReplayNow | Action::ReplayFromStart | Action::ReplayAsCorrection,
+                Some(event),
+            ) => self.replay(action, event),
         }
     }
 
@@ -186,6 +188,23 @@ impl Case {
             }
             (EventStatus::Stale, _) => refuse("a newer event has replaced it", [Action::Discard]),
             _ if is_overtaken(event) => refuse("a newer event has begun", [Action::Discard]),
+            (_, Action::ReplayAsCorrection)
+                if event.failure.as_ref().is_some_and(|failure| failure.can_correct) =>
+            {
+                effect(
+                    "runs it in place of the unfinished event with its key",
+                    "It keeps the results of that event's finished steps, even a declined charge.",
+                    None,
+                )
+            }
+            (_, Action::ReplayAsCorrection) => refuse("its key has no unfinished event to correct", []),
+            (_, Action::ReplayFromStart) if is_other_event(event) => {
+                effect("runs it as other work, with idempotency keys of its own", "", None)
+            }
+            _ if is_other_event(event) => refuse(
+                "another event has used its key",
+                [Action::ReplayAsCorrection, Action::ReplayFromStart],
+            ),
             (_, Action::ReplayFromStart) => {
                 effect("runs it again, and repeats any steps that it had finished", "", None)
             }
@@ -210,11 +229,11 @@ impl Case {
             }
             (EventStatus::Waiting, _) => effect("runs it at once", "", None),
             _ if self.key.is_none() => effect("runs it again, from the start", "", None),
-            _ => effect("runs it again, after its finished steps", self.replay_caveats(event), None),
+            _ => effect("runs it again, after its finished steps", self.replay_caveats(), None),
         }
     }
 
-    fn replay_caveats(&self, event: &Summary) -> String {
+    fn replay_caveats(&self) -> String {
         let about = |is_it: fn(&&Step) -> bool, text| {
             Some(format!("`{}` {text}", self.steps.iter().find(is_it)?.name))
         };
@@ -225,10 +244,6 @@ impl Case {
             ),
             about(|step| step.value.is_none(), "is at-most-once, so it is skipped even if it had no effect."),
             self.has_others.then(|| "If it succeeds, its key's other events never run.".to_owned()),
-            // Any route can reject an event, and the store doesn't know the route's options.
-            (source_of(event) == Some(Source::Handler)).then(|| {
-                "If its route doesn't keep requests, deploy it with `allow-replay` first.".to_owned()
-            }),
         ];
         caveats.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }
@@ -252,7 +267,7 @@ impl Case {
             }
             (Some(Cancelled::Running), _) => "It is running, so one more step may have its effect.",
             (Some(Cancelled::NotBegun), _) if event.is_none_or(|event| !event.is_open) => {
-                "It has had no run, so an event that comes within 7 days is skipped. If you expected a run, check its spelling."
+                "It has had no run, so an event that comes within its TTL is skipped. If you expected a run, check its spelling."
             }
             _ => "The rest of its work never runs, and its sender's retries are skipped.",
         };
@@ -335,6 +350,10 @@ fn redrive(event: &Summary) -> Result<Effect, Refusal> {
 
 fn source_of(event: &Summary) -> Option<Source> {
     Some(event.failure.as_ref()?.request.as_ref()?.source)
+}
+
+fn is_other_event(event: &Summary) -> bool {
+    event.failure.as_ref().is_some_and(|failure| failure.is_other_event)
 }
 
 fn is_overtaken(event: &Summary) -> bool {

@@ -2,10 +2,12 @@
 
 use pushonce::inbox::{EventStatus, Source};
 use pushonce::store::Status;
+use pushonce_core::__private::HELD_BACK;
 use serde::Serialize;
 
 use super::{
-    Action, Case, ERASE, Effect, KEEP_STEPS, StepChange, UNSTORED, is_overtaken, lacks_key, needs_from_start,
+    Action, Case, ERASE, Effect, KEEP_STEPS, StepChange, UNSTORED, is_other_event, is_overtaken, lacks_key,
+    needs_from_start,
 };
 use crate::event_row::{awaited_signal, can_replay};
 use crate::key_text::display;
@@ -55,6 +57,10 @@ impl Case {
         let mut rerun = Some(self.repairs()).filter(|repairs| !repairs.is_empty()).unwrap_or(vec![rerun]);
         let is_other_work = event.failure.as_ref().is_some_and(|failure| failure.is_of_other_route);
         match event.status {
+            _ if is_other_event(event) => (
+                vec![Action::ReplayAsCorrection, Action::ReplayFromStart, Action::Discard],
+                vec![Action::Redrive],
+            ),
             _ if is_other_work => (vec![Action::Discard], vec![KEEP_STEPS]),
             // A replay would only wait behind the other event, and a cancel would end that one too.
             status if self.other_sleeper().is_some() => (
@@ -136,12 +142,19 @@ impl Case {
         Some(match event.status {
             _ if failure.is_of_other_route => format!(
                 "a request to another path has used its key. If that was other work under the same layer, add \
-                 `.keys_per_route().allow_replay()`, and then `pushonce replay --from-start {0}` runs it on its own route \
-                 alone. Otherwise rename a route, and send this event to its own path: `pushonce show {0} --data -` prints \
-                 its data. Either change makes a route forget its keys, so don't publish the event again. If this route \
-                 keeps its consumer name, rename the other, and reset the key first",
+                 `.keys_per_route()`, and then `pushonce replay --from-start {0}` runs it on its own route alone. Otherwise \
+                 rename a route, and send this event to its own path: `pushonce show {0} --data -` prints its data. A \
+                 renamed route forgets its keys, so don't publish the event again. If this route keeps its consumer name, \
+                 rename the other, and reset the key first",
                 event.id.as_deref()?
             ),
+            _ if failure.error.contains(HELD_BACK) => "a replay of this event alone lets the new step run. If that is a \
+                finished step renamed, its work happens twice".to_owned(),
+            _ if failure.can_correct => "as a correction, it keeps the results of finished steps, even a declined charge"
+                .to_owned(),
+            _ if failure.is_other_event => "an event with another type or other data has used its key. If both must run, add \
+                what tells them apart to the key rule. If this is a copy, name the members that count with `compare`"
+                .to_owned(),
             EventStatus::Lost => "check downstream, and run it again only if it had no effect".to_owned(),
             EventStatus::Incomplete if !event.is_open => "its steps aren't kept, so do the missing one by hand".to_owned(),
             EventStatus::Stuck if !event.is_open => format!("{UNRECORDED}. Otherwise {UNSTORED}"),
@@ -163,7 +176,7 @@ impl Case {
         let target = match action {
             Action::Redrive => id,
             Action::Signal(_) | Action::Reset { .. } | Action::Cancel | Action::Erase { .. } => key,
-            _ if self.has_others => id.or(key),
+            _ if self.has_others || self.event.as_ref().is_some_and(is_other_event) => id.or(key),
             _ => key.or(id),
         };
         let (mut words, mut operands) = (arguments(action), Vec::from_iter(target));
@@ -183,6 +196,7 @@ fn arguments(action: &Action) -> Vec<String> {
         Action::Replay => &["replay"],
         Action::ReplayNow => &["replay", "--now"],
         Action::ReplayFromStart => &["replay", "--from-start"],
+        Action::ReplayAsCorrection => &["replay", "--prefer-newest"],
         Action::Redrive => &["redrive"],
         Action::Cancel => &["cancel"],
         Action::Discard => &["discard"],
@@ -211,6 +225,7 @@ fn label(action: &Action) -> String {
         Action::Replay => "Replay",
         Action::ReplayNow => "Run now",
         Action::ReplayFromStart => "Replay from the start",
+        Action::ReplayAsCorrection => "Replay as a correction",
         Action::Redrive => "Redrive",
         Action::Reset { steps: StepChange::Drop(_), .. } => "Reset step",
         Action::Reset { steps: StepChange::Skip(_), .. } => "Skip step",

@@ -18,10 +18,13 @@ use crate::store::StoreArgs;
 use crate::target::{Target, reject_lookalike};
 use crate::{BoxError, Output};
 
+const NO_EVENT: &str =
+    "it has had no event, and is not cancelled. Check its spelling, or use --force to skip its future events";
+
 /// Ends a key's unfinished work, and skips its later deliveries
 ///
 /// The key's steps and stored requests are deleted, and its events are skipped as duplicates until its TTL ends. A key
-/// without a record is cancelled for 7 days. A run in flight can't record another step.
+/// without a record is cancelled only in a terminal or with --force, and for at least 7 days. A run in flight can't record another step.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Cancel {
@@ -29,7 +32,7 @@ pub(crate) struct Cancel {
     store: StoreArgs,
     #[command(flatten)]
     selection: Selection,
-    /// Takes each target as CONSUMER:KEY without asking, even if the store knows a similar key, or not that consumer
+    /// Takes each target as CONSUMER:KEY, even if it has had no event, or the store doesn't know that consumer
     #[arg(long)]
     force: bool,
     /// Only prints what would happen
@@ -63,8 +66,7 @@ impl Cancel {
                 }
                 (_, Err(unknown)) => refusals.push(Ok(Change::refusal(unknown))),
                 (_, Ok(key)) if event.is_none() && !self.confirm(&store, &key).await? => {
-                    refusals
-                        .push(Ok(Change::of_key(&key, &Default::default()).refused("it is not cancelled")));
+                    refusals.push(Ok(Change::of_key(&key, &Default::default()).refused(NO_EVENT)));
                 }
                 (_, Ok(key)) => keys.entry(key).or_default().extend(event),
             }
@@ -77,21 +79,26 @@ impl Cancel {
         print_all(self.store.json, stream::iter(refusals).chain(changes.buffered(CONCURRENT_CHANGES))).await
     }
 
-    /// In a terminal, asks before a key without an event is cancelled, because a typo would swallow a future event.
+    /// A key without an event needs --force or a yes in a terminal, because a typo would swallow a future event.
     async fn confirm(&self, store: &Store, key: &Key) -> Result<bool, BoxError> {
-        let may_ask = !self.force && !self.dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
-        if !may_ask {
+        if self.force {
             return Ok(true);
         }
         let found = Inbox::new(store).events_of(key, Depth::Search).await?;
         if found.summary().is_some() {
             return Ok(true);
         }
+        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+            return Ok(false);
+        }
+        if self.dry_run {
+            return Ok(true);
+        }
         let name = display(key.consumer().as_str(), key.text());
         let missing = if found.is_cut { "run" } else { "event" };
         write!(
             io::stderr(),
-            "{name} has had no {missing}. Cancel it, and skip any that comes within 7 days? [y/N] "
+            "{name} has had no {missing}. Cancel it, and skip any that comes within its TTL? [y/N] "
         )?;
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;

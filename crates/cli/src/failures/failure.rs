@@ -50,6 +50,8 @@ pub(crate) struct Failure {
     pub(crate) since: Option<DateTime<Utc>>,
     pub(crate) last_at: Option<DateTime<Utc>>,
     pub(crate) is_running: bool,
+    #[serde(skip)]
+    pub(crate) is_other_event: bool,
     pub(crate) dead_letter: Option<LetterSummary>,
 }
 
@@ -118,6 +120,7 @@ impl From<OpenFailure> for Failure {
             since,
             last_at,
             is_running,
+            is_other_event,
             needs_from_start,
             request,
             ..
@@ -144,6 +147,7 @@ impl From<OpenFailure> for Failure {
             since,
             last_at,
             is_running,
+            is_other_event,
             dead_letter: request.map(|request| LetterSummary::of(request, needs_from_start)),
         }
     }

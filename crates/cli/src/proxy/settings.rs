@@ -68,7 +68,7 @@ impl Settings {
                     .insert(consumer, route.shares_consumer())
                     .is_some_and(|other| !(other && route.shares_consumer()))
             {
-                let why = "they would skip each other's messages, so give each its own name. If they should, set `shared-consumer` on both";
+                let why = "give each its own name, or list both paths in one route's `path`. If a message must run on only one of them, set `shared-consumer` on both";
                 return Err(format!("two routes have the consumer {consumer}: {why}").into());
             }
         }

@@ -30,7 +30,7 @@ use crate::{BoxError, Output, progress};
 
 /// Runs stored events again, skipping their finished steps
 ///
-/// The route must allow replays, and the CLI needs write access to the store. It is safe to interrupt, to run twice,
+/// The CLI needs write access to the store. It is safe to interrupt, to run twice,
 /// and to race with the sender's retry. A request stays stored until it is done.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
@@ -57,7 +57,7 @@ pub(crate) struct Replay {
     path: Option<String>,
     #[command(flatten)]
     supplied: SuppliedArgs,
-    /// Also replays events whose steps are no longer recorded, which repeats those steps
+    /// Also replays events whose steps are no longer recorded, which repeats those steps, or whose key other work has used
     #[arg(long)]
     from_start: bool,
     /// Also replays events that are stale under `newest`, which can overwrite newer state
@@ -89,7 +89,7 @@ Exit codes: 0 success; 1 a replay failed or was refused, or the consumer is unkn
 const CORRECTED: &str = "another event with its key has other data, and whichever succeeds first closes the other: \
     replay the right one by its id, or add --prefer-newest";
 const DRY_RUN_LIMITS: &str = "A dry run doesn't call the service, so it can't know whether the handler succeeds, or whether \
-    the route still exists, allows replays and has the same rules.\n";
+    the route still exists and has the same rules.\n";
 
 fn parse_rate(text: &str) -> Result<f64, &'static str> {
     text.trim()
@@ -185,6 +185,12 @@ impl Replay {
         if self.from_start {
             replay = replay.from_start();
         }
+        if self.prefer_newest {
+            replay = replay.as_correction();
+        }
+        if (self.all || self.bulk) && !self.filter.details.has_step() {
+            replay = replay.in_bulk();
+        }
         if self.allow_stale {
             replay = replay.allow_stale();
         }
@@ -243,7 +249,8 @@ impl Replay {
 fn describe_skipped(skipped: &[Failure], are_all: bool) -> String {
     let more = if are_all { "" } else { " more" };
     let incomplete = skipped.iter().filter(|failure| failure.kind == Kind::Incomplete).count();
-    let without_request = skipped.len() - incomplete;
+    let other_events = skipped.iter().filter(|failure| failure.is_other_event).count();
+    let without_request = skipped.len() - incomplete - other_events;
     let has_received = skipped
         .iter()
         .flat_map(|failure| &failure.dead_letter)
@@ -265,5 +272,8 @@ fn describe_skipped(skipped: &[Failure], are_all: bool) -> String {
     let incomplete = (incomplete > 0).then(|| {
         format!("{incomplete}{more} left out as incomplete. Such an event runs only if you name its key.\n")
     });
-    skipped.unwrap_or_default() + &incomplete.unwrap_or_default()
+    let other_events = (other_events > 0).then(|| {
+        format!("{other_events}{more} left out, because another event has used the same key. `pushonce show ID` says what to do.\n")
+    });
+    [skipped, incomplete, other_events].into_iter().flatten().collect()
 }

@@ -50,14 +50,20 @@ pub(super) fn ids_that_share_a_key(targets: &[Target]) -> HashSet<String> {
 pub(super) async fn prefer_newest(inbox: &Inbox, targets: Vec<Target>) -> Result<Vec<Target>, BoxError> {
     let (mut chosen, mut decided) = (Vec::new(), HashSet::new());
     // An event from before the key's current work is not closed by that success, so it keeps its own replay.
-    let is_current = |event: &Summary| event.is_open && !needs_from_start(event);
+    let is_current = |event: &Summary| {
+        event.is_open
+            && (!needs_from_start(event) || event.failure.as_ref().is_some_and(|failure| failure.can_correct))
+    };
     for target in targets {
         let may_yield = !target.is_chosen && inbox.event(&target.id).await?.as_ref().is_some_and(is_current);
         match target.key.clone().filter(|_| may_yield) {
             Some(key) if decided.contains(&key) => {}
             Some(key) => {
                 let events = inbox.events_of(&key, Depth::Named).await?.events;
-                let newest = events.into_iter().rfind(is_current).and_then(|event| event.id);
+                // The retry of a corrected event arrives after its correction, but is older.
+                let is_standing = |event: &Summary| !event.failure.as_ref().is_some_and(|it| it.is_corrected);
+                let newest =
+                    events.into_iter().filter(is_current).max_by_key(is_standing).and_then(|event| event.id);
                 chosen.push(Target {
                     id: newest.unwrap_or_else(|| target.id.clone()),
                     is_chosen: true,
@@ -96,8 +102,11 @@ impl Replay {
         }
         let (mut requests, mut skipped) = (Vec::new(), Vec::new());
         for failure in self.filter.failures(inbox).await?.into_iter().filter_map(|event| event.failure) {
+            // Another event under a used key runs only if the operator has singled it out.
+            let is_wanted = (self.prefer_newest && failure.can_correct)
+                || (self.from_start && !self.filter.details.is_empty());
             let (request, failure) = (failure.request.clone(), Failure::from(*failure));
-            match request.filter(|_| failure.can_replay()) {
+            match request.filter(|_| failure.can_replay() && (is_wanted || !failure.is_other_event)) {
                 Some(request) => requests.push((request.received_at, Target::of(&request))),
                 None => skipped.push(failure),
             }

@@ -128,7 +128,7 @@ impl Page {
             let request = other
                 .failure
                 .as_ref()
-                .filter(|failure| !failure.needs_from_start)
+                .filter(|failure| failure.can_correct || !failure.needs_from_start)
                 .and_then(|failure| failure.request.as_ref());
             other.id != id && request.is_some_and(|request| request.source == Source::Duplicate)
         };
@@ -202,7 +202,10 @@ impl Page {
             ("retry", failure.and_then(|failure| failure.retry_at).map(|at| format_time(Some(at)))),
         ];
         lines.extend(self.request.iter().flat_map(LetterReport::lines));
-        lines.extend(self.record.iter().flat_map(KeyReport::lines));
+        let is_other_work =
+            failure.is_some_and(|failure| failure.is_of_other_route || failure.is_other_event);
+        // The record's steps and attempts are then not this event's.
+        lines.extend(self.record.iter().filter(|_| !is_other_work).flat_map(KeyReport::lines));
         lines.extend(self.early_signals.iter().map(|signal| ("signal", Some(signal.description()))));
         lines.extend(self.other_events.iter().map(|EventRow { event, .. }| {
             let sent_as = event.event_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();

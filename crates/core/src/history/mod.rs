@@ -45,7 +45,7 @@ pub struct UrlTag {
     pub query: Option<String>,
 }
 
-/// The event of a claim, on a route that allows replays.
+/// The event of a claim.
 #[derive(Debug)]
 pub struct TrackedEvent {
     pub tag: EventTag,
@@ -202,6 +202,15 @@ impl KeyHistory {
         self.is_work_of(name) || self.successes.iter().any(|success| success.event.as_deref() == Some(name))
     }
 
+    /// Whether that event has succeeded under the key before the work that `record` shows.
+    pub fn has_succeeded_before(&self, name: &str, record: &Record) -> bool {
+        let current =
+            record.receipt.as_ref().filter(|_| record.state == State::Done).map(|receipt| receipt.at);
+        self.successes
+            .iter()
+            .any(|success| success.event.as_deref() == Some(name) && Some(success.at_us) != current)
+    }
+
     /// Whether the current work began too late to include this arrival.
     pub fn began_after(&self, arrival: u64) -> bool {
         arrival < self.from_us
@@ -288,6 +297,16 @@ impl KeyHistory {
         let mut next = cancel(record);
         Self { requests, ..Self::of(&next) }.write(&mut next);
         next
+    }
+
+    /// Lets the last success stand for the whole of the record's ttl.
+    pub(crate) fn extend_last_success(record: &mut Record) {
+        let mut history = Self::of(record);
+        if let Some(last) = history.successes.last_mut() {
+            last.until_us = last.at_us.saturating_add(duration_micros(record.ttl));
+            history.from_us = last.until_us;
+        }
+        history.write(record);
     }
 
     fn with_request(mut self, id: Option<&str>) -> Self {

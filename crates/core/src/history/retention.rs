@@ -13,6 +13,8 @@ use crate::time::duration_micros;
 pub const DEAD_LETTER_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// A day longer, because a dead letter may pass through a topic first.
 pub(crate) const RETENTION: Duration = DEAD_LETTER_TTL.saturating_add(Duration::from_secs(24 * 60 * 60));
+/// How long a cancel waits for the first event of its key, whose route may have any TTL.
+const CANCEL_RETENTION: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 #[doc(hidden)]
 impl Record {
@@ -20,6 +22,7 @@ impl Record {
     pub(crate) fn lifetime(&self) -> Duration {
         match self {
             _ if self.members.newest.is_some() => self.version_lifetime().unwrap_or(RETENTION),
+            _ if self.lacks_ttl() => CANCEL_RETENTION,
             _ if self.members.windows.is_some() => self.ttl.saturating_add(RETENTION),
             _ if self.members.retained.is_some() => self.ttl.max(RETENTION),
             _ => self.ttl,

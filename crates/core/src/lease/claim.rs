@@ -209,14 +209,7 @@ impl Attempt {
             let canonical = contender.options.canonical_digest.as_deref();
             let mut next = match machine::claim(&self.ask, canonical, standing, stamp) {
                 Ok(next) => next,
-                Err(taken) => {
-                    let hint =
-                        contender.options.tracking.as_ref().and_then(|tracking| tracking.payload.as_ref());
-                    if let (Taken::Done { .. }, Some(hint), Some(stored)) = (&taken, hint, &self.standing) {
-                        hint.compare(&self.entry.key, &stored.record, &self.ask.note);
-                    }
-                    return Ok(Err(taken));
-                }
+                Err(taken) => return Ok(Err(taken)),
             };
             if let Some(tracking) =
                 contender.options.tracking.as_ref().filter(|_| self.ask.verb != Verb::Mutex)

@@ -72,7 +72,7 @@ async fn hand_over<B: Backend>(
         return Err(misuse("`commit` or `completion` was already called for this lease"));
     }
     let begun = match check_completable::<B>(key) {
-        Ok(()) if holder.is_strict() && holder.unfinished_step().is_some() => {
+        Ok(()) if holder.unfinished_step().is_some() => {
             Err(misuse("a step has not finished, and no retry would run it after the commit"))
         }
         Err(why) => Err(misuse(why)),

@@ -28,6 +28,8 @@ pub struct ClaimOptions {
     /// Leaves a key unclaimed if it may have stored requests, so that the layer can look at those first. An undo is no
     /// substitute, because it would restart the ttl of the key's steps.
     pub stops_at_history: bool,
+    /// Leaves a key unclaimed if it has other work than the [`Tracking::identity`], or a cancel without a TTL.
+    pub stops_at_other_work: bool,
     /// Set once the layer has looked.
     pub approval: Option<Arc<Approval>>,
     /// Makes the claim of an entity compare and raise its version.
@@ -121,11 +123,16 @@ impl Contender {
         let has_history = || {
             record.may_have_requests() || (keeps && (record.members.retained.is_some() || is_started(record)))
         };
+        let is_foreign = |Tracking { identity, .. }: &Tracking| {
+            identity.separate_from(record).or(identity.conflict_with(stored)).is_some() || record.lacks_ttl()
+        };
         let terms = match options.approval.as_deref() {
-            _ if is_running || record.verb == Verb::Mutex => Some(Terms::default()),
+            _ if record.verb == Verb::Mutex => Some(Terms::default()),
             Some(Approval { seen: Some((seen, terms)), .. }) if seen.version == stored.version => {
-                Some(*terms)
+                Some(if is_running { Terms::default() } else { *terms })
             }
+            _ if options.stops_at_other_work && options.tracking.as_ref().is_some_and(is_foreign) => None,
+            _ if is_running => Some(Terms::default()),
             Some(Approval { decide, .. }) => decide(stored),
             None if record.is_done_by_other_route(self.route()) => None,
             None => (!(options.stops_at_history && has_history())).then(Terms::default),

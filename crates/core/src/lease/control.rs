@@ -19,8 +19,7 @@ use crate::time::micros;
 
 impl Holder {
     /// Sets the run's options before the handler is called, and tells the probe that it starts.
-    pub fn prepare(self: &Arc<Self>, is_strict: bool, traceparent: Option<String>, probe: Option<Probe>) {
-        let _ = is_strict.then(|| self.is_strict.set(()));
+    pub fn prepare(self: &Arc<Self>, traceparent: Option<String>, probe: Option<Probe>) {
         let _ = traceparent.map(|trace| self.traceparent.set(trace.into()));
         let _ = probe.map(|probe| self.probe.set(probe));
         self.pass(Point::Start);
@@ -29,6 +28,11 @@ impl Holder {
     /// `skipped` is the sleep that an operator has cut short.
     pub fn allow_sleep(&self, skipped: Option<String>) {
         self.steps.lock().waits.allow(skipped);
+    }
+
+    /// Lets new steps begin although a deploy may have renamed finished ones.
+    pub fn release_new_steps(&self) {
+        self.steps.lock().deploy.release();
     }
 
     pub fn pass(self: &Arc<Self>, point: Point<'_>) {
@@ -115,7 +119,11 @@ impl Holder {
     /// `None` if the run has had no step.
     #[inline]
     pub fn steps(&self) -> Option<Box<StepSummary>> {
-        self.steps.get().map(|steps| steps.waits.summarize(steps.outcomes.summary()).into())
+        self.steps.get().map(|steps| {
+            let summary =
+                StepSummary { held_back: steps.deploy.held_back.clone(), ..steps.outcomes.summary() };
+            steps.waits.summarize(summary).into()
+        })
     }
 
     pub fn sleeper(&self) -> Option<Sleeper> {

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum_core::extract::{FromRequestParts, OptionalFromRequestParts};
 use axum_core::response::{IntoResponse, Response};
@@ -15,6 +16,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Lease {
     type Rejection = NoLease;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, NoLease> {
+        Handled::note();
         parts.extensions.get::<Self>().cloned().ok_or(NoLease)
     }
 }
@@ -23,7 +25,36 @@ impl<S: Send + Sync> OptionalFromRequestParts<S> for Lease {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Infallible> {
+        Handled::note();
         Ok(parts.extensions.get::<Self>().cloned())
+    }
+}
+
+tokio::task_local! {
+    static HANDLED: Handled;
+}
+
+/// Whether a router's fallback has taken its message, which a catch-all page doesn't.
+#[derive(Debug, Clone, Default)]
+pub struct Handled(Arc<AtomicBool>);
+
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
+impl Handled {
+    /// For extractors and responses. It does nothing outside [`watch`](Self::watch).
+    pub fn note() {
+        let _ = HANDLED.try_with(Self::set);
+    }
+
+    pub fn watch<F: Future>(&self, handler: F) -> impl Future<Output = F::Output> + use<F> {
+        HANDLED.scope(self.clone(), handler)
+    }
+
+    pub fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::{MutexGuard, Notify};
 use tokio::time::Instant;
 
 use super::newest::Begun;
-use super::steps::{Steps, UnfinishedStep};
+use super::steps::{Deploy, Steps, UnfinishedStep};
 use super::{
     Claim, CommitError, Diagnosis, Entry, History, HolderWrite, Lease, MAX_ATTEMPTS, Misuse, Note, Probe,
     Stale,
@@ -38,7 +38,6 @@ pub struct Holder {
     pub(super) note: Note,
     pub(super) steps: LazyMutex<Steps>,
     pub(super) report: LazyMutex<Report>,
-    pub(super) is_strict: OnceLock<()>,
     /// The trace that published events continue.
     pub(super) traceparent: OnceLock<Box<str>>,
     pub(super) probe: OnceLock<Probe>,
@@ -201,7 +200,6 @@ impl Holder {
             gone: Notify::new(),
             steps: LazyMutex::default(),
             report: LazyMutex::default(),
-            is_strict: OnceLock::new(),
             traceparent: OnceLock::new(),
             probe: OnceLock::new(),
             is_result_final: false.into(),
@@ -222,10 +220,6 @@ impl Holder {
     /// The time until the work is cancelled.
     pub fn time_left(&self) -> Duration {
         self.time_limit.saturating_sub(self.began.elapsed())
-    }
-
-    pub(super) fn is_strict(&self) -> bool {
-        self.is_strict.get().is_some()
     }
 
     pub(super) fn has_id(&self, id: Id) -> bool {
@@ -333,12 +327,6 @@ impl Holder {
         Note { result: self.reported(|report| report.result.clone()), ..self.note.clone() }
     }
 
-    /// What the receipt says if the run is rejected. An incomplete run was acked with its result.
-    pub(crate) fn rejection_note(&self) -> Note {
-        let is_incomplete = self.reported(|report| report.incomplete.clone()).is_some();
-        if is_incomplete { self.success_note() } else { self.note.clone() }
-    }
-
     /// While the handler runs, only its `commit` or `completion` makes the result final.
     pub fn is_result_final(&self) -> bool {
         self.is_result_final.load(Ordering::SeqCst)
@@ -359,6 +347,15 @@ impl Holder {
     pub(crate) fn note_end(&self, key: &mut Claim) {
         if key.attempt.is_some() && (self.steps.get().is_some() || !key.record.data.is_empty()) {
             self.steps.lock().note_end(key, micros(self.now()));
+        }
+    }
+
+    /// Notes the steps that another revision has finished. Call it before the handler.
+    pub(crate) async fn note_deploy(&self) {
+        if let Some(deploy) =
+            self.with_claims(|claims| Deploy::of(&mut claims.key)).await.filter(Deploy::is_new)
+        {
+            self.steps.lock().deploy = deploy;
         }
     }
 

@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{Amend, Entry, First, MAX_ATTEMPTS, Status, pause};
+use super::{Amend, Entry, First, MAX_ATTEMPTS, Status, pause, stable_hash};
 use crate::history::{KeyHistory, event_name};
 use crate::key::spaces::hash;
 use crate::key::{Consumer, Key};
@@ -58,6 +59,8 @@ pub enum Posted {
     New,
     Repeated,
     Late,
+    /// Its name has another value already.
+    Second,
     /// Its wait has timed out, and the handler has continued without it.
     TimedOut,
     /// It would exceed a limit.
@@ -102,9 +105,25 @@ struct Slot {
     /// For a timeout: how many waits under this name came before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     round: Option<u32>,
+    /// For a signal: a short hash of its value, which tells a retry from a second signal once the value is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    digest: Option<u32>,
+}
+
+/// The same for any formatting of the JSON.
+fn digest_of(value: &RawValue) -> u32 {
+    let mut value: Value = serde_json::from_str(value.get()).unwrap_or_default();
+    value.sort_all_objects();
+    stable_hash(value.to_string().as_bytes()) as u32
 }
 
 impl Slot {
+    /// What becomes of a signal that finds this one under its name.
+    fn repeated_by(&self, value: &RawValue) -> Posted {
+        let own = if let Some(WaitEnd::Signal(own)) = &self.end { Some(digest_of(own)) } else { self.digest };
+        if own.is_some_and(|own| own != digest_of(value)) { Posted::Second } else { Posted::Repeated }
+    }
+
     fn is_timeout(&self) -> bool {
         matches!(self.end, Some(WaitEnd::Timeout))
     }
@@ -181,7 +200,7 @@ impl Mailbox {
                     let end = Some(WaitEnd::Timeout);
                     slots.insert(
                         name.clone(),
-                        Slot { at_us: now.max(from_us), end: end.clone(), round: Some(round) },
+                        Slot { at_us: now.max(from_us), end: end.clone(), round: Some(round), digest: None },
                     );
                     Ok((Some((slots, OPEN_TTL)), Ok(end)))
                 }
@@ -223,12 +242,17 @@ impl Mailbox {
 
     /// Removes the values in any case.
     pub async fn erase(&self) -> Result<(), StoreError> {
-        self.change(|slots, key| Ok((without_values(slots, key), ()))).await
+        let erased = self.change(|mut slots, key| {
+            let digests = slots.values_mut().filter_map(|slot| slot.digest.take()).count();
+            let rest = (digests > 0).then(|| (slots.clone(), key.map_or(DEFAULT_TTL, |key| key.record.ttl)));
+            Ok((without_values(slots, key).or(rest), ()))
+        });
+        erased.await
     }
 
     /// Removes the values and makes later signals late, for work that a newer event has replaced.
     pub async fn close(&self) -> Result<(), StoreError> {
-        let marker = Slot { at_us: self.now_us(), end: Some(WaitEnd::Timeout), round: None };
+        let marker = Slot { at_us: self.now_us(), end: Some(WaitEnd::Timeout), round: None, digest: None };
         let closed = self.change(|mut slots, key| {
             slots.insert(REPLACED.to_owned(), marker.clone());
             let mut next = without_values(slots, key);
@@ -301,8 +325,8 @@ fn post(
         slots.contains_key(REPLACED) && key.record.state == State::Released && !key.is_past_ttl()
     };
     if is_closed || key.is_some_and(|key| is_done(key) || is_replaced(key)) {
-        let has_counted = slots.get(name).is_some_and(|slot| !slot.is_timeout());
-        return (None, if has_counted { Posted::Repeated } else { Posted::Late });
+        let counted = slots.get(name).filter(|slot| !slot.is_timeout());
+        return (None, counted.map_or(Posted::Late, |slot| slot.repeated_by(value)));
     }
     let work = key.filter(|key| !key.is_past_ttl());
     let from_us = match (work, key) {
@@ -325,7 +349,9 @@ fn post(
             slots.insert(name, note);
             (is_new.then_some((slots, OPEN_TTL)), Posted::TimedOut)
         }
-        Some(_) if work.is_some() => (None, Posted::Repeated),
+        Some(slot) if work.is_some() || slot.repeated_by(value) == Posted::Second => {
+            (None, slot.repeated_by(value))
+        }
         // Its event may come up to a ttl after this call.
         Some(slot) => {
             slot.at_us = slot.at_us.max(at_us);
@@ -334,7 +360,12 @@ fn post(
         None => {
             slots.insert(
                 name.to_owned(),
-                Slot { at_us, end: Some(WaitEnd::Signal(value.to_owned())), round: None },
+                Slot {
+                    at_us,
+                    end: Some(WaitEnd::Signal(value.to_owned())),
+                    round: None,
+                    digest: Some(digest_of(value)),
+                },
             );
             let bytes: usize = values(&slots).map(str::len).sum();
             match bytes <= SIGNALS_LIMIT && values(&slots).count() <= MAX_SIGNALS {

@@ -16,6 +16,8 @@ mod error;
 mod extract;
 mod handle;
 mod holder;
+#[expect(missing_docs, reason = "internal to the pushonce crates")]
+mod identity;
 mod intent;
 pub mod machine;
 mod mailbox;
@@ -23,7 +25,6 @@ mod mailbox;
 mod newest;
 #[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod parked;
-mod payload_hint;
 mod probe;
 mod rejection;
 mod renewal;
@@ -72,16 +73,18 @@ use crate::timeouts::{backoff, pause};
 pub(crate) mod plumbing {
     pub use super::blob::{Blob, VALUE_LIMIT};
     pub use super::contender::{Approval, ClaimOptions, FOREIGN_STEPS, Terms};
+    pub use super::extract::Handled;
     pub use super::holder::Holder;
+    pub use super::identity::{Content, Identity, Origin, OtherWork, stable_hash, stable_hasher};
     pub use super::intent::Intent;
     pub use super::mailbox::{MAX_SIGNALS, Mailbox, Posted, SIGNALS_LIMIT, Swept, WaitEnd};
     pub use super::newest::{EventVersion, InvalidVersion, Stale, Versioned};
     pub use super::parked::{Parked, Waiter};
-    pub use super::payload_hint::PayloadHint;
     pub use super::probe::{NoWait, Point, Probe};
     pub use super::steps::{
-        Batch, FailedStep, LossyStep, MAX_WAIT, NamedError, OutgoingEvent, Remark, Repair, Sleeper, StepEnd,
-        StepLine, StepSummary, Story, UnfinishedStep, effect_id, is_step_or_item, signal_name,
+        Batch, FailedStep, HELD_BACK, LossyStep, MAX_WAIT, NamedError, OutgoingEvent, Remark, Repair,
+        Sleeper, StepEnd, StepLine, StepSummary, Story, UnfinishedStep, effect_id, is_step_or_item,
+        signal_name,
     };
     pub use super::tracking::{Diagnosis, Retain, Tracking, crash_of};
 }

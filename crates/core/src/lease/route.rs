@@ -1,7 +1,7 @@
 //! A holder's id says which path its request had, so that a duplicate can tell whose work it skips.
 //!
-//! The id is a marker of 32 bits, the path's hash of 32, and 64 random bits. A member of the record would cost every
-//! message a tenth more CPU, and a writer that doesn't know it would copy it into its own claims.
+//! The id is a marker of 32 bits, the path's hash of 32, and 64 random bits. Unlike a member of the record, it is
+//! never copied from one claim into the next.
 
 use crate::random::{self, Id};
 use crate::store::Record;
@@ -24,8 +24,16 @@ impl Record {
     }
 
     pub(super) fn is_of_other_route(&self, route: Option<u32>) -> bool {
-        let last =
-            self.holder.map(Id::bits).filter(|bits| bits >> 96 == MARKER).map(|bits| (bits >> 64) as u32);
-        last.zip(route).is_some_and(|(last, route)| last != route)
+        self.holder_route().zip(route).is_some_and(|(last, route)| last != route)
+    }
+
+    /// Whether a request to this path has made the key's last claim.
+    #[doc(hidden)]
+    pub fn is_of_route(&self, route: u32) -> bool {
+        self.holder_route().or(self.members.origin.map(|origin| origin.path)) == Some(route)
+    }
+
+    pub(super) fn holder_route(&self) -> Option<u32> {
+        self.holder.map(Id::bits).filter(|bits| bits >> 96 == MARKER).map(|bits| (bits >> 64) as u32)
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::attempts::{Attempt, AttemptLog, AttemptOutcome};
 use super::holder::Holder;
+use super::identity::Identity;
 use super::machine::{Ask, Note, Op, Stamp};
-use super::payload_hint::PayloadHint;
 use super::status::Status;
 use super::steps::RunRecord;
 use super::{Amend, Claim, Continued, First, Panicked, Parked, Rejected, RunError, TimedOut};
@@ -29,9 +29,9 @@ pub struct Tracking {
     pub retain: Retain,
     /// After so many earlier runs, the claim itself retains the key, because Pub/Sub may forward the message next.
     pub retain_after_runs: Option<u32>,
-    /// Set on a route that allows replays.
+    /// Needed only if the key may have stored requests.
     pub event: Option<Arc<TrackedEvent>>,
-    pub payload: Option<Arc<PayloadHint>>,
+    pub identity: Identity,
     /// A hash of the request's path, unless its route shares keys on purpose.
     pub route: Option<u32>,
 }
@@ -90,9 +90,8 @@ impl Tracking {
         ask: &Ask,
         stamp: Stamp,
     ) {
-        if let Some(hint) = &self.payload {
-            hint.write(next, ask);
-        }
+        self.identity.write(next, previous);
+        next.members.remove(|it| &mut it.lacks_ttl);
         let is_stored = self.retain == Retain::OnClaim || self.is_replay;
         let message = ask.note.message.as_deref();
         let is_late = |next: &Record| self.retain_after_runs.is_some_and(|runs| next.runs >= runs);

@@ -33,6 +33,21 @@ impl Entry {
         }
         Ok((found, is_replaced))
     }
+
+    /// Makes a cancel that came before any run last for its route's `ttl`, if that is longer. Returns the latest record.
+    pub async fn fit_cancel(&self, seen: Stored, ttl: Duration) -> Result<Option<Stored>, StoreError> {
+        let amended = self.amend(First::Is(seen), |current, stamp| {
+            let is_short = |stored: &&Stored| {
+                stored.record.lacks_ttl() && stored.record.ttl.max(stored.full_age()) < ttl
+            };
+            let Some(stored) = current.filter(is_short) else { return Ok(Amend::Leave(())) };
+            let mut next = Record { ttl, aged: stored.full_age(), ..stored.record.clone() };
+            next.members.lacks_ttl = None;
+            KeyHistory::extend_last_success(&mut next);
+            Ok(Amend::Write(Box::new(next.stamped(stamp)), ()))
+        });
+        Ok(amended.await?.latest)
+    }
 }
 
 /// It stands for every stored request of the key's current work. Its lease is how long a run may still be in flight.
@@ -46,6 +61,7 @@ pub(super) fn cancelled(current: Option<&Stored>, stamp: Stamp) -> Record {
         found.members.remove(|it| &mut it.trail);
         found.keep_story(stamp.now);
         found.members.cancelled_us = Some(stamp.now);
+        found.members.lacks_ttl = (current.is_none() || found.members.lacks_ttl.is_some()).then_some(true);
         Record {
             state: State::Done,
             holder: None,
@@ -81,6 +97,11 @@ impl Record {
             tracing::warn!(event = "cancelled", %key,
                 "acked without a run, because its key is cancelled. If it should run, reset the key and send it again");
         }
+    }
+
+    /// Whether the key was cancelled before any run, so that no route has set its TTL.
+    pub fn lacks_ttl(&self) -> bool {
+        self.members.lacks_ttl.is_some() && self.is_cancelled()
     }
 
     /// Whether an operator has made the key done.

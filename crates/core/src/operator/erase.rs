@@ -24,11 +24,17 @@ impl Entry {
                 Some(stored) if stored.has_succeeded() && !(has_open_event && stored.is_past_ttl()) => {
                     without_result(stored, stamp)
                 }
-                _ => cancelled(current, stamp),
+                // The key's text must not stay for as long as a cancel does.
+                _ => {
+                    let mut next = cancelled(current, stamp);
+                    next.members.lacks_ttl = None;
+                    next.stamped(stamp)
+                }
             };
             let (token, members) = (next.token, &mut *next.members);
             (members.attempts, members.incomplete_us, members.payload_hint) = (None, None, None);
             (members.steps_version, members.story, members.trail) = (None, None, None);
+            (members.contents, members.inserted) = (None, None);
             members.erased = Some(token);
             Ok(Amend::Write(Box::new(next), ()))
         });

@@ -25,14 +25,14 @@ fn free_with_steps(stored: &Stored, stamp: Stamp) -> Box<Record> {
 }
 
 /// An operator's reset. If a stored request may refer to the key, it keeps the steps even after the ttl, and overrides
-/// earlier discards. An entity forgets its version.
+/// earlier discards. An entity forgets its version, and any event may run under a key.
 pub(super) fn reset(stored: &Stored, force: Force, stamp: Stamp) -> machine::Reset {
     let record = &stored.record;
     let without_version = |mut next: Record| {
         next.forget_version();
         machine::Reset::Write(Box::new(next.stamped(stamp)))
     };
-    match machine::reset(stored, force, stamp) {
+    let mut reset = match machine::reset(stored, force, stamp) {
         machine::Reset::Free if record.members.newest.is_some() => without_version(record.clone()),
         machine::Reset::Write(next) if record.members.newest.is_some() => without_version(*next),
         machine::Reset::Write(next) if record.may_have_requests() => {
@@ -41,7 +41,11 @@ pub(super) fn reset(stored: &Stored, force: Force, stamp: Stamp) -> machine::Res
             machine::Reset::Write(note_reset(*next, stamp))
         }
         reset => reset,
+    };
+    if let machine::Reset::Write(next) = &mut reset {
+        next.admit_any_content();
     }
+    reset
 }
 
 fn note_reset(mut record: Record, stamp: Stamp) -> Box<Record> {
@@ -53,11 +57,11 @@ fn note_reset(mut record: Record, stamp: Stamp) -> Box<Record> {
 /// its ttl keeps counting. `None` if the key is not free, or needs nothing.
 pub fn dismissed(stored: &Stored, stamp: Stamp) -> Option<Box<Record>> {
     let record = &stored.record;
-    let has_failed = record.holder.is_some() && record.runs > 0;
-    if record.state != State::Released || !(has_failed || record.may_have_requests()) {
+    let mut next = Record { holder: None, aged: stored.full_age(), ..record.clone() };
+    let is_changed = next.admit_any_content() || (record.holder.is_some() && record.runs > 0);
+    if record.state != State::Released || !(is_changed || record.may_have_requests()) {
         return None;
     }
-    let mut next = Record { holder: None, aged: stored.full_age(), ..record.clone() };
     AttemptLog::reset_failures(&mut next);
     Some(if record.may_have_requests() { note_reset(next, stamp) } else { Box::new(next.stamped(stamp)) })
 }

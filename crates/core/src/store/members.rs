@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::Version;
 use super::record::Id;
 use crate::history::KeyHistory;
-use crate::lease::{AttemptLog, EntityVersion, ParkedBy, Story, Trail};
+use crate::lease::{AttemptLog, Content, EntityVersion, Origin, ParkedBy, Story, Trail};
 
 /// What pushonce's features keep in a record. A store only encodes and decodes it.
 // Boxed, because a record is copied several times for each message.
@@ -38,19 +38,27 @@ fields! {
     cancelled_us: u64,
     /// Identifies the payload in any spelling.
     canonical_digest: String,
+    /// The content of the key's event, followed by those of the events that it has corrected.
+    contents: Vec<Content>,
     /// The token of the write that erased the key.
     erased: Id,
     /// The time of the receipt, if its run was acked although a step had not finished.
     incomplete_us: u64,
+    /// The steps that come before others in their handler, although they have finished later.
+    inserted: Vec<String>,
+    /// Whether the key was cancelled without a record, so that its ttl is a guess.
+    lacks_ttl: bool,
     /// The version of the failed key's marker, by which a success deletes that marker.
     marker: Version,
     /// The newest version that an entity has begun.
     newest: EntityVersion,
     /// `HOLDER:WAITER`: a mutex's holder, and the waiter whose turn follows it.
     next_turn: String,
+    /// Where the push of the last claim has come from.
+    origin: Origin,
     /// The event and the timer that a claimed key waits for.
     parked: ParkedBy,
-    /// A short hash of the payload, which only decides about a warning.
+    /// A short hash of the payload. Nothing reads it, and a claim or an erasure removes it.
     payload_hint: String,
     /// Lets a redriven copy, which has another message id, use this key.
     redriven: bool,
@@ -58,6 +66,8 @@ fields! {
     replaced_us: u64,
     /// Keeps the record beyond its ttl. It has the id of the message that may then resume, if there is one.
     retained: Option<String>,
+    /// The revision of the service that has last passed all finished steps.
+    revision: String,
     /// The holder whose event was skipped, because its entity had begun a newer version.
     stale: Id,
     /// The version of the event that has recorded a key's first step.

@@ -30,6 +30,15 @@ use crate::time::{Clock, at_once};
 
 /// Claims the key, runs the work under a lease, and records how it ended.
 pub async fn run<T>(job: &Job, mut caller: Caller, work: Work<'_, T>) -> Ran<T> {
+    let work: Work<'_, T> = Box::new(|lease| {
+        Box::pin(async move {
+            let value = work(lease.clone()).await?;
+            match lease.holder().unfinished_step().filter(|_| !lease.holder().is_result_final()) {
+                Some(step) => Err(step.into()),
+                None => Ok(value),
+            }
+        })
+    });
     let ran = match acquire(job, &mut caller, &ClaimOptions::default()).await {
         Ok(acquired) => acquired.run(job, work).await,
         Err(why) => RunError::from(why).into(),
@@ -46,8 +55,7 @@ fn log_what_only_a_layer_records<T>(job: &Job, ran: &Ran<T>) {
             %key,
             step = step.name,
             error = hidden(Some(key), &step.cause),
-            "the work succeeded although a step did not, and the step is not retried: return its error, or call \
-             `accept_failure`"
+            "a step came after the work's commit, and is not retried"
         ),
         (Err(RunError::Work(error)), _) if !is_inside_work() && DeadLetter::find(&**error).is_some() => {
             tracing::warn!(
@@ -67,6 +75,8 @@ pub struct Acquired {
     renewer: Arc<Renewer>,
     times: Run,
     slice_deadline: Option<Instant>,
+    /// When the request arrived, if it has a time limit.
+    arrived: Option<Instant>,
 }
 
 impl fmt::Debug for Acquired {
@@ -85,6 +95,7 @@ pub async fn acquire(
     let mut times = Run::begin(job.entry.key.consumer(), job.entry.store.clock());
     // From here, because the sender counts the time for which a run waits, too.
     let slice_deadline = job.settings.slice.map(|slice| Instant::now() + slice);
+    let arrived = job.settings.request_timeout.map(|_| Instant::now());
     let renewer = background().renewers.wake(job.settings.lease).await;
     let claims = claim_keys(job, caller, options).await;
     times.claimed();
@@ -92,7 +103,7 @@ pub async fn acquire(
     if let Some(tracking) = &options.tracking {
         claims.key.track(tracking.clone());
     }
-    Ok(Acquired { claims, renewer, times, slice_deadline })
+    Ok(Acquired { claims, renewer, times, slice_deadline, arrived })
 }
 
 impl Acquired {
@@ -147,7 +158,7 @@ impl Acquired {
 
     /// The second half of [`run`].
     pub async fn run<T>(self, job: &Job, work: Work<'_, T>) -> Ran<T> {
-        let Self { claims, renewer, mut times, slice_deadline } = self;
+        let Self { claims, renewer, mut times, slice_deadline, arrived } = self;
         let renew_in = claims.renew_in();
         let has_steps = !claims.key.record.data.is_empty();
         let lease = Holder::begin(claims, job.note.clone(), slice_deadline, job.settings.time_limit);
@@ -159,6 +170,9 @@ impl Acquired {
         let work = track_held_keys(job, async {
             if has_steps && let Err(error) = Box::pin(load_steps(&given.holder)).await {
                 return Err(not_loaded.insert(Box::new(error)).to_string().into());
+            }
+            if has_steps {
+                Box::pin(given.holder.note_deploy()).await;
             }
             is_loaded = true;
             let result = work(given).await;
@@ -181,7 +195,7 @@ impl Acquired {
         }
         times.worked(Some(&lease));
         drop(renewals);
-        let (result, uncertain) = settle(job, &lease, result, &mut times).await;
+        let (result, uncertain) = settle(job, &lease, result, arrived, &mut times).await;
         unfinished.0.take();
         Ran { lease: has_begun.then_some(lease), result, uncertain }
     }

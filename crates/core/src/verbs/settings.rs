@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::store::record::Verb;
+use crate::timeouts::COMPLETION_TIMEOUT;
 
 /// How soon the key of a crashed holder is free. Longer work renews its lease.
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
@@ -14,6 +15,8 @@ pub const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 /// How long a run waits for its entity.
 pub const SERIALIZE_WAIT: Duration = Duration::from_secs(5 * 60);
+/// An ordinary write gets this long, however late the work has ended.
+const MIN_COMPLETION_TIMEOUT: Duration = Duration::from_millis(500);
 /// No store responds in less than this.
 const MIN_DURATION: Duration = Duration::from_millis(1);
 /// Longer times could overflow a store's timestamps.
@@ -34,13 +37,35 @@ pub struct Settings {
     pub wait: Duration,
     /// After this time no new step begins, and another delivery continues.
     pub slice: Option<Duration>,
+    /// When the request of a layer would time out, if that is known.
+    pub request_timeout: Option<Duration>,
+    /// Whether a success waits for the store until shortly before that, instead of at most five seconds.
+    pub outlasts_outage: bool,
 }
 
 impl Settings {
     /// The defaults.
     pub fn new(verb: Verb) -> Self {
         let (lease, ttl, time_limit) = (DEFAULT_LEASE, DEFAULT_TTL, DEFAULT_TIME_LIMIT);
-        Self { verb, lease, ttl, time_limit, wait: DEFAULT_WAIT, slice: None }
+        Self {
+            verb,
+            lease,
+            ttl,
+            time_limit,
+            wait: DEFAULT_WAIT,
+            slice: None,
+            request_timeout: None,
+            outlasts_outage: false,
+        }
+    }
+
+    /// How long the response waits for the record of a success, if its request has already taken `elapsed`.
+    pub(super) fn completion_timeout(&self, elapsed: Duration) -> Duration {
+        let Some(limit) = self.request_timeout.filter(|limit| elapsed < *limit) else {
+            return COMPLETION_TIMEOUT;
+        };
+        let left = (limit - limit / 10).saturating_sub(elapsed).max(MIN_COMPLETION_TIMEOUT);
+        if self.outlasts_outage { left } else { left.min(COMPLETION_TIMEOUT) }
     }
 
     /// Checks the limits of each time.

@@ -1,8 +1,11 @@
-//! Completes or releases the key when the work has ended. The response waits up to five seconds for that write, which then
-//! continues in the background. A success is acked even if the write fails, because a nack would repeat the side effect.
+//! Completes or releases the key when the work has ended. The response waits for that write, because an open request keeps
+//! the instance's CPU. After five seconds, or for a success shortly before its request would time out, the write continues in
+//! the background. The success is acked then, because a nack would repeat the side effect.
 
 use std::pin::pin;
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::job::{Job, Uncertain, ignore_panic};
 use crate::background::background;
@@ -23,6 +26,7 @@ pub(super) async fn settle<T>(
     job: &Job,
     lease: &Lease,
     result: Result<T, RunError>,
+    arrived: Option<Instant>,
     times: &mut Run,
 ) -> (Result<T, RunError>, Option<Uncertain>) {
     // A heartbeat in flight must end first, and the lease could expire meanwhile. Mark the key as pending, so that this
@@ -36,12 +40,12 @@ pub(super) async fn settle<T>(
         attempt.failure = RunFailure::of(&lease.holder, result.as_ref().err());
     }
     match claims.commit.take() {
-        None => settle_by_result(job, lease, &mut claims, result, times).await,
+        None => settle_by_result(job, lease, &mut claims, result, arrived, times).await,
         // The handler called `commit` wrongly, and nothing was committed. So the run fails even if the handler returned `Ok`.
         Some(Err(CommitError::Misuse(misuse))) => {
             let cut_off = matches!(classify_end(lease, &result), None | Some(Ended::Unknown));
             let result = if cut_off { result } else { replace_result(result, RunError::Misuse(misuse)) };
-            settle_by_result(job, lease, &mut claims, result, times).await
+            settle_by_result(job, lease, &mut claims, result, arrived, times).await
         }
         // The handler used its own transaction. This rare case is boxed, so that the future of every other run stays small.
         Some(committed) => {
@@ -71,13 +75,14 @@ async fn settle_by_result<T>(
     lease: &Lease,
     claims: &mut Claims,
     result: Result<T, RunError>,
+    arrived: Option<Instant>,
     times: &mut Run,
 ) -> (Result<T, RunError>, Option<Uncertain>) {
     let (ended, verb) = (classify_end(lease, &result), job.settings.verb);
     let op = match (&result, ended) {
         (Ok(_), _) if verb != Verb::Mutex => Op::Complete(lease.holder.success_note()),
         (Err(RunError::Work(error)), _) if error.is::<Rejected>() && verb != Verb::Mutex => {
-            Op::Reject(lease.holder.rejection_note())
+            Op::Reject(job.note.clone())
         }
         // The steps of earlier runs could not be read, so the work never began.
         (Err(RunError::Store(_)), _) => Op::Undo(claims.key.found.clone()),
@@ -99,11 +104,15 @@ async fn settle_by_result<T>(
     let (is_done, is_completed) = (op.ends().is_some(), matches!(op, Op::Complete(_)));
     let key = &mut claims.key;
     let is_expired_mutex = verb == Verb::Mutex && key.left().is_zero();
+    let limit = match arrived.filter(|_| is_completed && verb == Verb::Lock) {
+        Some(arrived) => job.settings.completion_timeout(arrived.elapsed()),
+        None => COMPLETION_TIMEOUT,
+    };
     let stored = match claims.entity.as_mut().zip(ended) {
-        None => persist_outcome(key, &op).await,
+        None => persist_outcome(key, &op, limit).await,
         Some((entity, ended)) => {
             Box::pin(async {
-                tokio::join!(persist_outcome(key, &op), release_entity(lease, entity, ended)).0
+                tokio::join!(persist_outcome(key, &op, limit), release_entity(lease, entity, ended)).0
             })
             .await
         }
@@ -193,7 +202,9 @@ async fn release_entity(lease: &Lease, entity: &mut Claim, ended: Ended) {
     // If the release succeeds but its response is lost, the retry finds the next event's claim and reports `FencedOut`. That
     // is no overlap, so report a loss only if the lease had expired.
     let has_expired = entity.left().is_zero();
-    if persist_outcome(entity, &Op::Release(ended)).await == Some(HolderWrite::FencedOut) && has_expired {
+    if persist_outcome(entity, &Op::Release(ended), COMPLETION_TIMEOUT).await == Some(HolderWrite::FencedOut)
+        && has_expired
+    {
         lease.holder.lose_entity();
     }
 }
@@ -213,14 +224,23 @@ fn after_commit(error: RunError) -> RunError {
     RunError::Work(AfterCommit { source }.into())
 }
 
-/// Completes or releases a claim. If that takes longer than five seconds, it returns `None` and continues in the
-/// background.
-async fn persist_outcome(claim: &mut Claim, op: &Op) -> Option<HolderWrite> {
+/// Completes or releases a claim. If that takes longer than `limit`, it returns `None` and continues in the background.
+async fn persist_outcome(claim: &mut Claim, op: &Op, limit: Duration) -> Option<HolderWrite> {
     let (is_done, fence) = (op.ends().is_some(), claim.record.fence);
     // The lease may expire during this write. Mark the key as pending, so that this process doesn't run a redelivery meanwhile.
     let lapses = is_done && claim.left() <= COMPLETION_TIMEOUT + claim_timeout(claim.record.lease);
-    let pending = lapses.then(|| background().pending.insert(claim.entry.id()));
-    let stored = within(COMPLETION_TIMEOUT, pin!(write_with_retry(claim, op))).await;
+    let mut pending = lapses.then(|| background().pending.insert(claim.entry.id()));
+    let entry = (limit > COMPLETION_TIMEOUT).then(|| claim.entry.clone());
+    let stored = {
+        let mut write = pin!(write_with_retry(claim, op));
+        match (within(limit.min(COMPLETION_TIMEOUT), write.as_mut()).await, entry) {
+            (None, Some(entry)) => {
+                pending.get_or_insert_with(|| background().pending.insert(entry.id()));
+                Box::pin(wait_out_outage(limit - COMPLETION_TIMEOUT, write)).await
+            }
+            (stored, _) => stored,
+        }
+    };
     background().wait_queues.notify_released(claim.entry.id());
     match stored {
         Some(HolderWrite::FencedOut) if !is_done => {
@@ -238,6 +258,16 @@ async fn persist_outcome(claim: &mut Claim, op: &Op) -> Option<HolderWrite> {
         }
     }
     stored
+}
+
+/// A shutdown ends the wait, because the process may be killed before it could ack.
+async fn wait_out_outage(limit: Duration, write: impl Future<Output = HolderWrite>) -> Option<HolderWrite> {
+    tokio::select! {
+        biased;
+        written = write => Some(written),
+        () = task::stopping() => None,
+        () = tokio::time::sleep(limit) => None,
+    }
 }
 
 /// Continues a write after the response was sent. The metrics count the run as in flight until the write ends.

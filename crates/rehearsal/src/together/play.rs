@@ -15,11 +15,13 @@ use tokio::sync::oneshot;
 use tower_service::Service as _;
 
 use super::{Checked, Pair};
+use crate::earlier::Earlier;
 use crate::fault::{Fault, Faults, lock};
-use crate::play::{MAX_FAILURES, MAX_WAITS, is_sent_step, read};
+use crate::play::{MAX_FAILURES, MAX_WAITS, MAX_WAKES, is_sent_step, read};
 use crate::{Failed, Observed, Reply};
 
-const MAX_WAKES: usize = 400;
+/// More deliveries than Pub/Sub makes, so that `max_failures` is reached.
+const MAX_COUNTED_FAILURES: usize = 101;
 /// In real time.
 const MAX_RUN: Duration = Duration::from_secs(10);
 
@@ -144,6 +146,7 @@ struct Player<'a, S> {
     keys: &'a [Option<Key>; 2],
     app: Router,
     timers: Manual,
+    earlier: Earlier,
     faults: Faults,
     state: Arc<Mutex<State>>,
     progress: mpsc::Sender<()>,
@@ -165,7 +168,8 @@ pub(super) async fn play(stage: &impl Pair, plan: &Plan, keys: &[Option<Key>; 2]
         let (app, timers) = (stage.set_up(&faults).await?, Manual::of_unstarted());
         let _paused = timers.pause_clocks();
         let (faults, state) = (faults.clone(), state.clone());
-        let player = Player { stage, plan, keys, app, timers, faults, state, progress };
+        let earlier = Earlier::of(&app, &timers).await?;
+        let player = Player { stage, plan, keys, app, timers, earlier, faults, state, progress };
         let unsettled = Box::pin(player.play()).await?;
         Ok::<_, Failed>((unsettled, stage.observe().await?))
     };
@@ -271,7 +275,9 @@ impl<S: Pair> Player<'_, S> {
     /// Senders retry before time passes. The later event goes first, because it may have been waiting for its turn.
     async fn settle(&self) -> Result<Option<String>, Failed> {
         let (mut rounds, mut wakes) = (0, 0);
-        while rounds < MAX_FAILURES && wakes < MAX_WAKES {
+        let max_rounds =
+            || if lock(&self.state).has_counted_failure { MAX_COUNTED_FAILURES } else { MAX_FAILURES };
+        while rounds < max_rounds() && wakes < MAX_WAKES {
             let before = lock(&self.state).nacks.clone().map(|nack| nack.is_some());
             for event in [1 - self.plan.first, self.plan.first].into_iter().filter(|event| before[*event]) {
                 self.deliver(event).await?;
@@ -326,6 +332,9 @@ impl<S: Pair> Player<'_, S> {
 
     /// `event` is `None` for a wake.
     async fn call(&self, mut request: Request, event: Option<usize>) -> Response {
+        if self.earlier.owns(&request) {
+            return self.earlier.wake(request).await;
+        }
         let (_, owner) = (self.progress.send(()), Arc::new(event.map(OnceLock::from).unwrap_or_default()));
         request.extensions_mut().insert(self.probe(owner.clone()));
         request.extensions_mut().insert(NoWait);

@@ -28,6 +28,8 @@ const OLD_VALUE: &str = "only reads, and the retry used what it had read before 
     prevent. Read and write in one step instead of two.";
 const REPEATS: &str = "The retry changes the effects even without the other event, which `rehearse` shows too. Work that is \
     interrupted runs again, so it must recognize its own earlier write, or use an idempotency key.";
+const PARTIAL_EVENTS: &str =
+    "Otherwise skipping the older event would lose it, so let the handler apply events in any order.";
 const OTHER_DATA: &str = "The earlier event's work was repeated after the other event had run. If it must act on the same data as \
     its first try, read that in a step of its own. If it must respect the other event, make its write conditional.";
 
@@ -119,17 +121,22 @@ impl<S: Pair> Together<S> {
             }
             (Some((_, true)), Some((_, true)), _) | (Some(_), Some(_), None) => return String::new(),
             (Some(_), Some(_), Some(options)) => {
-                return format!("If a newer event replaces an older one, set {options} too.");
+                return format!(
+                    "If each event has the whole state, and so replaces an older one, set {options} too. {PARTIAL_EVENTS}"
+                );
             }
             (.., Some(options)) => {
-                format!("If a newer event replaces an older one, use `serialize` and {options}")
+                format!(
+                    "If each event has the whole state, and so replaces an older one, use `serialize` and {options}"
+                )
             }
             (.., None) => {
                 "The two runs overlapped. Use `serialize` to run the events of one entity one at a time"
                     .to_owned()
             }
         };
-        if has_one_route { format!("{lacking}.") } else { format!("{lacking}, and {shared}.") }
+        let advice = if has_one_route { format!("{lacking}.") } else { format!("{lacking}, and {shared}.") };
+        join(&[&advice, if versioned.is_some() { PARTIAL_EVENTS } else { "" }])
     }
 }
 

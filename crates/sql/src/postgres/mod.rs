@@ -172,12 +172,14 @@ END $$;
                  THEN 'lock_timeout' END] WHERE to_regclass('{table}') IS NOT NULL"
             ),
             insert_nothing: format!("INSERT INTO {table} SELECT * FROM {table} WHERE false"),
-            durability_risk: format!("SELECT ARRAY[CASE \
+            durability_risk: format!(
+                "SELECT ARRAY[CASE \
                 WHEN current_setting('fsync') = 'off' THEN 'fsync is off: switch it on' \
                 WHEN current_setting('synchronous_commit') = 'off' THEN 'synchronous_commit is off: \
                     switch it on for this role, ALTER ROLE .. SET synchronous_commit = on' \
                 WHEN (SELECT relpersistence FROM pg_class WHERE oid = to_regclass('{table}')) <> 'p' THEN \
-                    'the table is unlogged, so a crash empties it: run ALTER TABLE {table} SET LOGGED' END]"),
+                    'the table is unlogged, so a crash empties it: run ALTER TABLE {table} SET LOGGED' END]"
+            ),
             warnings: None,
         }
     }

@@ -78,9 +78,11 @@ impl Effects {
         lock(&self.0).effects.clone()
     }
 
-    pub(super) fn with_faults(faults: &Faults) -> Self {
-        let (faults, failing_call) = (faults.clone(), faults.take_failing_call());
-        Self(Arc::new(Mutex::new(Recorded { faults, failing_call, ..Recorded::default() })))
+    /// The calls so far were those of earlier events, which meet no fault.
+    pub(super) fn start_faults(&self, faults: &Faults) {
+        let recorded = &mut *lock(&self.0);
+        recorded.calls.clear();
+        (recorded.faults, recorded.failing_call) = (faults.clone(), faults.take_failing_call());
     }
 
     pub(super) async fn observe(self) -> Observed {

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use axum::Router;
 use axum::extract::Request;
 use futures_util::future::LocalBoxFuture;
+use pushonce::__private::timer::Manual;
 use pushonce_rehearsal::{Failed, Faults, Language, Observed, Passed, Stage};
 use serde::Serialize;
 use serde_json::value::to_raw_value;
@@ -36,7 +37,7 @@ use crate::{Push, fail_test};
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
 /// let app = async |effects| {
-///     let once = IdempotentLayer::new("orders", Store::memory()).strict();
+///     let once = IdempotentLayer::new("orders", Store::memory());
 ///     Router::new().route("/", post(order).layer(once)).with_state(effects)
 /// };
 /// let rehearsed = rehearse(Push::empty(), app).tolerate("mail").await;
@@ -123,9 +124,11 @@ impl<'a> App<'a> {
 
 impl Stage for App<'_> {
     async fn set_up(&self, faults: &Faults) -> Result<Router, Failed> {
-        let effects = Effects::with_faults(faults);
+        let effects = Effects::default();
         self.effects.replace(effects.clone());
-        Ok((self.setup)(effects).await)
+        let app = Manual::before_start((self.setup)(effects.clone())).await;
+        effects.start_faults(faults);
+        Ok(app)
     }
 
     fn request(&self, event: usize, retries: u32) -> Request {

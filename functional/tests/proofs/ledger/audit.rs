@@ -22,7 +22,8 @@ pub(super) struct RawRequest {
     pub(super) event: usize,
     pub(super) key: Option<String>,
     pub(super) is_given_up: bool,
-    pub(super) has_own_key: bool,
+    /// What its key is named after, if it has restarted under one of its own.
+    pub(super) own_key: Option<String>,
     is_expired: bool,
 }
 
@@ -59,7 +60,9 @@ async fn read_with_expired(memory: &Memory) -> (Vec<RawRequest>, String) {
                 event: number[1].as_str().unwrap().parse().unwrap(),
                 key: entry["key"].as_str().map(str::to_owned),
                 is_given_up: entry["source"] != "unfinished",
-                has_own_key: entry["progress"]["has_own_key"] == true,
+                own_key: (entry["restart_id"].as_str().or(entry["id"].as_str()))
+                    .filter(|_| entry["progress"]["has_own_key"] == true)
+                    .map(str::to_owned),
                 is_expired: Status::of(&stored) == Status::Expired,
             });
         }

@@ -90,8 +90,6 @@ pub(super) struct Account {
     recorded_at: Duration,
     /// The recorded steps that a replay may repeat all the same.
     excused_steps: BTreeMap<&'static str, Excuse>,
-    /// Whether a copy may run although `deduplicated` is set.
-    has_lost_own_key: bool,
     /// The event whose dead letter it is a redriven copy of.
     pub(super) original: Option<usize>,
     created_at: Duration,
@@ -284,7 +282,6 @@ impl Book {
             recorded: BTreeSet::new(),
             recorded_at: Duration::ZERO,
             excused_steps: BTreeMap::new(),
-            has_lost_own_key: false,
             original: None,
             created_at: self.now(),
             restarted_at: None,
@@ -352,14 +349,6 @@ impl Book {
         let original = original.filter(|id| route.rule == Rule::EventId && self.successes.contains_key(*id));
         account.keys.extend(original.map(str::to_owned));
         account.keys.extend(route.key_of_copies(&account.event));
-    }
-
-    /// Without kept requests, only the record of its usual key leads a copy to its success under a key of its own.
-    pub(super) fn note_no_record(&mut self, event: usize) {
-        let account = &mut self.accounts[event];
-        if !self.route.keeps && account.last_key.as_ref().is_some_and(|key| key.starts_with("6.replay|")) {
-            account.has_lost_own_key = true;
-        }
     }
 
     fn note_key_of_copy(&mut self, event: usize) {
@@ -462,8 +451,7 @@ impl Book {
             rule == self.route.rule && at < process.started && process.started + SLACK < at + self.route.ttl
         }) && !process.is_replay
             && key.is_some()
-            && !self.excused.note(Excuse::CopyMissesRequest, account.may_miss_request)
-            && !self.excused.note(Excuse::OwnKeyIsForgotten, account.has_lost_own_key);
+            && !self.excused.note(Excuse::CopyMissesRequest, account.may_miss_request);
         if !process.is_replay {
             // This run stands for the earlier arrivals, and the key's ttl decides which steps it repeats.
             account.owed.retain(|arrival| *arrival >= process.started);
@@ -698,7 +686,6 @@ impl Book {
             (self.accounts[event].done_at, self.accounts[event].succeeded_at) = (Some(now), Some(now));
             self.accounts[event].last_key = Some(key.text().to_owned());
             self.accounts[event].deduplicated = Some((now, self.route.rule));
-            self.accounts[event].has_lost_own_key = false;
         }
     }
 

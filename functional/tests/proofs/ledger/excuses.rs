@@ -33,8 +33,6 @@ excuses! {
     CopyMissesRequest: "src/inbox/README.md", "a copy that arrives after a new key rule runs under the new key";
     /// The steps of such a copy are remembered only for the TTL, so a later replay repeats them.
     LateReplayOfCopy: "src/inbox/README.md", "A replay of its dead letter repeats that copy's steps";
-    /// A copy runs again once its usual key has expired, although a restart has finished it under a key of its own.
-    OwnKeyIsForgotten: "src/inbox/README.md", "has since finished the event under a key of its own";
     /// An event that has only resumed after another event's steps starts over under a new key rule.
     InheritedSteps: "docs/change-a-key.md", "the new rule would repeat their finished steps";
     /// A discard or a cancel that races with a run may leave nothing that leads to the old key under a new rule.

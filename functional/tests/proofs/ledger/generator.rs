@@ -6,7 +6,7 @@ use super::book::Book;
 use super::history::{Act, Action, Entry, Target, Trouble};
 use super::operator::Options;
 use super::process::Fault;
-use super::route::{Bug, Event, Fields, RegionIn, Route, Rule, Sender};
+use super::route::{Bug, Event, Fields, Route, Rule, Sender};
 use super::timers::Timers;
 use super::world::World;
 use crate::simulation::rng::Rng;
@@ -60,9 +60,7 @@ impl Generator {
             (route.keeps, route.at_most_once) = (true, false);
             route.fields = if stores_token { Fields::StoreToken } else { route.fields };
         }
-        // Only a replay can finish a step that a success has left out, and the audit knows a request by a header.
-        let lacks_headers = route.sender == Sender::PubSub && route.region_in == RegionIn::Query;
-        Route { allows_replay: !route.is_strict || lacks_headers || rng.chance(0.33), ..route }
+        route
     }
 
     /// Stops at the first violation.

@@ -93,7 +93,6 @@ pub(super) struct Route {
     pub(super) region_in: RegionIn,
     pub(super) rule: Rule,
     /// Other options may imply it.
-    pub(super) allows_replay: bool,
     pub(super) keeps: bool,
     pub(super) max_failures: Option<u32>,
     pub(super) at_most_once: bool,
@@ -177,7 +176,6 @@ impl Route {
             sender,
             region_in: rng.pick(&[RegionIn::Path, RegionIn::Query]),
             rule: Self::draw_rule(rng),
-            allows_replay: true,
             keeps: rng.chance(0.75),
             max_failures: rng.pick(&[None, Some(1), Some(2)]).filter(|_| !at_most_once),
             at_most_once,
@@ -298,10 +296,9 @@ impl Route {
             Fields::StoreToken => layer.store_fields([format!("query:{TOKEN}")]),
             Fields::OmitPage => layer.omit_fields(["query:page"]),
         };
-        let switches: [(bool, fn(_) -> _); 10] = [
+        let switches: [(bool, fn(_) -> _); 9] = [
             (self.supersedes(), IdempotentLayer::supersede),
-            (self.allows_replay, IdempotentLayer::allow_replay),
-            (self.is_strict, IdempotentLayer::strict),
+            (!self.is_strict, IdempotentLayer::lenient),
             (self.shares_consumer, IdempotentLayer::shared_consumer),
             (self.keys_per_route(), IdempotentLayer::keys_per_route),
             (self.keeps, IdempotentLayer::keep_requests),

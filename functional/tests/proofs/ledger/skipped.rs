@@ -24,6 +24,10 @@ fn newest(layer: IdempotentLayer) -> IdempotentLayer {
     layer.serialize("/id").newest("/version").supersede()
 }
 
+fn by_state(layer: IdempotentLayer) -> IdempotentLayer {
+    newest(layer).key(["/id", "/state"]).compare(["/id", "/state"])
+}
+
 /// Steps and sleeps, each with a name of its own.
 fn draw_words(rng: &mut Rng) -> Vec<String> {
     (0..=rng.below(5)).map(|id| format!("{}{id}", rng.pick(&["step", "step", "each/", "@sleep"]))).collect()
@@ -71,7 +75,7 @@ async fn a_replaced_event_is_a_finding_only_if_it_was_between_two_steps() {
 async fn only_a_newer_version_under_a_waiting_key_stays_listed() {
     for (seed, mut rng) in seeds() {
         let (words, number) = (draw_words(&mut rng), rng.pick(&[1, 2, 3]));
-        let mut event = Scripted::with(|layer| newest(layer).key(["/id", "/state"]), version(2, "m"));
+        let mut event = Scripted::with(by_state, version(2, "m"));
         run_up_to(&mut event, &words, "@last").await;
         let outcome = event.interrupt(version(number, "n"), "never").await;
         assert_eq!(outcome == "dead-lettered", number == 3, "seed {seed}: {outcome}");
@@ -89,7 +93,7 @@ async fn only_a_newer_version_under_a_waiting_key_stays_listed() {
 
 #[tokio::test]
 async fn a_newer_version_runs_once_its_advice_is_followed() {
-    let mut event = Scripted::with(|layer| newest(layer).key(["/id", "/state"]), version(1, "m"));
+    let mut event = Scripted::with(by_state, version(1, "m"));
     event.run("mail @silence").await;
     event.interrupt(version(2, "n"), "").await;
     let request = event.inbox.failures().await.unwrap().found.remove(0).request.unwrap();

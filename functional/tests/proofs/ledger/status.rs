@@ -84,7 +84,6 @@ impl Book {
             Waiting => self.route.timers.is_some() && !request.is_given_up,
             Failing | Stuck => !request.is_given_up,
             Lost => self.route.at_most_once,
-            Incomplete => !self.route.is_strict,
             DeadLettered => request.is_given_up || request.key.iter().any(|key| self.rejected.contains(key)),
             _ => false,
         }
@@ -126,7 +125,7 @@ impl Book {
             Some(Cancelled) => {
                 accounts.any(|account| self.allows_closed(account.event.number, None, Cancelled))
             }
-            Some(Incomplete) => !self.route.is_strict,
+            Some(Incomplete) => false,
             _ if is_deduplicated && own.is_empty() => false,
             Some(Stale) => {
                 let moved = self.requests.values().filter(|(_, last)| last.as_deref() == Some(key));

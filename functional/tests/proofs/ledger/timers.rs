@@ -243,10 +243,10 @@ impl World {
         let (requests, _) = read_raw(&self.memory).await;
         let restarted: Vec<_> = requests
             .iter()
-            .filter(|found| found.has_own_key && found.key.as_deref() == Some(key.text()))
+            .filter(|found| found.own_key.is_some() && found.key.as_deref() == Some(key.text()))
             .collect();
         for request in &restarted {
-            let own_key = pushonce_core::key::join(&["replay".to_owned(), request.id.clone()]);
+            let own_key = pushonce_core::key::join(&["replay".to_owned(), request.own_key.clone().unwrap()]);
             self.book().accounts[request.event].keys.insert(own_key);
         }
         let cancelled = process.run(inbox.cancel(&key)).await;

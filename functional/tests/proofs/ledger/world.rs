@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::{FutureExt as _, LocalBoxFuture, join_all};
-use pushonce::key::IntoKey as _;
 use pushonce::store::{Backend as _, Clock, Memory};
 use pushonce_testing::TokioClock;
 use pushonce_testing::support::fake_topic::FakeTopic;
@@ -201,11 +200,6 @@ impl World {
             book.note_arrival(number);
             (book.route, book.accounts[number].event.clone(), book.url_version)
         };
-        if let Some(key) = route.key(&event)
-            && self.memory.read(&("shop", key).into_key().unwrap()).await.unwrap().is_none()
-        {
-            self.book().note_no_record(number);
-        }
         let request = route.request(&event, version, attempt);
         let response = process.run(route.app(&process, &self.book, bug).oneshot(request)).await;
         let response = response.map(|response| {

@@ -5,6 +5,7 @@
 //! 1. Every order ends.
 //! 2. A recorded step never runs again.
 //! 3. Each step keeps its id, so that a provider can deduplicate it.
+//! 4. No other order or route has that id, or the provider would drop its call.
 //!
 //! An order has one run for each key: one with a business key, and one per published message with the default key. The only
 //! exception is a dead letter of which the dry run said that it starts over. That allows one further run on the letter's own
@@ -21,6 +22,7 @@ pub(super) type Place = (usize, usize);
 pub(super) enum Violation {
     RecordedStepRanAgain,
     StepChangedItsId,
+    SharedId,
     /// The order never ended, although its last delivery was acked.
     AckedWithoutWork,
     /// The order never ended, and Pub/Sub had forwarded it.
@@ -59,6 +61,7 @@ impl Account {
 #[derive(Debug, Default)]
 pub(super) struct Judge {
     accounts: BTreeMap<Place, Account>,
+    owners: BTreeMap<String, Place>,
     violations: Vec<(Violation, Place)>,
 }
 
@@ -92,6 +95,9 @@ impl Judge {
     }
 
     pub(super) fn step_had_effect(&mut self, place: Place, step: &'static str, id: &str) {
+        if *self.owners.entry(id.to_owned()).or_insert(place) != place {
+            self.violations.push((Violation::SharedId, place));
+        }
         let account = self.account(place);
         let is_new = account.ids.entry(step).or_default().insert(id.to_owned());
         if account.recorded.contains(id) {

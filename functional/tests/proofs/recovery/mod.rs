@@ -1,7 +1,7 @@
-//! Random incidents of the plain job: one or two push subscriptions of a topic with dead letters, and an operator who follows
-//! the manual. `judge.rs` has the rules, and shares nothing with the ledger.
+//! Random incidents of the plain job: up to three push subscriptions of a topic with dead letters, under one layer or one
+//! each, and an operator who follows the manual. `judge.rs` has the rules, and shares nothing with the ledger.
 //!
-//! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run.
+//! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run from there.
 
 mod judge;
 mod operator;
@@ -63,6 +63,9 @@ async fn play_incident(world: &World) {
             world.publish_order(orders);
             orders += 1;
         }
+        if phase > 0 && world.chance(0.2) {
+            world.move_a_route();
+        }
         if phase > 0 && world.chance(0.5) {
             world.recover().await;
         }
@@ -102,8 +105,9 @@ fn play(seed: u64, plant: Option<Plant>) -> Played {
 
 #[test]
 fn every_order_ends_once_unless_the_dry_run_said_otherwise() {
-    let count = number("PUSHONCE_HISTORIES").unwrap_or(functional::by_suite(300, 20_000));
-    let seeds = number("PUSHONCE_SEED").map_or(0..count, |seed| seed..seed + 1);
+    let (first, count) =
+        number("PUSHONCE_SEED").map_or((0, functional::by_suite(300, 20_000)), |seed| (seed, 1));
+    let seeds = first..first + number("PUSHONCE_HISTORIES").unwrap_or(count);
     let (mut orders, mut started_over, mut broken) = (0, BTreeMap::<_, usize>::new(), Vec::new());
     for played in seeds.clone().map(|seed| play(seed, None)) {
         orders += played.verdict.orders;

@@ -79,16 +79,31 @@ impl World {
 
     async fn replay(&self, store: &Store) -> Result<(), BoxError> {
         let inbox = Inbox::new(store);
-        for request in inbox.failures().await?.found.into_iter().filter_map(|failure| failure.request) {
+        for failure in inbox.failures().await?.found {
+            let Some(request) = failure.request else { continue };
             let Some((_, path)) = request.route() else { continue };
-            if self.state().routes[path[1..].parse::<usize>()?].health == Health::Down {
+            let route = self.state().routes[path[path.len() - 1..].parse::<usize>()?];
+            if route.health == Health::Down {
                 continue;
             }
+            // The listing's remedies. With the default key, the operator knows that the other path is the route's old one.
+            if failure.is_of_other_route && !route.has_business_key {
+                self.log(format!("  discards {}", request.id));
+                let _ = inbox.discard(&request.id).await?;
+                continue;
+            }
+            self.state().has_keys_per_route |= failure.is_of_other_route;
+            let is_other_work = failure.is_of_other_route || failure.is_other_event;
+            let replay = inbox.replay(&request.id).in_bulk();
+            let replay = if is_other_work { replay.from_start() } else { replay };
             let faults = self.state().faults;
             let instance = self.start_process(faults);
-            let replayed = instance.run(inbox.replay(&request.id).send(self.service(&instance))).await;
+            let replayed = instance.run(replay.send(self.service(&instance))).await;
             let replayed = replayed.ok_or("the service doesn't respond")??;
-            self.log(format!("  replayed {}: {:?} {:?}", request.id, replayed.outcome, replayed.detail));
+            self.log(format!(
+                "  replayed {}, as other work: {is_other_work}: {:?} {:?}",
+                request.id, replayed.outcome, replayed.detail
+            ));
         }
         Ok(())
     }
@@ -175,7 +190,7 @@ async fn open_letters(
     letters.iter().for_each(|letter| stored.note(letter));
     letters.retain(|letter| {
         (letter.state, letter.subscription.as_ref()) == (DeadLetterState::Kept, Some(&subscription(route)))
-            && letter.source != Source::Unfinished
+            && !matches!(letter.source, Source::Unfinished | Source::Duplicate)
     });
     Ok((letters, Arc::new(stored)))
 }

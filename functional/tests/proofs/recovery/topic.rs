@@ -56,10 +56,10 @@ pub(super) struct Unacked {
 }
 
 impl Unacked {
-    pub(super) fn push(&self) -> Request<Body> {
+    pub(super) fn push(&self, path: &str) -> Request<Body> {
         let mut envelope = self.message.envelope(&subscription(self.route));
         envelope["deliveryAttempt"] = self.attempt.into();
-        let request = Request::post(format!("/{}", self.route)).header("content-type", "application/json");
+        let request = Request::post(path).header("content-type", "application/json");
         request.body(envelope.to_string().into()).unwrap()
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use chrono::{DateTime, Utc};
-use pushonce::key::json_pointer;
 use pushonce::store::{Clock, Memory};
 use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, Lease};
 use pushonce_testing::TokioClock;
@@ -20,7 +19,13 @@ use super::process::{Fault, Process};
 use super::topic::{MAX_ATTEMPTS, Message, Topic, Unacked, order_in};
 use crate::simulation::rng::Rng;
 
+/// The default.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
+
+/// It ends with the route's number.
+fn path_of(route: usize, has_moved: bool) -> String {
+    format!("/{}/{route}", if has_moved { "new" } else { "old" })
+}
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Health {
@@ -36,9 +41,13 @@ pub(super) enum Health {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Route {
-    has_business_key: bool,
+    pub(super) has_business_key: bool,
     max_failures: Option<u32>,
     keeps_requests: bool,
+    /// Whether the handler continues after a step's error, and returns a success.
+    ignores_errors: bool,
+    /// Whether its subscription pushes to a new path.
+    has_moved: bool,
     pub(super) health: Health,
 }
 
@@ -48,6 +57,10 @@ pub(super) struct State {
     pub(super) judge: Judge,
     pub(super) topic: Topic,
     pub(super) routes: Vec<Route>,
+    /// Whether one layer wraps all routes.
+    has_one_layer: bool,
+    /// Set once the operator has followed that remedy.
+    pub(super) has_keys_per_route: bool,
     /// The share of deliveries and commands that meet a fault, even on a route that is well.
     pub(super) faults: f64,
     pub(super) lines: Vec<String>,
@@ -64,16 +77,29 @@ pub(super) struct World {
 impl World {
     pub(super) fn draw(seed: u64, plant: Option<Plant>) -> Self {
         let (mut rng, clock) = (Rng::new(seed), Arc::new(TokioClock::default()));
-        let routes: Vec<_> = (0..rng.pick(&[1, 2, 2]))
-            .map(|_| Route {
-                has_business_key: rng.chance(0.3),
-                max_failures: rng.pick(&[None, None, Some(1), Some(3)]),
-                keeps_requests: rng.chance(0.3),
+        let has_one_layer = rng.chance(0.5);
+        let count = if has_one_layer { rng.pick(&[2, 3]) } else { rng.pick(&[1, 2, 2]) };
+        let mut draw_route = || {
+            let has_options = rng.chance(0.6);
+            Route {
+                has_business_key: has_options && rng.chance(0.5),
+                max_failures: rng.pick(&[None, Some(1), Some(3)]).filter(|_| has_options),
+                keeps_requests: has_options && rng.chance(0.4),
+                ignores_errors: rng.chance(0.3),
+                has_moved: false,
                 health: Health::Well,
-            })
-            .collect();
-        let (lines, faults) = (vec![format!("{routes:?}")], rng.pick(&[0.0, 0.1, 0.3]));
-        let state = State { rng, judge: Judge::default(), topic: Topic::default(), routes, faults, lines };
+            }
+        };
+        let routes: Vec<_> = if has_one_layer {
+            vec![draw_route(); count]
+        } else {
+            (0..count).map(|_| draw_route()).collect()
+        };
+        let (lines, faults) =
+            (vec![format!("one layer: {has_one_layer}, {routes:?}")], rng.pick(&[0.0, 0.1, 0.3]));
+        let (judge, topic) = Default::default();
+        let state =
+            State { rng, judge, topic, routes, has_one_layer, has_keys_per_route: false, faults, lines };
         let memory = Arc::new(Memory::with_clock(clock.clone()));
         Self { state: Arc::new(Mutex::new(state)), memory, clock, plant }
     }
@@ -101,8 +127,18 @@ impl World {
         Arc::new(Process::new(self.memory.clone(), self.clock.clone(), fault, state.rng.next()))
     }
 
+    /// A business key can't tell a moved route from a second one once keys have their path, so only other routes move.
+    pub(super) fn move_a_route(&self) {
+        let State { rng, routes, lines, .. } = &mut *self.state();
+        let number = rng.below(routes.len());
+        routes[number].has_moved = !routes[number].has_business_key;
+        lines.push(format!("route {number} has moved: {}", routes[number].has_moved));
+    }
+
+    /// Some orders have the business key of the first one.
     pub(super) fn publish_order(&self, order: usize) {
-        let data = json!({ "order": order }).to_string().into();
+        let id = if self.chance(0.2) { 0 } else { order };
+        let data = json!({ "id": id, "order": order }).to_string().into();
         let message = Message { id: 0, data, attributes: BTreeMap::new(), published: self.now() };
         let state = &mut *self.state();
         let messages = if state.rng.chance(0.1) { 2 } else { 1 };
@@ -153,7 +189,8 @@ impl World {
             _ if self.plant == Some(Plant::AckWithoutWork) && *attempt == 2 => 204,
             _ => {
                 let process = self.start_process(faults);
-                let response = process.run(self.service(&process).oneshot(unacked.push())).await;
+                let path = path_of(*route, self.state().routes[*route].has_moved);
+                let response = process.run(self.service(&process).oneshot(unacked.push(&path))).await;
                 response.map_or(503, |response| response.unwrap().status().as_u16())
             }
         };
@@ -164,21 +201,30 @@ impl World {
     }
 
     pub(super) fn service(&self, process: &Arc<Process>) -> Router {
-        let routes = self.state().routes.clone();
-        routes.into_iter().enumerate().fold(Router::new(), |router, (number, route)| {
-            let mut layer = IdempotentLayer::without_env(format!("route-{number}"), process.store())
-                .lease(LEASE)
-                .strict();
-            layer = if route.has_business_key { layer.key(json_pointer("/order")) } else { layer };
+        let state = self.state();
+        let layer = |name: String, route: &Route| {
+            let mut layer = IdempotentLayer::without_env(name, process.store());
+            layer = if route.has_business_key { layer.key("/id") } else { layer };
             layer = if route.keeps_requests { layer.keep_requests() } else { layer };
-            layer = route.max_failures.into_iter().fold(layer, IdempotentLayer::max_failures);
+            layer = if state.has_keys_per_route { layer.keys_per_route() } else { layer };
+            route.max_failures.into_iter().fold(layer, IdempotentLayer::max_failures)
+        };
+        let app = state.routes.iter().enumerate().fold(Router::new(), |app, (number, &route)| {
             let (world, process) = (self.clone(), process.clone());
-            let handler = async move |lease: Lease, delivery: Delivery| {
+            let handler = post(async move |lease: Lease, delivery: Delivery| {
                 let place = (number, order_in(&delivery.data().unwrap()));
-                world.handle(&process, &lease, place, route.health).await
-            };
-            router.route(&format!("/{number}"), post(handler).layer(layer))
-        })
+                world.handle(&process, &lease, place, route).await
+            });
+            let own = Router::new()
+                .route(&path_of(number, false), handler.clone())
+                .route(&path_of(number, true), handler);
+            app.merge(if state.has_one_layer {
+                own
+            } else {
+                own.layer(layer(format!("route-{number}"), &route))
+            })
+        });
+        if state.has_one_layer { app.layer(layer("shop".to_owned(), &state.routes[0])) } else { app }
     }
 
     async fn handle(
@@ -186,7 +232,7 @@ impl World {
         process: &Process,
         lease: &Lease,
         place: Place,
-        health: Health,
+        Route { health, ignores_errors, .. }: Route,
     ) -> pushonce::Result {
         for step in STEPS {
             if (step, health) == ("mail", Health::Rejects) {
@@ -203,7 +249,10 @@ impl World {
                 process.moment().await;
                 Ok(id)
             };
-            let id = lease.run_step(step, call_provider).await?;
+            let id = match lease.run_step(step, call_provider).await {
+                Err(_) if ignores_errors => continue,
+                result => result?,
+            };
             self.state().judge.step_returned(place, id.clone());
             if self.plant == Some(Plant::RepeatedStep) && health == Health::FailsIn("ship") {
                 call_provider(id).await?;

@@ -33,30 +33,25 @@ async fn shop(asked: &Asked, options: &str, reported: Option<&'static str>) -> (
 }
 
 #[tokio::test]
-async fn only_a_replay_that_names_an_incomplete_run_finishes_it() {
-    let asked = Asked::sqlite().await;
-    let (pair, is_fixed) = shop(&asked, "allow-replay = true", None).await;
-    assert_eq!(outcome(&pair.send(post("/", &json!({ "id": "po-1" }))).await), (200, "ran"));
-    let listed = &asked.lines(&["failures"]).await[0];
-    assert_fields(listed, &json!({ "kind": "incomplete", "step": "mail", "pattern": "no such template" }));
-    is_fixed.store(true, Ordering::SeqCst);
-    let url = pair.url();
-    let all = asked.run(&["replay", "--all", "--url", &url, "--json"]).await;
-    assert!(
-        all.code == 0 && all.out.is_empty() && all.err.contains("1 left out as incomplete"),
-        "{}",
-        all.err
-    );
-    assert_eq!(asked.lines(&["replay", "orders:po-1", "--url", &url]).await[0]["outcome"], "succeeded");
-    assert_eq!((pair.seen().len(), asked.lines(&["failures"]).await.len()), (2, 0));
+async fn an_ignored_step_is_retried_on_every_route() {
+    for options in ["", "strict = false"] {
+        let asked = Asked::sqlite().await;
+        let (pair, is_fixed) = shop(&asked, options, None).await;
+        let order = || post("/", &json!({ "id": "po-1" }));
+        assert_eq!(outcome(&pair.send(order()).await), (500, "failed"));
+        asked.await_failures(1).await;
+        assert_fields(&asked.lines(&["failures"]).await[0], &json!({ "kind": "failing", "step": "mail" }));
+        is_fixed.store(true, Ordering::SeqCst);
+        assert_eq!(outcome(&pair.send(order()).await), (200, "ran"));
+    }
 }
 
 #[tokio::test]
 async fn what_the_service_reports_decides_with_and_without_a_key() {
     let asked = Asked::sqlite().await;
     for (id, options, reported, expected) in [
-        (0, "strict = true", None, 500),
-        (1, "strict = true", Some(r#"{"step":"mail","accepted":true}"#), 200),
+        (0, "", None, 500),
+        (1, "", Some(r#"{"step":"mail","accepted":true}"#), 200),
         (2, "", Some(r#"{"error":"KeyError"}"#), 500),
     ] {
         let (pair, _) = shop(&asked, &format!("allow-unguarded = true\n{options}"), reported).await;

@@ -27,7 +27,7 @@ impl Shop {
 
     async fn deploy(&self, key: &str, code: u16) -> Pair {
         let routes = format!(
-            "[[route]]\npath = '/{{tenant}}'\nconsumer = 'orders'\nkey = {key}\nkeep-requests = true"
+            "[[route]]\npath = '/{{tenant}}'\nconsumer = 'orders'\nkey = {key}\nkeep-requests = true\npayload-check = 'off'"
         );
         let charges = self.charges.clone();
         let service = move |run: http::Request<bytes::Bytes>| {

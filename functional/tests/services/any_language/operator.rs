@@ -227,7 +227,8 @@ async fn a_script_can_trust_the_exit_code() {
         ("reset po-420", 2),
         ("cancel orders po-1", 2),
         ("erase po-42", 1),
-        ("cancel orders:po-1", 0),
+        ("cancel orders:po-1", 1),
+        ("cancel orders:po-1 --force", 0),
         ("cancel --force later:po-1", 0),
     ] {
         assert_eq!(run(&asked, line).await.0, code, "{line}");
@@ -278,7 +279,7 @@ async fn a_dry_run_knows_a_stale_event_and_a_replay_does_not_guess_at_a_correcti
     shop.is_fixed.store(true, SeqCst);
     for (line, replayed) in [("replay --all --dry-run", "would-replay"), ("replay --all", "succeeded")] {
         let (code, reports) = run(&asked, line).await;
-        assert_eq!((code, reports.len()), (1, 4));
+        assert_eq!((code, reports.len()), (1, 3));
         for report in reports {
             let expected = if report["key"] == "new" { replayed } else { "refused" };
             assert_eq!(report["outcome"], expected, "{report}");

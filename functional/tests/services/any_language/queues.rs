@@ -79,6 +79,6 @@ async fn a_step_publishes_to_a_topic_of_its_route() {
     assert_eq!((&message["data"], &message["orderingKey"]), (&"MS4xMA==".into(), &"o1".into()));
     assert_eq!(
         message["attributes"],
-        serde_json::json!({ "pushonce-event-id": "e1", "googclient_traceparent": TRACE })
+        serde_json::json!({ "pushonce-event-id": "e1", "pushonce-event-seal": "1624b1b62b95d238", "googclient_traceparent": TRACE })
     );
 }

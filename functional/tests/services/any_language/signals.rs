@@ -88,14 +88,14 @@ async fn a_signal_or_the_timeout_ends_a_wait(site: &Site) {
     assert_eq!((code, &sent["result"]), (0, &json!("sent")));
     let values = [json!(0), json!(1), json!(2), json!(3)];
     let results = join_all(values.iter().map(|value| signal(port, "raced", value))).await;
-    let winners: Vec<_> = (0..4).filter(|index| results[*index].as_deref() != Some("already-sent")).collect();
+    let winners: Vec<_> = (0..4).filter(|index| results[*index].as_deref() != Some("late")).collect();
 
     assert_eq!(branch_of(&branches, "raced").await, json!(winners), "{results:?}");
     assert_eq!(branch_of(&branches, "early").await, json!([1]));
     assert_eq!(branch_of(&branches, "by-cli").await, json!([{ "cents": 7 }]));
     assert_eq!(branch_of(&branches, "unpaid").await, json!(["timeout"]));
     for (id, expected) in [("trials:unpaid", (1, "late")), ("trials:early", (0, "already-sent"))] {
-        let (code, sent) = asked.json(&["signal", id, "paid"]).await;
+        let (code, sent) = asked.json(&["signal", id, "paid", "1"]).await;
         assert_eq!((code, sent["result"].as_str().unwrap()), expected);
     }
     assert_eq!(asked.key("trials:early").await["signals"][0]["name"], "paid");

@@ -60,7 +60,7 @@ async fn a_sleep_survives_its_instance_and_an_operator_can_end_or_cancel_it(site
     assert_eq!(asked.run(&["cancel", "trials:paid"]).await.code, 0);
     assert_eq!(asked.lines(&["list", "--status", "waiting"]).await, [] as [Value; 0]);
     for id in ["hurried", "paid"] {
-        assert_eq!(outcome(&pair.send(timed_event(id, 0)).await), (204, "duplicate"));
+        assert_eq!(outcome(&pair.send(timed_event(id, 86_400)).await), (204, "duplicate"));
     }
 }
 
@@ -154,7 +154,7 @@ async fn cloud_tasks_wakes_a_sleeper_and_no_wake_ends_a_sleep_early() {
         assert_eq!(outcome(&pair.send(timed_event(id, seconds)).await), WAITING);
     }
     wait_until("the wake", async || pair.seen().len() == 3).await;
-    let is_done = async || outcome(&pair.send(timed_event("soon", 0)).await).1 == "duplicate";
+    let is_done = async || outcome(&pair.send(timed_event("soon", 2)).await).1 == "duplicate";
     wait_until("the event is done", is_done).await;
 
     let task = queue.call(Method::GET).await["tasks"][0].take();

@@ -87,8 +87,11 @@ impl Shop {
             }
             Ok(Ack)
         };
-        let hooks =
-            IdempotentLayer::without_env("hooks", store).sender(header("x-id")).key("/order").timers();
+        let hooks = IdempotentLayer::without_env("hooks", store)
+            .sender(header("x-id"))
+            .key("/order")
+            .compare(["/order"])
+            .timers();
         let api = IdempotentLayer::without_env("api", store).sender(IdempotencyKey::of_anyone());
         Router::new()
             .route("/hooks/{who}", post(handler).layer(hooks))

@@ -21,7 +21,7 @@ async fn order(asked: &Asked, layer: impl Fn(IdempotentLayer) -> IdempotentLayer
     };
     let once =
         IdempotentLayer::new("orders", &asked.store).key(json_pointer("/shop").and(json_pointer("/id")));
-    let app: Router = Router::new().route("/", post(handler).layer(layer(once)));
+    let app: Router = Router::new().route("/", post(handler).layer(layer(once.compare(["/id"]))));
     Push::json(&json!({ "shop": "acme", "id": id, "end": end })).send(&app).await;
 }
 

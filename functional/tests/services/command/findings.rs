@@ -49,7 +49,7 @@ async fn findings_are_listed_and_dismissed_without_changing_their_events() {
     asked.stdout(&["dismiss", "--all", "--consumer", "orders", "--step", "charge"]).await;
     assert_eq!(asked.lines(&["failures"]).await, [Value::Null; 0]);
     assert_eq!(column(&asked.lines(&["list", "--status", "waiting"]).await, "key"), ["waiting"]);
-    assert_eq!(outcome(&proxy.send(push("2", "done")).await), (204, "duplicate"));
+    assert_eq!(outcome(&proxy.send(push("done", "done")).await), (204, "duplicate"));
 }
 
 #[tokio::test]

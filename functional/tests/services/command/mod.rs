@@ -6,6 +6,7 @@ mod advice;
 mod check;
 mod console;
 mod dead_letters;
+mod deploys;
 mod documented;
 mod erase;
 mod errors;

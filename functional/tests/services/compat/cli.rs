@@ -46,6 +46,10 @@ fn is_expected(difference: &str) -> bool {
     let is_of_backoff =
         difference.contains("].attempts_") || too_few.iter().any(|it| difference.contains(it));
     (difference.starts_with("check ") && is_of_backoff)
+        // A cancel without a record lasts for the route's own TTL.
+        || (difference.starts_with("cancel ") && difference.contains("comes within its TTL"))
+        // A second signal with another value is late, and so makes no wake due.
+        || (difference.contains(" approvals:signalled ") && ["is 1", "\"late\"", "\"waiting\""].iter().any(|end| difference.ends_with(end)))
         // It was always null.
         || difference.ends_with("record.failure is missing")
         || [".since", ".last_at"].iter().any(|time| difference.contains(&format!("{time} {RECORDED_ON}")))

@@ -74,6 +74,15 @@ impl Proxy {
         Run { request, status, response }
     }
 
+    /// Takes the next request that the service holds, such as the replay of a held one, and calls a step for it.
+    pub(crate) async fn begin_step_of_next_run(&self, name: &str) -> u16 {
+        let (request, status) = self.arrivals.lock().await.recv().await.unwrap();
+        let (begun, _) = step(&request, "POST", name, "").await;
+        step(&request, "PUT", name, "7").await;
+        status.send(200).unwrap();
+        begun
+    }
+
     /// Fails an order's first run in `ship`, and holds its retry, which has finished `pay` in place of `charge`.
     pub(crate) async fn rename_step(&self, order: &str) -> Run {
         let run = self.hold(push(order, order)).await;
@@ -124,7 +133,7 @@ impl Run {
         step(&self.request, method, name, body).await
     }
 
-    async fn finish_step(&self, name: &str) {
+    pub(crate) async fn finish_step(&self, name: &str) {
         assert_eq!(self.step("POST", name, "").await.0, 201);
         assert_eq!(self.step("PUT", name, "7").await.0, 204);
     }

@@ -43,7 +43,12 @@ async fn start_both(mut options: Value, variables: &[(&str, &str)]) -> [Proxy; 2
 async fn the_routes_and_the_step_protocol_respond_as_recorded() {
     let volatile = [".pushonce-fence", ".pushonce-steps", ".pushonce-received-at"];
     let (proxy, mut breaks) = (proxied::start(&recordings(LAST)).await, Vec::new());
-    for call in read_lines::<Proxied>(&recordings(LAST).join("proxy.jsonl")) {
+    for mut call in read_lines::<Proxied>(&recordings(LAST).join("proxy.jsonl")) {
+        // These ignore a failed step, which fails the run. The changelog lists the change.
+        if ["incomplete", "invalid sleep", "unknown consumer"].contains(&&*call.name) {
+            (call.observed["status"], call.observed["headers"]["pushonce-outcome"]) =
+                (500.into(), "failed".into());
+        }
         breaks.extend(find_breaks(&call.name, &call.observed, &call.observe(&proxy).await, &volatile));
     }
     assert!(breaks.is_empty(), "{}", breaks.join("\n"));
@@ -54,8 +59,10 @@ async fn options_decide_the_outcome_of_a_second_message() {
     for (options, (message, order), expected) in [
         (json!({}), ("1", "po-2"), (204, "duplicate")),
         (json!({ "key": "message-id" }), ("2", "po-1"), (200, "ran")),
-        (json!({ "key": "/id" }), ("2", "po-1"), (204, "duplicate")),
-        (json!({ "key": "attribute:shop" }), ("2", "po-2"), (204, "duplicate")),
+        (json!({ "key": "/id" }), ("2", "po-1"), (204, "conflict")),
+        (json!({ "key": "/id", "compare": ["/id"] }), ("2", "po-1"), (204, "duplicate")),
+        (json!({ "key": "/id", "payload-check": "off" }), ("2", "po-1"), (204, "duplicate")),
+        (json!({ "key": "attribute:shop" }), ("2", "po-2"), (204, "conflict")),
         (json!({ "key": ["attribute:shop", "/id"] }), ("2", "po-2"), (200, "ran")),
         (json!({ "key": "/id", "payload-check": "alert" }), ("2", "po-1"), (204, "conflict")),
         (json!({ "key": "/id", "payload-check": "refuse" }), ("2", "po-1"), (409, "conflict")),

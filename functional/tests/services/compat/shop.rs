@@ -148,17 +148,18 @@ impl Shop {
         route("kept", &|layer| layer.key("/id").keep_requests());
         route("kept-github", &|layer| layer.sender(GitHub::secret(GITHUB)).keep_requests());
         route("replayable", &|layer| layer.key("/id").max_failures(1).allow_replay());
-        route("inbox", &|layer| layer.key("/id").keep_requests());
+        // Later versions of an order count as its duplicates, so these routes have taken that upgrade step.
+        route("inbox", &|layer| layer.key("/id").compare(["/id"]).keep_requests());
         route("inbox-checked", &|layer| layer.key("/id").keep_requests().payload_check(PayloadCheck::Refuse));
         route("fields", &|layer| {
             layer.key("/id").keep_requests().store_fields(["query:pageToken"]).omit_fields(["query:email"])
         });
-        route("letters", &|layer| layer.key("/id").allow_replay());
+        route("letters", &|layer| layer.key("/id").compare(["/id"]).allow_replay());
         route("versions", &|layer| layer.serialize("/id").newest("/version").keep_requests());
-        route("trials", &|layer| layer.key("/id").strict().timers());
+        route("trials", &|layer| layer.key("/id").compare(["/id"]).strict().timers());
         route("approvals", &|layer| layer.key("/id").timers().concurrency(2));
         route("bookings", &|layer| layer.serialize("/id").newest("/version").supersede().timers());
-        route("shared", &|layer| layer.key("/id").keep_requests().shared_consumer());
+        route("shared", &|layer| layer.key("/id").compare(["/id"]).keep_requests().shared_consumer());
         route("audited", &|layer| layer.key("/id").keep_requests());
         route("reviews", &|layer| layer.key("/id").timers());
         route("daily", &|layer| layer.sender(CloudScheduler).key(calendar::day("Europe/Berlin")));

@@ -25,7 +25,7 @@ def attempt(name, fails=False, **options):
         return "refused" if isinstance(error, StepFailed) else "failed"
 print(json.dumps([
     attempt("charge"), attempt("notify", True, at_most_once=True), attempt("mail", run == 1),
-    attempt("a/b é", True), attempt("a/b é"),
+    attempt("a/b é", run == 1), attempt("a/b é") if run != 2 else None,
 ]))
 "#;
 const NODE_HANDLER: &str = r#"
@@ -37,7 +37,7 @@ const attempt = (name, fails, options) =>
     .catch((error) => (error instanceof StepFailed ? "refused" : "failed"));
 console.log(JSON.stringify([
   await attempt("charge"), await attempt("notify", true, { atMostOnce: true }), await attempt("mail", run == 1),
-  await attempt("a/b é", true), await attempt("a/b é"),
+  await attempt("a/b é", run == 1), run == 2 ? null : await attempt("a/b é"),
 ]));
 "#;
 // These take the URL of the steps and how to wait. They print their values once the wait has ended them.

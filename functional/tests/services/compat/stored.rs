@@ -136,7 +136,13 @@ async fn first_deliveries_get_the_same_keys_and_effect_ids() {
         // From 20d8865 on, this signal came before its event.
         let (inbox, key) = (Inbox::new(Store::new(db.store())), ("approvals", "taken").into_key().unwrap());
         let _ = inbox.signal(&key, "paid", &json!({ "by": "taken" })).await.unwrap();
-        replay(&shop, read_exchanges(release, "first.jsonl").1).await;
+        let mut first = read_exchanges(release, "first.jsonl").1;
+        // This handler ignores a failed step, which fails the run. The changelog lists the change.
+        for ignoring in first.iter_mut().filter(|exchange| exchange.name == "letters:incomplete:1") {
+            let effects = ignoring.observed["effects"].take();
+            ignoring.observed = json!({ "effects": effects, "pushonce-outcome": "failed", "status": 500 });
+        }
+        replay(&shop, first).await;
         // No handler sees the key of an entity, but both releases must lock the same one.
         let rows = read_lines::<Row>(&recordings(release).join("rows.jsonl"));
         let (entity, ..) = rows.iter().find(|(name, ..)| name.contains("entity")).unwrap();

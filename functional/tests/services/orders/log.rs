@@ -80,8 +80,13 @@ async fn on_a_terminal(variables: &'static [(&'static str, &'static str)]) -> St
         let name = ptsname(&terminal, Vec::new()).unwrap().into_string().unwrap();
         let shown = File::options().read(true).write(true).open(name).unwrap();
         let mut command = plain(&program("orders")).into_std();
-        let mut child =
-            command.env("PORT", "0").envs(variables.iter().copied()).stdout(shown).spawn().unwrap();
+        let mut child = command
+            .env("PORT", "0")
+            .env("PUSHONCE_STORE", "memory:")
+            .envs(variables.iter().copied())
+            .stdout(shown)
+            .spawn()
+            .unwrap();
         let (mut terminal, mut text, mut piece) = (File::from(terminal), String::new(), [0; 1024]);
         while !text.lines().any(|line| line.contains("listening") && text.ends_with('\n')) {
             let length = terminal.read(&mut piece).expect("it still runs");

@@ -53,18 +53,13 @@ async fn a_crash_at_the_commit_leaves_one_row() {
 }
 
 #[tokio::test]
-async fn an_ignored_step_is_listed_after_a_commit_and_prevents_a_strict_one() {
+async fn an_ignored_step_prevents_the_commit() {
     let (db, pool) = shop().await;
     let store = Store::new(db.store());
-    let layer = IdempotentLayer::new("orders", &store).allow_replay();
-    assert_eq!(Push::empty().send(&committing(pool.clone(), layer.clone(), true)).await.status, 200);
+    let app = committing(pool.clone(), IdempotentLayer::new("orders", &store), true);
+    assert_eq!((Push::empty().send(&app).await.status.as_u16(), count(&pool).await), (500, 0));
     let listed = Inbox::new(&store).failures().await.unwrap().found;
-    assert_eq!(
-        (listed[0].state, listed[0].step.as_deref(), &listed[0].request),
-        (EventState::Incomplete, Some("mail"), &None)
-    );
-    assert_eq!(Push::empty().send(&committing(pool.clone(), layer.strict(), true)).await.status, 500);
-    assert_eq!(count(&pool).await, 1);
+    assert!(listed[0].state == EventState::Failing && listed[0].error.contains("mail"), "{listed:?}");
 }
 
 #[tokio::test]

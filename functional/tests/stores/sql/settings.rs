@@ -1,7 +1,6 @@
 //! Grants, character sets and modes of a server that the store must not depend on.
 
 use pushonce::store::{Backend as _, Record};
-use pushonce_testing::support::log::Log;
 use sqlx::{MySql, Postgres};
 
 use crate::sql::server::{TestDb, fresh, key, record, with_query, written};
@@ -23,17 +22,17 @@ async fn a_table_is_closed_to_the_public_or_refused(db: TestDb<Postgres>) {
     ))
     .await;
     let open = TestDb::<Postgres>::of(&db.url, &format!("{schema}.keys"));
-    let (store, (log, _guard)) = (open.store(), Log::capture());
+    let store = open.store();
     store.create_table().await.unwrap();
     assert_eq!(store.server_settings().await.unwrap().open_to, None);
-    open.run("GRANT SELECT ON {table} TO PUBLIC; ALTER TABLE {table} SET UNLOGGED").await;
+    open.run("GRANT SELECT ON {table} TO PUBLIC").await;
     let refusal = store.check().await.unwrap_err();
     assert!(format!("{refusal} {refusal:?}").contains("open to PUBLIC"), "{refusal:?}");
     store.create_table().await.unwrap();
     store.check().await.unwrap();
     assert_eq!(store.server_settings().await.unwrap().open_to, None);
-    let log = format!("{:?}", log.lines());
-    assert!(log.contains("unlogged"), "{log}");
+    open.run("ALTER TABLE {table} SET UNLOGGED").await;
+    assert!(store.check().await.unwrap_err().to_string().contains("SET LOGGED"));
     open.run("REVOKE ALL ON {table} FROM PUBLIC; GRANT SELECT (document) ON {table} TO PUBLIC").await;
     assert_eq!(store.server_settings().await.unwrap().open_to.as_deref(), Some("PUBLIC"));
     db.run(&format!("DROP SCHEMA {schema} CASCADE")).await;

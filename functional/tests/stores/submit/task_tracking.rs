@@ -41,7 +41,7 @@ impl Shop {
 
     /// Pushes the same order from a producer that does not submit tasks.
     async fn push_published(&self) -> Outcome {
-        Push::json(&json!({ "order": 1, "from": "shop" })).send(&self.worker).await.outcome.unwrap()
+        Push::json(&json!({ "order": 1, "amount": 12 })).send(&self.worker).await.outcome.unwrap()
     }
 
     async fn state(&self, id: TaskId) -> (TaskState, Option<Why>) {

@@ -260,7 +260,7 @@ fn an_event_that_another_path_skips_is_listed() {
         let cells = columns.map(|(_, is_done_by_other, request)| {
             match decide_listing(trigger, &why, is_nacked, Paths { is_done_by_other, request }) {
                 Listing::Nothing => "nothing more".to_owned(),
-                Listing::SkippedForOtherPath => "list as skipped".to_owned(),
+                Listing::Skipped => "list as skipped".to_owned(),
                 Listing::DeadLetter => "list as a dead letter".to_owned(),
             }
         });

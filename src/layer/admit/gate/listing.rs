@@ -5,6 +5,7 @@ use crate::inbox::storage::letter::Source;
 use crate::layer::admit::decide::{Keys, Listing, Paths, RequestPath, Snapshot, decide_listing};
 use crate::layer::admit::{consumer_collision, entity};
 use crate::layer::rejection::{Acked, NotRun, Rejection, ReplayRefusal};
+use pushonce_core::__private::OtherWork;
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::StoreError;
 
@@ -79,12 +80,18 @@ impl Gate<'_> {
                 self.writer.give_up(self.event, Source::Failures, &reason).await?;
                 Ok(Acked::GivenUp(Box::new(why)).into())
             }
-            _ if self.writer.is_wake() => {
-                self.writer.list_skipped_wake(self.event).await.map(|()| Acked::Listed.into())
-            }
             (_, why) => {
-                let listed = self.writer.list_skipped(self.event).await;
-                Ok(NotRun::OtherPath(Box::new(listed.map_or_else(Into::into, |()| why))))
+                let other = if let NotRun::Acked(Acked::OtherWork(other, _)) = why {
+                    other
+                } else {
+                    OtherWork::Route
+                };
+                if self.writer.is_wake() {
+                    self.writer.list_skipped_wake(self.event, other).await?;
+                    return Ok(if other == OtherWork::Route { Acked::Listed.into() } else { why });
+                }
+                let listed = self.writer.list_skipped(self.event, other).await;
+                Ok(NotRun::Skipped(other, Box::new(listed.map_or_else(Into::into, |()| why))))
             }
         }
     }

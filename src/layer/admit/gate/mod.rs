@@ -1,6 +1,7 @@
 //! `Gate`: loads an event's records, calls `decide`, and applies its decisions until the event can run or is turned away.
 
 mod listing;
+mod other_work;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use crate::layer::request::{RequestWriter, defer, identity};
 use crate::layer::task_tracking;
 use crate::pubsub::dead_letter::REDRIVEN_FROM;
 use pushonce_core::__private::{Acquired, Approval, ClaimOptions, NoWait, NotAcquired, Terms, acquire};
+use pushonce_core::key::Key;
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::Stored;
 use pushonce_core::store::record::{Progress, Verb};
@@ -43,10 +45,12 @@ pub(in crate::layer) struct Gate<'a> {
     caller: &'a mut Caller,
     /// Whether the key's record, as last read, shows that a request to another URL path has completed the key.
     is_done_by_other_path: bool,
+    /// Set once the key has turned out to belong to other work, if the event may run under this one instead.
+    separate_key: Option<Key>,
 }
 
 /// `Ok` means that the event may run, and contains the claims taken for it, if any. `Err` says why the event doesn't run.
-pub(super) type Admitted = Result<Option<Acquired>, NotRun>;
+pub(in crate::layer) type Admitted = Result<Option<Acquired>, NotRun>;
 
 impl<'a> Gate<'a> {
     pub(in crate::layer) fn new(
@@ -56,7 +60,7 @@ impl<'a> Gate<'a> {
         writer: &'a mut RequestWriter,
         caller: &'a mut Caller,
     ) -> Self {
-        Self { config, event, head, writer, caller, is_done_by_other_path: false }
+        Self { config, event, head, writer, caller, is_done_by_other_path: false, separate_key: None }
     }
 
     /// Admits a sender's delivery. `rejection` is set if it is already known that the event can't run.
@@ -72,9 +76,15 @@ impl<'a> Gate<'a> {
             (_, Some(why)) => return Err(why.into()),
             (None, _) => None,
             // The fast path: if the key has never been used, the claim succeeds and `decide` isn't needed.
-            (Some(job), _) => match acquire(job, self.caller, &self.options()).await {
+            (Some(job), _) => match acquire(
+                job,
+                self.caller,
+                &claim::first_options(self.config, self.event, self.writer, &self.head.headers),
+            )
+            .await
+            {
                 Ok(acquired) => {
-                    claim::inspect(&acquired, self.writer, self.event);
+                    self.writer.note_claim(acquired.record());
                     Some(acquired)
                 }
                 Err(NotAcquired::Undecided(key)) => Box::pin(self.decide_about(*key)).await?,
@@ -99,9 +109,16 @@ impl<'a> Gate<'a> {
             .fit_to_request(self.config, &restored.record, underived)
             .or_else(|| self.check_service());
         self.writer.restore(restored, self.head).await?;
-        let found = load::restored(self.writer, self.event).await?;
-        if let Keys::Unbound { stored: Some(Candidate { record: Some(key), .. }), .. } = &found.keys {
-            self.is_done_by_other_path = key.record.is_done_by_other_route(self.writer.route());
+        Box::pin(self.admit_stored(rejection)).await
+    }
+
+    async fn admit_stored(&mut self, rejection: Option<Rejection>) -> Admitted {
+        let mut found = load::restored(self.writer, self.event).await?;
+        if let Keys::Unbound { stored: Some(Candidate { key, record, .. }), current } = &mut found.keys
+            && let Some(stored) = record.take()
+        {
+            self.is_done_by_other_path = stored.record.is_done_by_other_route(self.writer.route());
+            *record = Some(if current.is_none() { self.screen(key, stored).await? } else { stored });
         }
         let acquired = Box::pin(self.apply(found, rejection, None)).await?;
         Box::pin(self.admit_to_entity(acquired)).await
@@ -157,7 +174,10 @@ impl<'a> Gate<'a> {
         Box::pin(self.apply(found, None, None)).await
     }
 
-    async fn observe(&mut self, found: &mut Snapshot, key: Stored) -> Result<(), NotRun> {
+    async fn observe(&mut self, found: &mut Snapshot, mut key: Stored) -> Result<(), NotRun> {
+        if let Some(name) = self.event.key().cloned() {
+            key = Box::pin(self.screen(&name, key)).await?;
+        }
         if !self.writer.is_restored() {
             load::history(self.writer, self.event, &self.arrival(false), &key, found).await?;
         }
@@ -199,7 +219,7 @@ impl<'a> Gate<'a> {
                     // The claim normally compares payloads. A done event makes no claim, so compare them here. A replay
                     // skips the comparison, because its response tells the operator which delivery did the work.
                     let by = by.filter(|key| !self.event.delivery.is_replay() && key.has_succeeded());
-                    by.iter().for_each(|key| claim::warn_of_duplicate(self.config, self.event, &key.record));
+                    by.iter().zip(self.event.key()).for_each(|(by, key)| by.record.warn_if_cancelled(key));
                     if let Some(receipt) = by.as_ref().and_then(|key| key.record.receipt.as_ref()) {
                         consumer_collision::log_second_tick(self.config, receipt, self.event);
                     }
@@ -207,10 +227,8 @@ impl<'a> Gate<'a> {
                     return Err(Acked::Done { conflict }.into());
                 }
                 Decision::Duplicate(skip) => {
-                    if let Keys::Bound(Some(key)) = &found.keys
-                        && !key.record.is_rejected()
-                    {
-                        claim::warn_of_duplicate(self.config, self.event, &key.record);
+                    if let (Keys::Bound(Some(done)), Some(key)) = (&found.keys, self.event.key()) {
+                        done.record.warn_if_cancelled(key);
                     }
                     return Err(skip.into());
                 }
@@ -278,7 +296,7 @@ impl<'a> Gate<'a> {
 
     async fn confirm(&mut self, acquired: Acquired, found: &Snapshot) -> Admitted {
         let Keys::Bound(Some(previous)) = &found.keys else {
-            claim::inspect(&acquired, self.writer, self.event);
+            self.writer.note_claim(acquired.record());
             return Ok(Some(acquired));
         };
         // An operator may list the inbox after this delivery stores its request, but before it claims the key. The listing
@@ -293,7 +311,7 @@ impl<'a> Gate<'a> {
                 return Err(if stored? { late.into() } else { Acked::Discarded.into() });
             }
         }
-        claim::inspect(&acquired, self.writer, self.event);
+        self.writer.note_claim(acquired.record());
         if self.config.keeps_requests && named_requests(previous).is_some() {
             self.writer.note_no_marker();
         }
@@ -322,6 +340,9 @@ impl<'a> Gate<'a> {
             self.writer.update_open(&|request| request.note_restart()).await?;
         }
         self.set_aside(beside).await?;
+        let follows_copy =
+            restarts && to == Target::Current && self.writer.has_restarted_copy(self.event).await?;
+        let to = if follows_copy { Target::Restart } else { to };
         let (key, record) = match (to, stored, current) {
             (Target::Stored, Some(stored), _) => (stored.key, stored.record),
             (Target::Current, _, Some(current)) => {
@@ -329,6 +350,7 @@ impl<'a> Gate<'a> {
                 (current.key, current.record)
             }
             (Target::Restart, stored, current) => {
+                self.writer.share_restart(self.event).await?;
                 // Register the restart before `rebind`. In the other order, a crash in between would leave an event that a
                 // timer can run but `cancel` can't find.
                 if let Some(own) = self.writer.open_record() {
@@ -345,6 +367,9 @@ impl<'a> Gate<'a> {
         };
         if let Some(own) = self.writer.open_record().filter(|own| own.binding() == Binding::Restart) {
             Restarts::add(own).await?;
+        } else if self.writer.open_record().is_some_and(|own| own.is_skipped) {
+            // The key is the event's own from now on. Otherwise a replay after a crash would take its steps for other work.
+            self.writer.update_open(&|request| request.is_skipped = false).await?;
         }
         self.event.has_derived_key = self.event.key() == Some(&key);
         self.event.job = Some(job_under(self.config, &self.event.delivery, key)?);

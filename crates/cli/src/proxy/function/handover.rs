@@ -14,7 +14,8 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, StatusCode, Uri};
-use pushonce::__private::{OtherPath, RemoteHandler};
+use pushonce::__private::RemoteHandler;
+use pushonce_core::__private::OtherWork;
 use pushonce_core::lease::Reason;
 use pushonce_core::outcome::HEADER;
 use pushonce_core::random;
@@ -111,9 +112,10 @@ fn outcome(response: Option<Response>) -> Response {
     let retry = match response {
         None => Some("the end of its run is unknown".to_owned()),
         // A function has no replay, so the platform's retry must run the event once the consumer is corrected.
-        Some(response) if response.extensions().get::<OtherPath>().is_some() => {
+        Some(response) if response.extensions().get() == Some(&OtherWork::Route) => {
             Some(SHARED_CONSUMER.to_owned())
         }
+        Some(response) if response.extensions().get::<OtherWork>().is_some() => Some(CONFLICT.to_owned()),
         Some(response) if response.status().is_success() => None,
         Some(response) if response.headers().get(HEADER).is_some_and(|name| name == "conflict") => {
             Some(CONFLICT.to_owned())

@@ -50,7 +50,7 @@ struct Options {
     data: String,
     attributes: BTreeMap<String, String>,
     period: Option<String>,
-    strict: bool,
+    strict: Option<bool>,
     route: Option<String>,
     routes: PathBuf,
 }

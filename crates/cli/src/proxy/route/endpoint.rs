@@ -79,7 +79,7 @@ impl Route {
             upstream: parts.upstream.clone(),
             runs: parts.runs.clone(),
             has_tasks: parts.tasks.is_some(),
-            is_strict: self.strict,
+            is_strict: self.is_strict(),
             trigger: self.trigger,
             has_versions: self.newest.is_some(),
             topics: self.topics(parts)?,

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use super::{Check, Route};
 use crate::BoxError;
 
-const OPTIONS: [&str; 18] = [
+const OPTIONS: [&str; 19] = [
     "consumer",
     "key",
     "key-fallback",
@@ -22,6 +22,7 @@ const OPTIONS: [&str; 18] = [
     "time-limit",
     "wait",
     "payload-check",
+    "compare",
     "hash-keys",
     "omit-errors",
 ];
@@ -85,8 +86,9 @@ impl Route {
             // A key such as the document's id or the object's name would silently skip every change after the first.
             route.payload_check.get_or_insert(Check::Refuse);
         }
-        // Only a replay could finish a step that the handler has ignored.
-        Ok(Self { path: vec![path], strict: true, trigger: Some(trigger), ..route })
+        // Nothing could run a stored event again, unless it is a topic's message.
+        let allow_replay = Some(trigger == Trigger::Topic || route.newest.is_some());
+        Ok(Self { path: vec![path], allow_replay, trigger: Some(trigger), ..route })
     }
 }
 

@@ -88,17 +88,18 @@ impl Route {
         let concurrency = self.concurrency.or(self.has_timers().then_some(DEFAULT_CONCURRENCY));
         layer = set_if_some(layer, concurrency, IdempotentLayer::concurrency);
         layer = set_if_some(layer, self.max_failures, IdempotentLayer::max_failures);
-        layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields);
-        let switches: [(bool, fn(_) -> _); 10] = [
+        layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields).compare(&self.compare);
+        let switches: [(bool, fn(_) -> _); 11] = [
             (self.supersede, IdempotentLayer::supersede),
             (self.shared_consumer, IdempotentLayer::shared_consumer),
-            (self.strict, IdempotentLayer::strict),
+            (!self.is_strict(), IdempotentLayer::lenient),
             (self.at_most_once, IdempotentLayer::at_most_once),
             (self.allow_unguarded, IdempotentLayer::allow_unguarded),
             (self.keep_requests, IdempotentLayer::keep_requests),
             (self.timers, IdempotentLayer::timers),
             (self.deferred, IdempotentLayer::deferred),
-            (self.allow_replay, IdempotentLayer::allow_replay),
+            (self.allow_replay == Some(true), IdempotentLayer::allow_replay),
+            (self.allow_replay == Some(false), IdempotentLayer::deny_replay),
             (self.omit_errors, IdempotentLayer::omit_errors),
         ];
         layer = switches.into_iter().filter(|(is_on, _)| *is_on).fold(layer, |layer, (_, set)| set(layer));

@@ -67,7 +67,7 @@ pub(super) struct Route {
     #[serde(deserialize_with = "one_or_more")]
     serialize_fallback: Vec<String>,
     /// Skips an event that is older than its entity's newest. The version is a KEY, publish-time or event-time; needs
-    /// --serialize, and implies --allow-replay
+    /// --serialize
     #[arg(long, value_name = "KEY")]
     newest: Option<String>,
     /// The version of an event that lacks that of --newest
@@ -85,10 +85,14 @@ pub(super) struct Route {
     /// Forwards keyless messages without deduplication
     #[arg(long)]
     allow_unguarded: bool,
-    /// Fails a run that succeeds although a step failed, that uses a step's name twice, or that returns an HTML page
-    #[arg(long)]
-    strict: bool,
-    /// Action when a duplicate's payload differs [default: a warning, once a minute]
+    /// Fails a success that looks wrong, such as an HTML page or a step that returns an error [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    strict: Option<bool>,
+    /// A member of the data that tells two events with one key apart, as a JSON pointer [default: all]. Repeat for several
+    #[arg(long, value_name = "POINTER")]
+    #[serde(deserialize_with = "one_or_more")]
+    compare: Vec<String>,
+    /// Action when a duplicate's payload differs [default: it is acked, kept and listed]
     #[arg(long, value_enum)]
     payload_check: Option<Check>,
     /// Hashes keys in logs
@@ -120,10 +124,10 @@ pub(super) struct Route {
     #[arg(long, value_name = "NAME=TOPIC")]
     #[serde(deserialize_with = "one_or_more")]
     publish: Vec<String>,
-    /// Makes a message a dead letter after this many failed runs [default: 20 once a timer retries it]; implies --allow-replay
+    /// Makes a message a dead letter after this many failed runs [default: 20 once a timer retries it]
     #[arg(long, value_name = "RUNS")]
     max_failures: Option<u32>,
-    /// Stores each request until it succeeds; implies --allow-replay
+    /// Stores each request until it succeeds
     #[arg(long)]
     keep_requests: bool,
     /// Lets the service sleep, and ask for a later retry; implies --keep-requests
@@ -141,9 +145,9 @@ pub(super) struct Route {
     /// As --defer-replies, and also for global shortcuts and buttons in modals, which have no response_url
     #[arg(long)]
     defer_commands: bool,
-    /// Lets `pushonce replay` run the route's dead letters again
-    #[arg(long)]
-    allow_replay: bool,
+    /// Stores the route's dead letters for `pushonce replay`; if false, they are nacked [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    allow_replay: Option<bool>,
     /// Stores this field of a request although it looks like a credential: header:NAME, query:NAME or path:NAME
     #[arg(long, value_name = "FIELD")]
     #[serde(deserialize_with = "one_or_more")]
@@ -225,9 +229,9 @@ pub(super) struct Route {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 enum Check {
-    /// Skips the message without a warning
+    /// Skips the message as a duplicate
     Off,
-    /// Logs it, and skips the message
+    /// Also logs a retry or a tick that differs
     Alert,
     /// Returns 409
     Refuse,
@@ -261,6 +265,10 @@ impl Route {
         let consumer = self.consumer.as_deref().filter(|name| !name.trim().is_empty());
         let missing = || format!("the route {} has no consumer: the name of its handler", self.path());
         Ok(consumer.ok_or_else(missing)?)
+    }
+
+    fn is_strict(&self) -> bool {
+        self.strict != Some(false)
     }
 
     fn has_timers(&self) -> bool {

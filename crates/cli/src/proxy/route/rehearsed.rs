@@ -46,13 +46,13 @@ impl Route {
     }
 
     pub(in crate::proxy) fn rehearsed(self, message: &TestMessage, strict: Option<bool>) -> Self {
-        Self { message: Some(message.clone()), strict: strict.unwrap_or(self.strict), ..self }
+        Self { message: Some(message.clone()), strict: strict.or(self.strict), ..self }
     }
 
     /// For a `FakeProxy`, which has no sender and no key rule, and whose test may leave a step open.
-    pub(in crate::proxy) fn faked(self, message: TestMessage, strict: bool) -> Self {
+    pub(in crate::proxy) fn faked(self, message: TestMessage, strict: Option<bool>) -> Self {
         Self {
-            strict: strict || self.strict,
+            strict: strict.or(self.strict),
             timers: self.has_timers(),
             consumer: self.consumer.or(Self::permissive().consumer),
             publish: self.publish,

@@ -114,6 +114,8 @@ struct Running {
     steps: Mutex<HashMap<String, OpenStep>>,
     /// The result of each signal and cancel, by the name of its step.
     sent: Mutex<HashMap<String, Arc<OnceCell<String>>>>,
+    /// A hash of the first value of each signal, by the name of its step.
+    first_values: Mutex<HashMap<String, String>>,
     activity: watch::Sender<Activity>,
 }
 
@@ -220,6 +222,7 @@ impl Runs {
             ended: CancellationToken::new(),
             steps: Mutex::default(),
             sent: Mutex::default(),
+            first_values: Mutex::default(),
             activity: watch::Sender::default(),
         });
         lock(&self.running).insert(token.clone(), running.clone());

@@ -123,7 +123,14 @@ pub(super) async fn signal_or_cancel(
     let message =
         Message::parse(body, is_signal).inspect_err(|(_, why)| run.note_failed_step(kind, why.trim()))?;
     reject_if_waiting(&run, message.outer.as_deref())?;
-    let name = message.step_name();
+    let mut name = message.step_name();
+    if let Some((_, value)) = &message.signal {
+        // A second value is no repeat of the first step.
+        let value = event_name(value.as_ref().map_or("null", |value| value.get()));
+        if *lock(&run.first_values).entry(name.clone()).or_insert_with(|| value.clone()) != value {
+            name = format!("{name}/{value}");
+        }
+    }
     let active = run.activate(&name).ok_or_else(|| reject_late(run.key(), Some(&name)))?;
     // Unlike other steps, it may be asked for twice in a run.
     let sent = lock(&run.sent).entry(name.clone()).or_default().clone();

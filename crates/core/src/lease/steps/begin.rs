@@ -1,6 +1,5 @@
 //! Decides whether a step runs, is replayed, waits for the next delivery or is refused.
 
-use std::cell::RefCell;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use super::error::StepError;
 use super::format::Step;
 use super::record::{self, Doubt, gather_steps};
 use super::state::{AFTER_COMMIT, Origin, PROBE_INTERVAL, PollMonitor, REUSED_NAME};
-use super::transfer;
+use super::{deploy, transfer};
 use crate::lease::{Claims, Holder, Intent, MAX_ATTEMPTS, Misuse, Point};
 use crate::store::BoxError;
 use crate::store::record::Verb;
@@ -22,9 +21,9 @@ const IN_MUTEX: &str = "the next run of a `mutex` is for another message, so it 
 const NAME_OF_WAIT: &str = "an earlier sleep or wait has this name: give the step a name of its own";
 
 tokio::task_local! {
-    /// Set while the work of a step runs, with the names of the inner steps that have failed. An inner step never waits
-    /// for the next delivery, because its outer step waits for it.
-    pub(super) static IN_STEP: RefCell<Vec<String>>;
+    /// Set while the work of a step runs. An inner step never waits for the next delivery, because its outer step waits
+    /// for it.
+    pub(super) static IN_STEP: ();
     pub(in crate::lease) static OUTER_STEP: Option<String>;
 }
 
@@ -74,16 +73,19 @@ pub(super) enum Start {
 
 pub(super) async fn begin(holder: &Arc<Holder>, name: &str) -> Result<Start, BoxError> {
     Intent::forget();
-    let mut origin = Origin { task: tokio::task::try_id(), is_needed: IN_STEP.try_with(|_| ()).is_ok() };
+    let mut origin = Origin { task: tokio::task::try_id(), is_needed: IN_STEP.try_with(|()| ()).is_ok() };
     let Some(claims) = &holder.claims else {
         return Ok(Start::Run(Running::new(holder, name, Arc::default())));
     };
-    if holder.steps.lock().outcomes.call(name) {
+    let outer = outer_step();
+    if holder.steps.lock().outcomes.call(name, outer.as_deref()) {
         tracing::warn!(target: "pushonce_core::lease::steps::progress", key = %holder.key(), step = name,
             "a step begins under the name of one that has failed in this run, and its success will hide that \
              failure: unless it is a retry, name each step by its item's id");
     }
-    let outer = outer_step();
+    if holder.steps.lock().deploy.is_new() {
+        Box::pin(deploy::check(holder, name, outer.as_deref())).await?;
+    }
     if outer.is_none() {
         holder.steps.lock().waits.warn_of_race(holder.key(), name);
     }
@@ -157,7 +159,9 @@ fn start(
         return Err(holder.misuse(name, "the work has ended").into());
     };
     if let Some(step) = find(holder, claims, name, outer)? {
-        holder.steps.lock().note_visit(name, false, micros(holder.now()));
+        let mut steps = holder.steps.lock();
+        steps.note_visit(name, false, micros(holder.now()));
+        steps.deploy.pass(&step, &mut claims.key.record);
         return Ok(Some(Start::Replay(step)));
     }
     let (journal, mut steps) = (claims.key.journal()?, holder.steps.lock());
@@ -170,6 +174,7 @@ fn start(
         return Ok(None);
     }
     steps.outcomes.start(name);
+    steps.deploy.begin(name, &mut claims.key.record);
     steps.note_visit(name, true, micros(holder.now()));
     Ok(Some(Start::Run(Running::new(holder, name, steps.slice.start(name, origin)))))
 }
@@ -195,7 +200,7 @@ fn find(
         steps.outcomes.note_returned(name);
     }
     let is_running = steps.slice.is_running(name);
-    if is_running || steps.waits.has_name(name) || (holder.is_strict() && steps.outcomes.has_returned(name)) {
+    if is_running || steps.waits.has_name(name) || steps.outcomes.has_returned(name) {
         let why = if steps.waits.has_name(name) { NAME_OF_WAIT } else { REUSED_NAME };
         steps.outcomes.reject(name, why);
         return misuse(if is_running { "it already runs: give each step its own name" } else { why });

@@ -1,6 +1,5 @@
 //! `StepCall`: runs each kind of step or replays its value, and notes what the handler gets.
 
-use std::cell::RefCell;
 use std::error::Error;
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,8 +14,7 @@ use super::format::{NoValue, Step};
 use super::names::effect_id;
 use super::record::{Doubt, commit_step, flush, record};
 use super::round_trip::LossyStep;
-use super::state::REUSED_NAME;
-use super::{exact, locked_file};
+use super::{UnfinishedStep, exact, locked_file};
 use crate::chain::chain;
 use crate::lease::{Holder, Intent, Point, probe};
 use crate::store::{BoxError, Commits};
@@ -114,11 +112,11 @@ impl<'a> StepCall<'a> {
         };
         probe::pass(self.holder, Point::Work(self.name))?;
         let (monitor, holder) = (running.monitor.clone(), self.holder.clone());
-        let (tx, value) = match monitor.watch(self.work(work(effect_id(self.holder.key(), self.name)))).await
-        {
-            Ok(done) => done,
-            Err(error) => return Ok(Err(error)),
-        };
+        let (tx, value) =
+            match monitor.watch(self.work(work(effect_id(self.holder.key(), self.name)))).await? {
+                Ok(done) => done,
+                Err(error) => return Ok(Err(error)),
+            };
         let step = self.checked_checkpoint(&value);
         step.check()?;
         // The step counts as running until its commit has ended, even if the handler drops it.
@@ -137,7 +135,7 @@ impl<'a> StepCall<'a> {
         W: Future<Output = Result<T, E>>,
     {
         probe::pass(self.holder, Point::Work(self.name))?;
-        let value = match self.work(work(effect_id(self.holder.key(), self.name))).await {
+        let value = match self.work(work(effect_id(self.holder.key(), self.name))).await? {
             Ok(value) => value,
             Err(error) => return Ok(Err(error)),
         };
@@ -149,28 +147,22 @@ impl<'a> StepCall<'a> {
         Ok(Ok(value))
     }
 
-    /// Warns if the work succeeds although an inner step has failed.
-    async fn work<T, E>(self, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    /// Fails if the work succeeds although an inner step has not, because a retry would skip both.
+    async fn work<T, E>(self, work: impl Future<Output = Result<T, E>>) -> Ended<T, E> {
         let Self { holder, name } = self;
-        let scoped = async {
-            let work = pin!(OUTER_STEP.scope(Some(name.to_owned()), work));
-            (Intent::observe(work).await, IN_STEP.with(RefCell::take))
-        };
-        let ((result, intent), failed) = IN_STEP.scope(RefCell::default(), scoped).await;
+        let work = pin!(IN_STEP.scope((), OUTER_STEP.scope(Some(name.to_owned()), work)));
+        let (result, intent) = Intent::observe(work).await;
         holder.pass(Point::AfterWork(name));
-        holder
-            .steps
-            .lock()
-            .outcomes
-            .set_intent(name, intent.filter(|_| result.is_err()).map(|intent| *intent));
-        if result.is_ok()
-            && let Some(inner) = failed.iter().find(|inner| holder.steps.lock().outcomes.is_open(inner))
-        {
-            tracing::warn!(event = "abandoned-step", key = %holder.key(), step = inner,
-                "no retry will reach this failed step, because the step `{name}` around it has succeeded: return its \
-                 error, or call `accept_failure`");
+        let outcomes = &mut holder.steps.lock().outcomes;
+        outcomes.set_intent(name, intent.filter(|_| result.is_err()).map(|intent| *intent));
+        match outcomes.take_unfinished_inner(name).filter(|_| result.is_ok()) {
+            Some(UnfinishedStep { name: inner, cause }) => Err(format!(
+                "it is not recorded, because its inner step `{inner}` has not finished: {cause}. Return that error, or call \
+                 `accept_failure` before the outer step ends"
+            )
+            .into()),
+            None => Ok(result),
         }
-        result
     }
 
     pub(in crate::lease) async fn record_failure(
@@ -233,14 +225,10 @@ impl<'a> StepCall<'a> {
     }
 
     pub(super) fn note_value(self) {
-        if self.holder.steps.lock().outcomes.succeed(self.name, self.holder.claims.is_some()) {
-            tracing::warn!(target: "pushonce_core::lease::steps::progress", key = %self.holder.key(), step = self.name,
-                "a step was skipped, because {REUSED_NAME}");
-        }
+        self.holder.steps.lock().outcomes.succeed(self.name, self.holder.claims.is_some());
     }
 
     pub(in crate::lease) fn note_error(self, error: &(dyn Error + 'static)) {
-        let _ = IN_STEP.try_with(|failed| failed.borrow_mut().push(self.name.to_owned()));
         let text = match error.downcast_ref() {
             Some(StepError::Failed { source, .. }) => chain(&**source),
             _ => chain(error),

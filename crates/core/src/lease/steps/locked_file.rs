@@ -1,7 +1,7 @@
 //! Records a step on a store with a single writer, whose lock may be the handler's own open transaction.
 //!
 //! If a step writes in that transaction, the lock blocks its checkpoint. The handler then fails and rolls back, but the
-//! release stores the checkpoint, so a retry would skip lost writes. A strict route therefore stores such a suspect without
+//! release stores the checkpoint, so a retry would skip lost writes. So such a suspect is stored without
 //! its value, and retries fail until an operator decides. The value is kept if the lock is released while the step waits, or
 //! is still held after the handler has ended, because such a lock belongs to another writer.
 
@@ -30,7 +30,7 @@ const DROPPED_CHECKPOINT: &str = "the step was dropped while it waited for the s
 
 /// A checkpoint that has waited this long for a file is blocked by a transaction.
 const BLOCKED_AFTER: Duration = Duration::from_millis(500);
-/// For how long a strict step keeps trying.
+/// For how long a step keeps trying.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the rollback of a handler that has ended may take.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,7 +58,6 @@ pub(super) async fn record(holder: &Arc<Holder>, step: Step) -> Result<(), StepE
     let mut unconfirmed = Unconfirmed { holder, step: Some(step.clone()), since: Instant::now() };
     let mut recorded = record::record(holder, step).await;
     while matches!(&recorded, Err(StepError::Store { source, .. }) if source.is_transient())
-        && holder.is_strict()
         && unconfirmed.since.elapsed() < LOCK_TIMEOUT
     {
         recorded = flush(holder, name.clone(), None).await;
@@ -78,12 +77,10 @@ pub(super) async fn record(holder: &Arc<Holder>, step: Step) -> Result<(), StepE
 
 fn suspect_transaction(holder: &Holder, step: Step) {
     tracing::warn!(key = %holder.key(), step = step.name, "{LOCKED}");
-    if holder.is_strict() {
-        let no_value = Some(NoValue::Unwritable(DOUBTFUL.to_owned()));
-        let (counts, pending) = (write_counts(holder), &mut holder.steps.lock().pending);
-        pending.push(Step { value: None, no_value, ..step.clone() }, false);
-        pending.suspect(step, counts);
-    }
+    let no_value = Some(NoValue::Unwritable(DOUBTFUL.to_owned()));
+    let (counts, pending) = (write_counts(holder), &mut holder.steps.lock().pending);
+    pending.push(Step { value: None, no_value, ..step.clone() }, false);
+    pending.suspect(step, counts);
 }
 
 /// Gives doubtful steps their values back if the file stays locked after the handler has ended.

@@ -153,11 +153,11 @@ impl Lease {
         self.run_step(name, send).await
     }
 
-    /// Declares that the run may succeed although this step fails or is cancelled. Call it before or after the step.
-    /// The name of a [`step_batch`](Self::step_batch) covers all of its items.
+    /// Declares that the run may succeed although this step fails or is cancelled. Call it before or after the step, but
+    /// before its outer step ends. The name of a [`step_batch`](Self::step_batch) covers all of its items.
     ///
-    /// Otherwise a handler that ignores a step's error is listed as incomplete, or fails on a strict route. The step is
-    /// not tried again after the run has succeeded.
+    /// Otherwise a handler that ignores a step's error fails, and is retried. An accepted step is not
+    /// tried again after the run has succeeded.
     ///
     /// ```
     /// # async fn track(id: String) -> std::io::Result<()> { Ok(()) }
@@ -172,8 +172,9 @@ impl Lease {
 
     /// Declares that this run may leave out a step that an earlier run has finished, or a signal of this name.
     ///
-    /// Otherwise `pushonce failures` may list a finding, because such a run looks as if a step was renamed, or as if the
-    /// handler had compensated for a transient error. Call it in every run, at the handler's start.
+    /// Such a run looks as if a step was renamed, or as if the handler had compensated for a transient error. So without
+    /// this call it is listed as a finding, and after a deploy a new step in the finished one's place makes the event a dead
+    /// letter. Call it in every run, at the handler's start.
     ///
     /// ```
     /// # async fn send(id: String) -> std::io::Result<()> { Ok(()) }

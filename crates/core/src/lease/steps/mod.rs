@@ -7,6 +7,7 @@
 #[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod audit;
 mod begin;
+mod deploy;
 mod error;
 mod exact;
 mod execute;
@@ -30,6 +31,8 @@ pub(super) use self::audit::RunRecord;
 pub(crate) use self::audit::Trail;
 pub use self::audit::{Batch, Remark, StepEnd, StepLine, Story};
 pub(super) use self::begin::OUTER_STEP;
+pub(super) use self::deploy::Deploy;
+pub use self::deploy::HELD_BACK;
 pub(super) use self::error::MAX_RESULT_DEPTH;
 pub use self::error::{NamedError, PermanentFailure, StepError, WorkError};
 pub(super) use self::execute::StepCall;

@@ -10,7 +10,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::json;
 
 use super::shop::Shop;
-use crate::command::fixture::Asked;
+use crate::command::fixture::{Asked, column};
 use crate::command::program::{program, run_with};
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn a_key_that_differs_in_its_separators_is_refused_unless_forced() {
     }
     assert_eq!(asked.lines(&["list", "--status", "waiting,cancelled"]).await.len(), 2);
     asked.run(&["cancel", "orders:po245", "--force"]).await.assert_out(0, "cancelled");
-    asked.run(&["cancel", "orders:po-2455"]).await.assert_out(0, "check its spelling");
+    asked.run(&["cancel", "orders:po-2455"]).await.assert_out(1, "Check its spelling");
     asked.run(&["signal", "orders:po_245", "paid", "7", "--force"]).await.assert_out(0, "Sent");
     asked.run(&["signal", "orders:acme9 | 7", "paid", "7"]).await.assert_out(0, "Sent");
     // `po_245` has only its signal.
@@ -89,7 +89,7 @@ async fn in_a_terminal_a_cancel_of_an_unknown_key_asks_first() {
 
 #[tokio::test]
 async fn a_failure_whose_key_now_sleeps_is_not_overdue() {
-    let shop = Shop::start("timers").await;
+    let shop = Shop::start("timers, compare").await;
     Shop::order("po-1", "fail").send(&shop.app).await;
     Shop::order("po-1", "sleep").id("second").send(&shop.app).await;
     let listed = shop.asked.stdout(&["list"]).await;
@@ -119,13 +119,11 @@ async fn a_failed_at_most_once_step_runs_only_after_its_suggested_reset() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_of_a_plain_route_runs_after_a_reset() {
-    let (shop, order) = (Shop::start("plain").await, Shop::order("po-1", "reject"));
-    order.send(&shop.app).await;
+async fn a_rejected_message_resumes_by_its_redelivery_where_replays_are_denied() {
+    let (shop, order) = (Shop::start("deny_replay").await, Shop::order("po-1", "reject"));
+    assert!(order.send(&shop.app).await.status.is_server_error());
     shop.fix("po-1");
-    shop.asked.run(&["show", "orders:po-1"]).await.assert_out(0, "`allow-replay` first");
-    shop.asked.run(&["replay", "orders:po-1"]).await.assert_out(1, "use `pushonce reset`");
-    shop.asked.run(&["reset", "orders:po-1"]).await.assert_out(0, "reset");
+    shop.asked.run(&["replay", "orders:po-1"]).await.assert_out(1, "runs only if it is delivered again");
     order.send(&shop.app).await;
     assert_eq!((shop.count("po-1", "charge"), shop.count("po-1", "mail")), (1, 1));
 }
@@ -162,7 +160,8 @@ async fn a_replay_of_all_can_prefer_the_newest_of_each_key() {
     for id in ["po-1", "po-2"] {
         assert_eq!(shop.show(&format!("orders:{id}")).await["event_id"], format!("{id} succeed"));
     }
-    assert!(shop.asked.lines(&["failures"]).await.is_empty());
+    let left = shop.asked.lines(&["list"]).await;
+    assert_eq!(column(&left, "event_id"), ["po-2 reject too", "po-1 reject too"]);
 }
 
 #[tokio::test]
@@ -212,5 +211,5 @@ async fn a_key_without_its_route_is_refused() {
     asked.run(&["cancel", "shop:charge|po-2"]).await.assert_out(1, "Did you mean 'shop:/charge | po-2' or");
     asked.run(&["show", "shop:po-1"]).await.assert_out(1, "Did you mean 'shop:/charge | po-1' or");
     asked.run(&["cancel", "po-2"]).await.assert_out(1, "CONSUMER:KEY");
-    asked.run(&["cancel", "shop:/charge | po-2"]).await.assert_out(0, "cancelled");
+    asked.run(&["cancel", "shop:/charge | po-2", "--force"]).await.assert_out(0, "cancelled");
 }

@@ -19,17 +19,17 @@ use self::shop::{Shop, wait_until};
 const CASES: [(&str, &str, &str); 29] = [
     ("plain", "fail", "failing"),
     ("plain", "hang", "running"),
-    ("plain", "ignore", "incomplete"),
+    ("plain", "ignore", "failing"),
     ("plain", "succeed", "done"),
     ("plain, a short lease", "crash", "stuck"),
-    ("allow_replay", "reject", "dead-lettered"),
-    ("allow_replay", "go to a topic", "dead-lettered"),
+    ("plain", "reject", "dead-lettered"),
+    ("plain", "go to a topic", "dead-lettered"),
     ("max_failures", "fail", "dead-lettered"),
     ("keep_requests", "fail", "failing"),
     ("keep_requests", "lose a value", "failing"),
     ("keep_requests", "lack a key", "failing"),
     ("keep_requests", "hang", "running"),
-    ("keep_requests", "ignore", "incomplete"),
+    ("keep_requests", "ignore", "failing"),
     ("keep_requests", "fail, then cancel", "cancelled"),
     ("keep_requests", "fail, then discard", "discarded"),
     ("keep_requests", "reject, then discard", "discarded"),
@@ -55,7 +55,7 @@ const MEANINGS: [(&str, &str); 11] = [
     ("lost", "an `at_most_once` run failed or crashed, so [check downstream](runbook.md#lost)"),
     (
         "incomplete",
-        "the event was acked [although a step failed](steps.md#when-a-step-fails-and-the-handler-succeeds), or the handler failed after [its commit](one-transaction.md)",
+        "the event was acked without one of its steps, as when the handler fails after [its commit](one-transaction.md)",
     ),
     ("running", "the handler is running, or crashed and its lease hasn't expired yet"),
     ("waiting", "the event is acked, and waits for a timer or a [signal](signals.md)"),
@@ -306,10 +306,9 @@ async fn each_action_does_what_it_says_and_the_manual_lists_the_suggested_ones()
         table += &format!("| `{status}` | {meaning} | {} |\n", commands.join(", "));
     }
     for status in EventStatus::ALL.iter().map(|status| status.name()) {
-        assert!(
-            walked.iter().any(|(own, _)| *own == status) && table.contains(&format!("`{status}`")),
-            "{status}"
-        );
+        // Only a handler with `commit` ends as incomplete, and the tests of that method have the case.
+        assert!(status == "incomplete" || walked.iter().any(|(own, _)| *own == status), "{status}");
+        assert!(table.contains(&format!("`{status}`")), "{status}");
     }
     let file = root().join("docs/cli.md");
     let page = std::fs::read_to_string(&file).unwrap();

@@ -99,7 +99,8 @@ fn build_app(route: &str, store: &Store, ledger: Arc<Mutex<Ledger>>) -> Router {
     let layer = IdempotentLayer::without_env("orders", store).key("/id");
     let layer = route.split(", ").fold(layer, |layer, option| match option {
         "plain" => layer,
-        "allow_replay" => layer.allow_replay(),
+        "deny_replay" => layer.deny_replay(),
+        "compare" => layer.compare(["/id"]),
         "keep_requests" => layer.keep_requests(),
         "max_failures" => layer.max_failures(1),
         "timers" => layer.timers(),

@@ -169,12 +169,18 @@ pub(super) fn audit_signals(lines: &[Line], signals: &[(&str, u64)]) -> Vec<Rema
                 );
                 Some(Remark::new(FINDING, name, text))
             }
-            None => own().next().map(|_| {
+            None if own().next().is_none() => {
+                let text = format!(
+                    "ended without waiting for the signal `{name}`. What the signal asked for may not have happened"
+                );
+                Some(Remark::new(FINDING, name, text))
+            }
+            None => {
                 let text = format!(
                     "ended without taking the signal `{name}`, because it had stopped waiting for that"
                 );
-                Remark::new("unread-signal", name, text)
-            }),
+                Some(Remark::new("unread-signal", name, text))
+            }
         }
     };
     signals.iter().filter_map(judge).collect()

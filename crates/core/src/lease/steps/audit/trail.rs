@@ -22,7 +22,7 @@ pub(crate) struct Trail {
     failed_at_us: Option<u64>,
     /// The steps that the run began and didn't finish. They are no new work for the next run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    open: Vec<String>,
+    pub(in crate::lease::steps) open: Vec<String>,
     /// The recorded steps that the last parked run didn't reach. That run's audit has judged them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     judged: Vec<String>,

@@ -14,6 +14,7 @@ pub(super) use self::slice::{Origin, PROBE_INTERVAL, PollMonitor};
 pub use self::summary::{FailedStep, Sleeper, StepSummary, UnfinishedStep};
 use self::waits::Waits;
 use super::audit::{Audit, Line, Remark, StepEnd};
+use super::deploy::Deploy;
 use crate::lease::Claim;
 
 #[derive(Debug, Default)]
@@ -23,6 +24,7 @@ pub(in crate::lease) struct Steps {
     pub(crate) pending: Pending,
     pub(crate) waits: Waits,
     pub(crate) audit: Audit,
+    pub(crate) deploy: Deploy,
 }
 
 impl Steps {

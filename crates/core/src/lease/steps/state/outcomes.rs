@@ -1,4 +1,4 @@
-//! `Outcomes`: what each step of this run has returned to the handler, and which steps make a success incomplete.
+//! `Outcomes`: what each step of this run has returned to the handler, and which steps keep the run from succeeding.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -39,14 +39,17 @@ pub(crate) struct Outcomes {
     has_failed: bool,
     /// Whether a step came after the commit of the key.
     has_late_step: bool,
-    /// The first name that has returned a second value.
-    reused_name: Option<String>,
+    /// The inner steps of each step that is running.
+    inner: BTreeMap<String, Vec<String>>,
     has_retried_name: bool,
 }
 
 impl Outcomes {
     /// Notes the handler's call. Returns true for the run's first call under the name of a step that has failed.
-    pub(crate) fn call(&mut self, name: &str) -> bool {
+    pub(crate) fn call(&mut self, name: &str, outer: Option<&str>) -> bool {
+        if let Some(outer) = outer {
+            self.inner.entry(outer.to_owned()).or_default().push(name.to_owned());
+        }
         self.open.insert(name.to_owned(), None).flatten().is_some()
             && !replace(&mut self.has_retried_name, true)
     }
@@ -57,15 +60,18 @@ impl Outcomes {
         self.intents.retain(|_, intent| !matches!(intent, Intent::Reject(_)));
     }
 
-    /// Returns true the first time that a name returns a second value. Without a claim, no name is tracked.
-    pub(crate) fn succeed(&mut self, name: &str, has_claim: bool) -> bool {
+    /// Without a claim, no name is tracked.
+    pub(crate) fn succeed(&mut self, name: &str, has_claim: bool) {
         self.last_failed.take_if(|failed| failed.name == name);
         self.close(name);
-        let is_first = has_claim && !self.returned.insert(name.to_owned()) && self.reused_name.is_none();
-        if is_first {
-            self.reused_name = Some(name.to_owned());
-        }
-        is_first
+        self.returned.extend(has_claim.then(|| name.to_owned()));
+    }
+
+    /// A step inside `outer` that has failed or was dropped. Call it when the work of `outer` has ended.
+    pub(crate) fn take_unfinished_inner(&mut self, outer: &str) -> Option<UnfinishedStep> {
+        let name = self.inner.remove(outer)?.into_iter().find(|name| self.is_open(name))?;
+        let cause = self.error_of(&name).map_or("it was dropped or still runs", String::as_str).to_owned();
+        Some(UnfinishedStep { name, cause })
     }
 
     /// `error` is `None` if it has the handler's own type.
@@ -169,7 +175,6 @@ impl Outcomes {
             longest_delay: delays.max(),
             late: late.map(|step| UnfinishedStep { cause: advise(step.cause), ..step }),
             lossy: self.lossy.clone(),
-            reused_name: self.reused_name.clone(),
             ..StepSummary::default()
         }
     }

@@ -19,8 +19,8 @@ pub struct StepSummary {
     /// The first step or sleep that came after the commit of the key. Its cause assumes that the commit has succeeded.
     pub late: Option<UnfinishedStep>,
     pub lossy: Option<LossyStep>,
-    /// A step that was skipped, because the run had already used its name.
-    pub reused_name: Option<String>,
+    /// Why the event must become a dead letter, whatever the handler returns.
+    pub held_back: Option<String>,
     /// The sleep that ends this run.
     pub sleeper: Option<Sleeper>,
     /// Whether the handler has waited for a signal, so that its key may have a mailbox.
