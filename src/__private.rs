@@ -30,7 +30,10 @@ pub mod letters {
     pub use crate::inbox::storage::http::FUNCTION_PATH;
     pub use crate::inbox::storage::lock::with_lock;
     pub use crate::inbox::storage::marker::Marker;
+    pub use crate::inbox::storage::push::PushFormat;
     pub use crate::inbox::topic::address::{MAX_SKIPPING, skipping};
-    pub use crate::inbox::topic::copy::{Hazard, Prediction, StoredMessages, first_published};
+    pub use crate::inbox::topic::copy::{Prediction, first_published};
+    pub use crate::inbox::topic::index::Origins;
+    pub use crate::inbox::topic::origin::Hazard;
     pub use crate::inbox::topic::receive::{entry as parse, find_key, receive};
 }

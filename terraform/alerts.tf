@@ -12,7 +12,7 @@ locals {
   # delivers a refused message again. A condition would not hold for five minutes in a row.
   bring_back = join(" ", compact([
     var.receiver ? "" : "Store them with `pushonce receive projects/${local.dead_letter_project}/subscriptions/${google_pubsub_subscription.dead_letter.name}`.",
-    "See why they failed with `pushonce failures`, deploy a fix, and run `pushonce redrive --all --subscription SUBSCRIPTION --topic TOPIC`.",
+    "See why they failed with `pushonce failures`, deploy a fix, and run `pushonce replay --all`.",
   ]))
 
   metric_alerts = {

@@ -66,50 +66,26 @@ locals {
   outlasts_request = !var.detached_work && local.sizing.time_limit_seconds >= var.request_timeout_seconds
   # A wake from Cloud Tasks has no ack deadline, and detached work may outlast its push.
   outlasts_push = var.timers == null && !var.detached_work && min(local.sizing.time_limit_seconds, var.request_timeout_seconds) > local.sizing.ack_deadline_seconds
-
-  # The next three warnings advise the same line, which resolves all of them and keeps the caller's other values.
-  advised_attempts = max(local.sizing.max_delivery_attempts, min(100, module.sizing.advised_attempts))
-  advised_sizing = merge(local.sizing, {
-    time_limit_seconds = max(1, min(
-      local.sizing.time_limit_seconds,
-      local.outlasts_request ? min(var.request_timeout_seconds, var.timers == null ? local.sizing.ack_deadline_seconds : 1830) - 30 : local.sizing.time_limit_seconds,
-      local.outlasts_push ? local.sizing.ack_deadline_seconds - 60 : local.sizing.time_limit_seconds,
-    ))
-    max_delivery_attempts = local.advised_attempts
-    retention_seconds     = max(local.sizing.retention_seconds, local.advised_attempts * (local.sizing.max_backoff_seconds + local.sizing.ack_deadline_seconds) + 1)
-  })
-  default_sizing = {
-    lease_seconds       = 30, time_limit_seconds = 900, ttl_seconds = local.default_ttl_seconds, ack_deadline_seconds = 600,
-    min_backoff_seconds = 10, max_backoff_seconds = 600, max_delivery_attempts = 12, retention_seconds = 604800,
-  }
-  sizing_line = "sizing = { ${join(", ", [for name in reverse(keys(local.advised_sizing)) : "${name} = ${local.advised_sizing[name]}" if local.advised_sizing[name] != local.default_sizing[name]])} }"
-
-  sizing_advice = join(" ", compact([
-    module.sizing.backoff_warning,
-    module.sizing.advised_attempts > 100 ? "Pub/Sub takes 100 attempts at most, so raise max_backoff_seconds too." : "",
-    "Set this in the module${module.sizing.advised_attempts > 100 ? "" : ", which also outlasts an outage of an hour"} (docs/cloud-run.md#delivery-attempts):\n  ${local.sizing_line}",
-  ]))
 }
 
 check "time_limit" {
   assert {
     condition     = !local.outlasts_request
-    error_message = "A handler may run for ${local.sizing.time_limit_seconds} s, but Cloud Run throttles its CPU when the request times out after ${var.request_timeout_seconds} s, unless detached_work = true (docs/cloud-run.md#cpu). The handler then loses its lease, and another instance may repeat its side effect.\n${local.sizing_advice}"
+    error_message = "A handler may run for ${local.sizing.time_limit_seconds} s, but Cloud Run throttles its CPU when the request times out after ${var.request_timeout_seconds} s, unless detached_work = true (docs/cloud-run.md#cpu). The handler then loses its lease, and another instance may repeat its side effect. Remove sizing.time_limit_seconds, or lower it."
   }
 }
 
 check "ack_deadline" {
   assert {
     condition     = !local.outlasts_push
-    error_message = "A handler may run for ${min(local.sizing.time_limit_seconds, var.request_timeout_seconds)} s, but Pub/Sub disconnects after its ack deadline of ${local.sizing.ack_deadline_seconds} s, whatever request_timeout_seconds is. Cloud Run may then throttle the handler's CPU, and another instance may repeat its side effect. If it needs that long, defer the route and set timers = {} (docs/slow-job.md#work-that-takes-long).\n${local.sizing_advice}"
+    error_message = "A handler may run for ${min(local.sizing.time_limit_seconds, var.request_timeout_seconds)} s, but Pub/Sub disconnects after its ack deadline of ${local.sizing.ack_deadline_seconds} s, whatever request_timeout_seconds is. Cloud Run may then throttle the handler's CPU, and another instance may repeat its side effect. If it needs that long, defer the route and set timers = {} (docs/slow-job.md#work-that-takes-long)."
   }
 }
 
 check "backoff" {
   assert {
-    # The two warnings above include this one.
-    condition     = module.sizing.backoff_warning == null || local.outlasts_request || local.outlasts_push
-    error_message = local.sizing_advice
+    condition     = module.sizing.backoff_warning == null
+    error_message = "${coalesce(module.sizing.backoff_warning, "-")} Remove sizing.max_delivery_attempts, or raise the retention or max_backoff_seconds (docs/cloud-run.md#delivery-attempts)."
   }
 }
 

@@ -82,7 +82,7 @@ resource "google_pubsub_topic_iam_member" "console_publisher" {
   depends_on = [google_pubsub_topic.this]
 }
 
-# A redrive reads the topic and the subscription, so that the other subscriptions can skip its copy.
+# A replay reads the subscription's push endpoint. A redrive reads the topic too, so that the other subscriptions can skip its copy.
 resource "google_pubsub_topic_iam_member" "console_viewer" {
   for_each = google_pubsub_topic_iam_member.console_publisher
 

@@ -1,6 +1,12 @@
 locals {
-  default_ttl_seconds = max(604800, var.sizing.retention_seconds)
-  sizing              = merge(var.sizing, { ttl_seconds = coalesce(var.sizing.ttl_seconds, local.default_ttl_seconds) })
+  # Pub/Sub disconnects at its ack deadline, and Cloud Tasks after 1800 s.
+  longest_request = min(var.request_timeout_seconds, var.timers == null ? var.sizing.ack_deadline_seconds : 1830)
+  derived_sizing = {
+    time_limit_seconds    = var.detached_work ? 900 : max(1, local.longest_request - min(30, ceil(local.longest_request / 10)))
+    ttl_seconds           = max(604800, var.sizing.retention_seconds)
+    max_delivery_attempts = max(5, min(100, floor(var.sizing.retention_seconds / max(1, var.sizing.max_backoff_seconds + var.sizing.ack_deadline_seconds))))
+  }
+  sizing = { for name, value in var.sizing : name => value == null ? local.derived_sizing[name] : value }
 }
 
 module "sizing" {

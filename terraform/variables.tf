@@ -707,15 +707,15 @@ variable "ttl_policy" {
 # --- The times ----------------------------------------------------------------------------------------
 
 variable "sizing" {
-  description = "The times of the service and of its subscription. The plan warns if a healthy message could run out of delivery attempts. To outlast an outage of an hour, set max_delivery_attempts = 26."
+  description = "The times of the service and of its subscription. The plan warns if a healthy message could run out of delivery attempts."
   type = object({
     lease_seconds         = optional(number, 30)     # how long a crashed holder keeps its key
-    time_limit_seconds    = optional(number, 900)    # how long a handler may run
+    time_limit_seconds    = optional(number)         # how long a handler may run; by default 30 s less than its request, or 900 with detached_work
     ttl_seconds           = optional(number)         # how long a done key is remembered; by default the longer of 7 days and the retention
     ack_deadline_seconds  = optional(number, 600)    # how long Pub/Sub waits for the answer to a push
     min_backoff_seconds   = optional(number, 10)     # the pause after the first failed delivery
     max_backoff_seconds   = optional(number, 600)    # the longest pause between two deliveries
-    max_delivery_attempts = optional(number, 12)     # after how many failures a message is dead-lettered
+    max_delivery_attempts = optional(number)         # after how many failures a message is dead-lettered; by default 100, or as many as fit the retention
     retention_seconds     = optional(number, 604800) # how long an unacked message is kept
   })
   default  = {}
@@ -746,10 +746,15 @@ variable "dashboard" {
 }
 
 variable "notification_channels" {
-  description = "Who gets the alerts, as projects/PROJECT/notificationChannels/ID. Without one, alerts only open incidents."
+  description = "Who gets the alerts, as projects/PROJECT/notificationChannels/ID. Required unless alerts = false."
   type        = list(string)
   default     = []
   nullable    = false
+
+  validation {
+    condition     = !var.alerts || length(var.notification_channels) > 0
+    error_message = "The alerts would notify nobody, and a dead letter is deleted after 31 days. Set notification_channels to the name of a google_monitoring_notification_channel, or set alerts = false."
+  }
 }
 
 variable "dead_letter_notification_channels" {
@@ -757,6 +762,11 @@ variable "dead_letter_notification_channels" {
   type        = list(string)
   default     = []
   nullable    = false
+
+  validation {
+    condition     = !var.alerts || coalesce(var.dead_letter_project, var.project) == var.project || length(var.dead_letter_notification_channels) > 0
+    error_message = "The alert in dead_letter_project would notify nobody. Set dead_letter_notification_channels to a channel of that project, or set alerts = false."
+  }
 }
 
 variable "runbook_url" {

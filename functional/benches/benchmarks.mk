@@ -31,8 +31,8 @@ bench: ## runs the benchmarks, with the servers
 	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers $(CARGO) bench --package functional --no-fail-fast
 
 # Both CLIs are development builds, because that is how the release is built for the tests of compatibility.
-bench-redrive: ## runs `redrive --all` and a scan beside release 0.1.5, and fails below a target
-	PUSHONCE_BASELINE=$$(functional/compat/build-release e563411)/target/debug/pushonce $(SCRATCH) \
+bench-redrive: ## runs `replay --all` beside the last release's `redrive --all`, and fails below a target
+	PUSHONCE_BASELINE=$$(functional/compat/build-release 4531b16)/target/debug/pushonce $(SCRATCH) \
 	functional/with-servers $(CARGO) test --workspace --all-features --bench redrive
 
 # Takes six minutes when everything is built. PARTS="stall capacity loopback" selects parts, and

@@ -1,4 +1,4 @@
-//! `pushonce redrive --all` and a scan beside those of an earlier release, on the Datastore emulator 20 ms away.
+//! `pushonce replay --all` and `redrive --all` beside the last release's redrive, on the Datastore emulator 20 ms away.
 //!
 //! `make bench-redrive` builds that release, and passes its CLI in `PUSHONCE_BASELINE`.
 
@@ -13,26 +13,25 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::routing::post;
 use functional::datastore_meter::{Billed, DatastoreMeter};
+use functional::local_server::LocalServer;
 use functional::process::plain;
 use functional::programs;
 use functional::pubsub::PubSub;
 use functional::site::Site;
 use futures_util::{StreamExt as _, stream};
 use pushonce::pubsub::dead_letter::{DELIVERY_COUNT, PUBLISH_TIME, SUBSCRIPTION};
-use pushonce::{IdempotentLayer, Lease, lock};
+use pushonce::{IdempotentLayer, Lease};
 use pushonce_submit::dead_letter::receiver;
 use pushonce_testing::Push;
 
 use self::relay::Relay;
 
 const ROUND_TRIP: Duration = Duration::from_millis(20);
-const LETTERS: usize = 200;
-const SCANNED_RECORDS: usize = 4_000;
-const MIN_SPEED_RATIO: f64 = 5.0;
+const LETTERS: usize = 1000;
 const MAX_PEAK_MEBIBYTES: u64 = 150;
 
-/// Stores dead letters of the subscription `s`. Every second one has failed in its route, and so has a key.
-async fn fill(site: &Site, count: usize, bytes: usize) {
+/// Stores dead letters of a subscription. Every second one has failed in its route, and so has a key.
+async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize) {
     let handler = async |lease: Lease| -> pushonce::Result {
         lease.run_step("charge", async |id| Ok::<_, String>(id)).await?;
         Err("no such template".into())
@@ -41,12 +40,16 @@ async fn fill(site: &Site, count: usize, bytes: usize) {
         Router::new().route("/", post(handler).layer(IdempotentLayer::without_env("orders", site.store())));
     let receiver = receiver(site.store()).router();
     let store = async |number: usize| {
-        let (data, time) = (format!("{number:08}{}", "x".repeat(bytes - 8)), "2026-01-02T11:22:33.044Z");
+        let data = format!("{number:08}{}", "x".repeat(bytes - 8));
+        let time = &chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Millis, true);
         if number.is_multiple_of(2) {
-            let last = Push::bytes(data.clone()).id(number.to_string()).subscription("s").publish_time(time);
+            let last = Push::bytes(data.clone())
+                .id(number.to_string())
+                .subscription(subscription)
+                .publish_time(time);
             assert_eq!(last.attempt(5).send(&app).await.status, 500);
         }
-        let letter = Push::bytes(data).id(number.to_string()).attribute(SUBSCRIPTION, "s");
+        let letter = Push::bytes(data).id(number.to_string()).attribute(SUBSCRIPTION, subscription);
         let letter = letter.attribute(DELIVERY_COUNT, "5").attribute(PUBLISH_TIME, time);
         assert_eq!(letter.send(&receiver).await.status, 204);
     };
@@ -87,53 +90,48 @@ async fn main() {
     let baseline = PathBuf::from(std::env::var_os("PUSHONCE_BASELINE").expect("run `make bench-redrive`"));
     let (current, pubsub) = (programs::program("pushonce"), PubSub::from_env("bench").await);
     pubsub.topic("orders").await;
-    let redrive = format!("redrive --all --subscription s --topic {}", pubsub.resource("topics", "orders"));
+    let subscription = pubsub.resource("subscriptions", "s");
+    let redrive = format!(
+        "redrive --all --subscription {subscription} --topic {}",
+        pubsub.resource("topics", "orders")
+    );
     let assert_published = |output: &str, count| assert_eq!(output.matches(r#""published""#).count(), count);
+    pubsub.pull_from("s", "orders").await;
 
-    let scanned = Site::datastore_emulator().await;
-    let store = scanned.store();
-    let succeed = async |number: usize| {
-        lock(("orders", number.to_string()), &store).run(async { Ok(()) }).await.unwrap();
-    };
-    stream::iter(0..SCANNED_RECORDS).map(succeed).buffer_unordered(16).count().await;
-    // The emulator's first scan is slower than the others.
-    run(&current, &scanned, None, "failures --scan").await;
-
-    println!(
-        "| | dead letters a second | billed reads for each | scanned records a second |\n|---|---|---|---|"
-    );
-    let mut results = Vec::new();
-    for (name, cli) in [("baseline", &baseline), ("this build", &current)] {
+    println!("| | dead letters a second | billed reads of the CLI for each |\n|---|---|---|");
+    let mut rates = Vec::new();
+    for (name, cli) in
+        [("redrive of the last release", &baseline), ("redrive", &current), ("replay", &current)]
+    {
         let site = Site::datastore_emulator().await;
-        fill(&site, LETTERS, 1024).await;
-        let (time, reads, output) = run_at_a_distance(cli, &site, &redrive).await;
-        assert_published(&output, LETTERS);
-        let (scan, scan_reads, _) = run_at_a_distance(cli, &scanned, "failures --scan").await;
-        let (rate, scan_rate) =
-            (LETTERS as f64 / time.as_secs_f64(), SCANNED_RECORDS as f64 / scan.as_secs_f64());
-        let reads_each = reads as f64 / LETTERS as f64;
-        println!("| {name} | {rate:.1} | {reads_each:.1} | {scan_rate:.0} ({scan_reads} billed reads) |");
-        results.push((rate, reads, scan_rate));
+        fill(&site, &subscription, LETTERS, 1024).await;
+        // A replay's time includes the handler's run, which a redrive leaves to the subscription.
+        let relay = Relay::start(site.emulator().host.clone(), ROUND_TRIP, None).await;
+        let layer = IdempotentLayer::without_env("orders", site.store_at(&relay.host));
+        let service = LocalServer::start(Router::new().route("/", post(async || ()).layer(layer))).await;
+        let replay = format!("replay --all --path / --url {}", service.url(""));
+        let (time, reads, output) =
+            run_at_a_distance(cli, &site, if name == "replay" { &replay } else { &redrive }).await;
+        assert_eq!(
+            output.matches(if name == "replay" { r#""succeeded""# } else { r#""published""# }).count(),
+            LETTERS
+        );
+        let rate = LETTERS as f64 / time.as_secs_f64();
+        println!("| {name} | {rate:.1} | {:.1} |", reads as f64 / LETTERS as f64);
+        rates.push(rate);
     }
-    let [before, now] = results[..] else { unreachable!() };
-    println!(
-        "\nThe redrive is {:.1} times as fast, and the scan {:.1} times.",
-        now.0 / before.0,
-        now.2 / before.2
-    );
 
     let mut peaks = Vec::new();
     for (site, count, bytes) in
         [(Site::postgres().await, 30_000, 1024), (Site::datastore_emulator().await, 8, 9_000_000)]
     {
-        fill(&site, count, bytes).await;
+        fill(&site, &subscription, count, bytes).await;
         let (_, peak, output) = run(&current, &site, None, &redrive).await;
         assert_published(&output, count);
         println!("{count} dead letters of {bytes} bytes on {} need {peak} MiB.", site.name);
         peaks.push(peak);
     }
-    assert!(now.0 / before.0 >= MIN_SPEED_RATIO, "expected a redrive {MIN_SPEED_RATIO} times as fast");
-    assert!(now.1 <= before.1, "expected no more billed reads");
+    assert!(rates[2] >= rates[0], "expected a replay as fast as the last release's redrive");
     assert!(
         peaks.iter().all(|peak| *peak < MAX_PEAK_MEBIBYTES),
         "expected less than {MAX_PEAK_MEBIBYTES} MiB"

@@ -31,7 +31,7 @@ functional::on_servers! {
         the_current_build_signals_and_replaces_waiting_events
         the_release_signals_and_replaces_waiting_events
         both_share_findings_and_interim_waits
-        each_receiver_reads_the_others_links
+        a_letter_of_either_release_finds_its_key
         no_mix_of_releases_loses_a_redriven_copy
     }
 }
@@ -242,7 +242,7 @@ async fn signal_and_replace(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     assert!(matches!(outcome(&again), (204, "stale" | "duplicate")), "{again:?}");
 }
 
-async fn each_receiver_reads_the_others_links(site: &Site) {
+async fn a_letter_of_either_release_finds_its_key(site: &Site) {
     let routes = "route = [
         { consumer = 'plain', path = '/plain' },
         { consumer = 'kept', path = '/kept', keep-requests = true },
@@ -263,15 +263,19 @@ async fn each_receiver_reads_the_others_links(site: &Site) {
         route.hold(post(&format!("/{consumer}"), &[], &last.to_string())).await.finish(500).await;
         let attributes = json!({
             "CloudPubSubDeadLetterSourceSubscription": "s", "CloudPubSubDeadLetterSourceDeliveryCount": "5",
-            "CloudPubSubDeadLetterSourceTopicPublishTime": time,
+            "CloudPubSubDeadLetterSourceTopicPublishTime": time, "CloudPubSubDeadLetterSourceSubscriptionProject": "p",
         });
         let forwarded = json!({ "message": { "messageId": format!("d-{second}"), "data": "eA==", "attributes": attributes } });
         assert!(receiver.send(post("/dead", &[], &forwarded.to_string())).await.status().is_success());
     }
-    let mut keys: Vec<_> =
-        operate(site, "list --status dead-lettered").await.iter().map(|row| row["key"].to_string()).collect();
+    let (inbox, mut keys) = (pushonce::inbox::Inbox::new(site.store()), Vec::new());
+    let letters = inbox.failures().await.unwrap().found.into_iter().filter_map(|failure| failure.request);
+    for letter in letters.filter(|letter| letter.message_id.is_some()) {
+        let replayed = inbox.replay(letter.id).path("/".parse().unwrap()).dry_run().await.unwrap();
+        keys.push(format!("{} {}", replayed.outcome.name(), replayed.key.unwrap().text()));
+    }
     keys.sort();
-    assert_eq!(keys, [r#""m-0""#, r#""m-1""#, r#""m-2""#, r#""m-3""#]);
+    assert_eq!(keys, [0, 1, 2, 3].map(|number| format!("would-replay m-{number}")));
 }
 
 async fn no_mix_of_releases_loses_a_redriven_copy(site: &Site) {

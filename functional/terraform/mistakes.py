@@ -47,7 +47,7 @@ MISTAKES = [
     ("a needed variable is missing in a call", EXAMPLE, line("image   ="), "", plan, "Missing required argument"),
     # The sizing.
     *(
-        (f"a wrong sizing: {setting}", EXAMPLE, block("sizing ="), f"  sizing = {{ {setting} }}\n", plan, said)
+        (f"a wrong sizing: {setting}", EXAMPLE, line("startup_probe_path"), f"  sizing = {{ {setting} }}\n", plan, said)
         for setting, said in (
             ("retention_seconds = 7808", "retention_seconds is 7808: expected more than 7808"),
         )

@@ -24,6 +24,10 @@ ALWAYS = [
     # The service reads only the names with our prefix, and no user doc shows the output `sizing`.
     r"env\.(?!PUSHONCE_)(PUSH_\w+|\w+_SECONDS|MAX_DELIVERY_ATTEMPTS) was .*, and is missing or unknown$",
     r"output of module(\.\w+)?\.sizing\b",
+    # The new defaults.
+    r"env\.PUSHONCE_TIME_LIMIT_SECONDS was 900, and is \d+$",
+    r"(env\.PUSHONCE_MAX_DELIVERY_ATTEMPTS|dead_letter_policy\.max_delivery_attempts) was 12, and is 100$",
+    r"terraform_data\.eventarc_subscription\S*: delete, create$",
     # These have `count = 0`, and only refuse an upgrade from 81f5436 without `moved` blocks.
     r"no call in main\.tf creates \w+\.move_me_see_upgrade_md$",
     # Each update of the service repeats this call of gcloud. Nothing in Google Cloud is deleted.
@@ -97,10 +101,22 @@ def check_plan(folder: Path) -> Iterator[str]:
         elif action == "update" and resource["type"] == "google_cloud_tasks_queue":
             old, new = (queue | {"rate_limits": queue["rate_limits"][0]} for queue in (change["before"], change["after"]))
             yield from compare(address, old, new)
+        elif action == "update" and resource["type"] == "google_pubsub_subscription":
+            sides = (change["before"], change["after"])
+            old, new = (it | {"dead_letter_policy": it["dead_letter_policy"][0]} for it in sides)
+            yield from compare(address, old, new)
         elif action not in ("no-op", "create", "read") and not changes_only_timeouts(change):
             yield f"{address}: {action}"
     outputs = plan["output_changes"]["modules"]
     yield from compare("output of module", outputs["before"], outputs["after"])
+
+
+def name_a_channel(folder: Path) -> None:
+    """The upgrade step for a module whose alerts notify nobody."""
+    caller = folder / "main.tf"
+    source = '  source = "./terraform"\n'
+    channel = '  notification_channels = ["projects/shop-prod/notificationChannels/1"]\n'
+    caller.write_text(caller.read_text(encoding="utf-8").replace(source, source + channel), encoding="utf-8")
 
 
 def check_upgrade(commit: str) -> list[str]:
@@ -115,6 +131,7 @@ def check_upgrade(commit: str) -> list[str]:
         shutil.copytree(ROOT / "terraform", folder / "terraform", ignore=shutil.ignore_patterns(".terraform*"))
         for caller in (RELEASES / commit).glob("upgraded.tf"):
             shutil.copy(caller, folder / "main.tf")
+        name_a_channel(folder)
         terraform(folder, "init")
         moves = RELEASES / commit / "moved.tf"
         if moves.exists():

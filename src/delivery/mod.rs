@@ -95,6 +95,8 @@ struct Inner {
     period: Option<Box<str>>,
     /// The path that the route puts before its keys, under `keys_per_route`.
     route: Option<Box<str>>,
+    /// Set if a replay delivers a dead letter of a topic: when that was stored. It is admitted like Pub/Sub's next attempt.
+    letter_received_at: Option<DateTime<Utc>>,
 }
 
 /// What a sender knows about an event that a key rule must not drop. No request can set it.
@@ -158,6 +160,7 @@ impl Delivery {
             fields: Vec::new(),
             period: None,
             route: None,
+            letter_received_at: None,
         })))
     }
 
@@ -175,6 +178,7 @@ impl Delivery {
             fields: Vec::new(),
             period: None,
             route: None,
+            letter_received_at: None,
         }))
     }
 
@@ -280,12 +284,22 @@ impl Delivery {
 
     /// Whether `pushonce replay` has started this delivery. It is the original one, without its credentials.
     pub fn is_replay(&self) -> bool {
+        self.is_stored_replay() || self.0.letter_received_at.is_some()
+    }
+
+    pub(crate) fn of_letter(mut self, received_at: DateTime<Utc>) -> Self {
+        Arc::make_mut(&mut self.0).letter_received_at = Some(received_at);
+        self
+    }
+
+    /// Whether it is the replay of a request that its route has stored.
+    pub(crate) fn is_stored_replay(&self) -> bool {
         matches!(self.origin(), Some(Origin::Replay { .. }))
     }
 
     /// Whether it is rebuilt from a stored request, for a replay or a timer.
     pub(crate) fn is_restored(&self) -> bool {
-        self.received_at().is_some()
+        matches!(self.origin(), Some(Origin::Replay { .. } | Origin::Wake { .. }))
     }
 
     /// Whether Google's Pub/Sub emulator has sent this push. The emulator uses Java's HTTP client, and counts no attempts.
@@ -299,7 +313,7 @@ impl Delivery {
     pub fn received_at(&self) -> Option<DateTime<Utc>> {
         match self.origin() {
             Some(Origin::Replay { received_at } | Origin::Wake { received_at }) => Some(*received_at),
-            _ => None,
+            _ => self.0.letter_received_at,
         }
     }
 

@@ -125,7 +125,11 @@ impl OpenFailure {
                 let is_crash = status == Some(Status::Lapsed) || outcome == Some(AttemptOutcome::Crashed);
                 let step = record.filter(|_| is_crash).and_then(|record| record.last_finished_step());
                 let after = step.map(|step| format!(" after the step `{step}`")).unwrap_or_default();
-                format!("{}{after}", describe_unknown(state, status, outcome, source))
+                let earlier = record
+                    .filter(|_| is_crash)
+                    .and_then(|key| key.attempts().into_iter().rev().find_map(|it| it.error));
+                let before = earlier.map(|error| format!(". Before that: {error}")).unwrap_or_default();
+                format!("{}{after}{before}", describe_unknown(state, status, outcome, source))
             });
         let error = match event_status {
             EventStatus::Stale if is_overdue => {

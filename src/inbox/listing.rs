@@ -180,7 +180,8 @@ fn failures_of_key(key: Key, mut cases: Vec<Case>) -> Vec<OpenFailure> {
     let message = |failure: &OpenFailure| failure.request.as_ref()?.source_message_id.clone();
     let has_route =
         |failure: &OpenFailure| failure.request.as_ref().is_some_and(|request| request.route().is_some());
-    let replayable: Vec<_> = failures.iter().filter(|failure| has_route(failure)).map(message).collect();
+    let stands_for_letter = |failure: &&OpenFailure| has_route(failure) && !failure.is_of_other_route;
+    let replayable: Vec<_> = failures.iter().filter(stands_for_letter).map(message).collect();
     failures.retain(|failure| has_route(failure) || !replayable.contains(&message(failure)));
     let bare = cases.iter().find_map(|case| case.marked.as_deref());
     let Some(stored) = bare.filter(|_| failures.iter().all(|failure| failure.needs_from_start)) else {

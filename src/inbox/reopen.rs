@@ -6,7 +6,7 @@ use pushonce_core::__private::{KeyHistory, Mailbox, dismissed, reopened};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Amend, Entry, First, Force, Reset, Status};
 use pushonce_core::store::record::{Record, State};
-use pushonce_core::store::{Store, StoreError, Stored};
+use pushonce_core::store::{Store, StoreError, Stored, Version};
 
 /// A key's record lists the ids of its 16 latest requests. Events keep arriving after a key is rejected, and their ids would
 /// push out the id of the rejected event. So a rejected key accepts no more ids once it has this many.
@@ -57,13 +57,22 @@ pub(super) async fn reopen_for_redrive(
 /// The key's TTL is not restarted.
 pub(crate) async fn name_in_rejected_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
     let has_room = |key: &Record| KeyHistory::of(key).into_requests().len() < MAX_NAMED_BEHIND;
-    name_in_key(key, request_id, |stored| stored.record.is_rejected() && has_room(&stored.record)).await
+    name_in_key(key, request_id, |stored| stored.record.is_rejected() && has_room(&stored.record))
+        .await
+        .map(drop)
 }
 
 /// The same for the dead letter of a message that Pub/Sub has forwarded. The record of a key in use belongs to its holder.
-pub(super) async fn name_in_unfinished_key(key: &Entry, letter_id: &str) -> Result<(), StoreError> {
+/// Returns false if it is in use or done, or no longer has the version `seen`.
+pub(crate) async fn name_in_idle_key(
+    key: &Entry,
+    letter_id: &str,
+    seen: Option<&Version>,
+) -> Result<bool, StoreError> {
     let is_idle = |stored: &Stored| {
-        stored.record.state != State::Done && !matches!(Status::of(stored), Status::Held { .. })
+        !stored.has_succeeded()
+            && !matches!(Status::of(stored), Status::Held { .. })
+            && seen.is_none_or(|seen| *seen == stored.version)
     };
     name_in_key(key, letter_id, is_idle).await
 }
@@ -74,21 +83,21 @@ pub(crate) async fn name_in_used_key(key: &Entry, request_id: &str) -> Result<()
         !matches!(Status::of(stored), Status::Held { .. })
             && KeyHistory::of(&stored.record).into_requests().len() < MAX_NAMED_BEHIND
     };
-    name_in_key(key, request_id, |stored| stored.has_succeeded() || is_idle(stored)).await
+    name_in_key(key, request_id, |stored| stored.has_succeeded() || is_idle(stored)).await.map(drop)
 }
 
 async fn name_in_key(
     key: &Entry,
     request_id: &str,
     consents: impl Fn(&Stored) -> bool + Send + Sync,
-) -> Result<(), StoreError> {
+) -> Result<bool, StoreError> {
     let amended = key.amend(First::Unread, |current, stamp| {
-        let Some(stored) = current.filter(|stored| consents(stored)) else { return Ok(Amend::Leave(())) };
+        let Some(stored) = current.filter(|stored| consents(stored)) else { return Ok(Amend::Leave(false)) };
         let mut next = Record { aged: stored.full_age(), ..stored.record.clone() };
         KeyHistory::note_request(&mut next, request_id);
-        Ok(Amend::Write(Box::new(next.stamped(stamp)), ()))
+        Ok(Amend::Write(Box::new(next.stamped(stamp)), true))
     });
-    amended.await.map(drop)
+    Ok(amended.await?.value)
 }
 
 /// Lets a redriven message resume after its recorded steps, even if its failed key is past its TTL. A redrive normally

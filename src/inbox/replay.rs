@@ -1,7 +1,10 @@
 //! `Replay`: checks that a stored request can run, issues a grant, and reads its route's response.
 
+mod letter;
+
 use std::fmt;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum_core::body::Body;
@@ -15,11 +18,13 @@ use super::close::read_work_key;
 use super::failure::OpenFailure;
 use super::state::{Rerun, assess, can_correct, pending_wait, rerun};
 use super::storage::grant;
-use super::storage::http::{HttpRequest, Supplied, to_text};
+use super::storage::http::{Supplied, to_text};
+use super::storage::push::PushFormat;
 use super::storage::records::{self, RequestRecord};
 use super::storage::request::{Overrides, StoredRequest};
 use super::storage::wait::WaitReason;
 use super::summary::Summary;
+use super::topic::index::Origins;
 use crate::delivery::GRANT_HEADER;
 use pushonce_core::__private::Mailbox;
 use pushonce_core::key::Key;
@@ -54,6 +59,9 @@ pub struct Replay {
     is_correction: bool,
     path: Option<PathAndQuery>,
     supplied: Supplied,
+    /// Where and how the subscription of a dead letter of a topic pushes.
+    endpoint: Option<(PathAndQuery, PushFormat)>,
+    origins: Arc<Origins>,
 }
 
 /// The result of a replay.
@@ -136,11 +144,13 @@ fn refused(why: impl Into<String>) -> Conclusion {
 impl Replay {
     pub(super) fn new(store: Store, id: String) -> Self {
         let overrides = Overrides { is_named: true, ..Overrides::default() };
-        Self { store, id, overrides, is_correction: false, path: None, supplied: Supplied::default() }
+        let (origins, supplied) = (Origins::new(&store), Supplied::default());
+        Self { store, id, overrides, is_correction: false, path: None, supplied, endpoint: None, origins }
     }
 
     /// Allows the replay even if the record of the event's steps has expired, or later work under the same key has replaced
-    /// it. Finished steps then run again, except for any that are still recorded for this event.
+    /// it. Finished steps then run again, except for any that are still recorded for this event. It also runs a dead letter
+    /// that is held back.
     pub fn from_start(self) -> Self {
         Self { overrides: Overrides { from_start: true, ..self.overrides }, ..self }
     }
@@ -177,6 +187,8 @@ impl Replay {
     }
 
     /// Sends the replay to `path` instead of the stored path, for a route that has moved. A query in `path` is ignored.
+    ///
+    /// A dead letter of a topic has no stored path, so pass that of its subscription's route. It arrives as a wrapped push.
     pub fn path(self, path: PathAndQuery) -> Self {
         Self { path: Some(path), overrides: Overrides { has_moved: true, ..self.overrides }, ..self }
     }
@@ -197,14 +209,20 @@ impl Replay {
     ///
     /// # Errors
     /// [`StoreError`]. Try again.
-    pub async fn dry_run(self) -> Result<Replayed, StoreError> {
-        let Some((mut record, stored)) = self.read().await? else { return Ok(self.report(None, unknown())) };
+    pub async fn dry_run(mut self) -> Result<Replayed, StoreError> {
+        let (mut record, stored) = match Box::pin(self.prepare(true)).await? {
+            Ok(found) => found,
+            Err(report) => return Ok(report),
+        };
         record.check_version().await?;
         let now_us = record.now_us();
         if self.corrects(&record, stored.as_ref()) {
             make_correction(&mut record.request, stored.as_ref(), now_us);
         }
-        let rerun = assess(stored.as_ref(), Some(&record)).rerun;
+        let rerun = match &self.supplied.push {
+            Some(push) if push.key.is_none() => Rerun::Fresh,
+            _ => assess(stored.as_ref(), Some(&record)).rerun,
+        };
         let conclusion = match (self.check(&record, stored.as_ref()), rerun) {
             (Err(conclusion), _) => conclusion,
             (_, Rerun::Done) => (ReplayOutcome::AlreadyDone, None),
@@ -222,7 +240,7 @@ impl Replay {
             _ if self.sleeps_on(&record, stored.as_ref()) && !has_its_signal(&record).await? => {
                 still_waiting(&record, stored.as_ref())
             }
-            (Ok(http), _) => {
+            (Ok((method, path)), _) => {
                 let resumes = matches!(rerun, Rerun::Resume | Rerun::Held { .. });
                 let steps = match record.work_key().zip(stored).filter(|_| resumes) {
                     Some((key, stored)) => self.store.steps(&key, &stored.record).await?,
@@ -240,7 +258,7 @@ impl Replay {
                     [step] => format!("after the step `{}`", step.name),
                     steps => format!("after {} steps", steps.len()),
                 };
-                (ReplayOutcome::WouldReplay, Some(format!("{} {}, {after}", http.method, http.path)))
+                (ReplayOutcome::WouldReplay, Some(format!("{method} {path}, {after}")))
             }
         };
         Ok(self.report(Some(&record), conclusion))
@@ -260,15 +278,20 @@ impl Replay {
         Box::pin(self.try_until_decided(service)).await
     }
 
-    async fn try_until_decided<S, R>(self, mut service: S) -> Result<Replayed, ReplayError>
+    async fn try_until_decided<S, R>(mut self, mut service: S) -> Result<Replayed, ReplayError>
     where
         S: Service<Request<Body>, Response = Response<R>, Error: Into<BoxError>>,
         R: http_body::Body,
     {
+        let mut prepared = match Box::pin(self.prepare(false)).await? {
+            Ok(found) => Some(found),
+            Err(report) => return Ok(report),
+        };
         let (mut first, mut tries) = (None, 0);
         loop {
             tries += 1;
-            let conclusion = match self.read().await? {
+            let found = if tries == 1 { prepared.take() } else { self.read().await? };
+            let conclusion = match found {
                 Some((mut record, stored)) => {
                     if self.corrects(&record, stored.as_ref())
                         && let Some(updated) = record
@@ -283,8 +306,7 @@ impl Replay {
                     conclusion
                 }
                 // The request was deleted after the first try. Only a success deletes a request, so the event is done.
-                None if first.is_some() => Some((ReplayOutcome::AlreadyDone, None)),
-                None => Some(unknown()),
+                None => Some((ReplayOutcome::AlreadyDone, None)),
             };
             match conclusion {
                 Some(conclusion) => return Ok(self.report(first.as_ref(), conclusion)),
@@ -300,14 +322,20 @@ impl Replay {
         Ok(Some((record, stored)))
     }
 
+    /// Returns the stored method and path, or those of its subscription's push.
     fn check<'r>(
-        &self,
+        &'r self,
         record: &'r RequestRecord,
         stored: Option<&Stored>,
-    ) -> Result<&'r HttpRequest, Conclusion> {
+    ) -> Result<(&'r str, &'r str), Conclusion> {
         match record.http.as_deref() {
             _ if !record.is_open() => Err(refused(format!("its dead letter was {}", record.state))),
-            None => Err(refused("it came through a topic: use `pushonce redrive`")),
+            None => match self.path.as_ref().or(self.endpoint.as_ref().map(|(path, _)| path)) {
+                Some(path) => Ok(("POST", path.path())),
+                None => Err(refused(
+                    "it came through a topic, and its route is unknown: use --path, or `pushonce redrive`",
+                )),
+            },
             Some(_) if !record.can_replay() && self.path.is_none() => Err(refused(format!(
                 "a function has no replay: use `pushonce redrive {} --topic TOPIC`",
                 record.id
@@ -319,7 +347,7 @@ impl Replay {
                 )))
             }
             Some(_) if assess(stored, Some(record)).rerun == Rerun::Lost => Err(refused(LOST)),
-            Some(request) => Ok(request),
+            Some(request) => Ok((&request.method, &request.path)),
         }
     }
 
@@ -335,18 +363,19 @@ impl Replay {
         S: Service<Request<Body>, Response = Response<R>, Error: Into<BoxError>>,
         R: http_body::Body,
     {
-        let request = match self.check(record, stored) {
-            Ok(request) => request,
+        let (method, own_path) = match self.check(record, stored) {
+            Ok(route) => route,
             Err(conclusion) => return Ok(Some(conclusion)),
         };
-        let has_values = !self.supplied.headers.is_empty() || !self.supplied.query.is_empty();
+        let is_letter = self.supplied.push.is_some();
+        let has_values = !self.supplied.headers.is_empty() || !self.supplied.query.is_empty() || is_letter;
         let body = has_values.then(|| serde_json::to_string(&self.supplied).unwrap_or_default());
         let Some(grant) = grant::issue(record, self.overrides, body.as_deref()).await? else {
             return Ok(is_last.then(|| refused("its dead letter is gone")));
         };
         let (body, path) = (body.unwrap_or_default(), self.path.as_ref().map(|path| path.path().to_owned()));
-        let call =
-            Request::builder().method(&*request.method).uri(path.unwrap_or_else(|| request.target_path()));
+        let path = path.or(record.http.as_ref().map(|http| http.target_path()));
+        let call = Request::builder().method(method).uri(path.as_deref().unwrap_or(own_path));
         // Google's front end returns 411 for a POST without a length.
         let call = call.header(GRANT_HEADER, grant).header(CONTENT_LENGTH, body.len()).body(body.into());
         let Ok(call) = call else { return Ok(Some(refused("its stored path is invalid: use --path"))) };
@@ -358,6 +387,15 @@ impl Replay {
         let (status, reason) = (head.status, read_reason(body).await);
         Ok(Some(match head.headers.get(HEADER).and_then(|outcome| outcome.to_str().ok()) {
             Some("ran" | "unguarded" | "uncertain") => (ReplayOutcome::Succeeded, None),
+            Some(outcome @ ("conflict" | "dead-lettered")) if is_letter && status.is_success() => {
+                let what = if outcome == "conflict" {
+                    "another event has used its key"
+                } else {
+                    "its route has given up on it"
+                };
+                (ReplayOutcome::Failed, Some(format!("{what}: see `pushonce failures`")))
+            }
+            Some("skipped") if is_letter => (ReplayOutcome::AlreadyDone, None),
             Some("continued") => (ReplayOutcome::Succeeded, Some("its next slice is published".to_owned())),
             Some("waiting") => match self.read().await? {
                 Some((after, key))
@@ -389,8 +427,8 @@ impl Replay {
             None if matches!(status.as_u16(), 429 | 502..=504) && !is_last => return Ok(None),
             None => refused(format!(
                 "{} {} returns {status} without an outcome: is --url the base URL of its service? If the route has moved, use --path{}",
-                request.method,
-                if self.path.is_some() { "to --path" } else { &request.path },
+                method,
+                if self.path.is_some() { "to --path" } else { own_path },
                 if status == StatusCode::NOT_FOUND { INTERNAL_INGRESS } else { "" },
             )),
         }))
@@ -428,6 +466,7 @@ fn make_correction(request: &mut StoredRequest, key: Option<&Stored>, now_us: u6
     (request.is_skipped, request.identity.content) = (false, None);
     // The other event had succeeded before a reset, and that success must not stand for this one.
     if rerun(key, request) == Rerun::Done {
+        let now_us = now_us.max(key.map_or(0, |key| key.record.written + 1));
         (request.meta.since_us, request.meta.last_arrival_us) = (Some(now_us), Some(now_us));
     }
 }

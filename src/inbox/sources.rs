@@ -36,7 +36,7 @@ pub(super) struct Sources {
     pub(super) is_last: bool,
 }
 
-pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
+pub(in crate::inbox) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, StoreError> {
     pushonce_core::retry::retry(StoreError::is_transient, call).await

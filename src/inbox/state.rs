@@ -175,6 +175,10 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
     if request.identity.conflict_with(stored).is_some() && !has_succeeded_before(record, request) {
         return Rerun::Superseded;
     }
+    // Pub/Sub doesn't deliver a message again after forwarding it, and a replay deletes it. So this may be a twin's success.
+    if stored.has_succeeded() && !record.is_cancelled() && request.may_have_twins_key() {
+        return Rerun::Superseded;
+    }
     let (history, name) = (KeyHistory::of(record), request.name());
     let payloads = payload_digests(record, request);
     let subject = Subject {

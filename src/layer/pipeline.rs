@@ -17,10 +17,11 @@ use super::admit::gate::Gate;
 use super::config::{Config, Mode};
 use super::finish::apply::{Ended, apply};
 use super::finish::ending::Ending;
+use super::finish::letter;
 use super::finish::plan::plan;
 use super::finish::snapshot::Snapshot;
 use super::read::key::Event;
-use super::read::replay::{Restored, read_replay};
+use super::read::replay::{Letter, Replayed, Restored, read_replay};
 use super::read::request::{Arrived, Content, read_events, read_push};
 use super::read::wake::{Woken, read_wake};
 use super::read::wrong_sender;
@@ -59,6 +60,7 @@ enum Via {
     Unready,
     /// A replay or a wake, rebuilt from the stored request.
     Store(Box<Restored>),
+    Letter(Box<Letter>),
 }
 
 pub(super) async fn handle_request<B: Body<Error: Into<BoxError>> + From<Bytes> + Send + 'static>(
@@ -177,14 +179,19 @@ impl Pipeline {
         body: B,
         caller: Caller,
     ) -> Response<Bytes> {
-        let (delivery, restored) = match read_replay(&self.config, &mut head, body).await {
+        let (delivery, replayed) = match read_replay(&self.config, &mut head, body).await {
             Ok(read) => read,
             Err(why) => return self.reject(why),
         };
-        let stored = &restored.record;
-        let (id, has_key) = (stored.id.clone(), stored.key.is_some());
-        let arrived =
-            Arrived::new(head, delivery.with_origin(Origin::Replay { received_at: stored.received_at }));
+        let arrived = Arrived::new(head, delivery);
+        let restored = match replayed {
+            Replayed::Request(restored) => restored,
+            Replayed::Letter(letter) => {
+                return Box::pin(self.handle_event(ready, arrived, Via::Letter(Box::new(letter)), caller))
+                    .await;
+            }
+        };
+        let (id, has_key) = (restored.record.id.clone(), restored.record.key.is_some());
         let handled: BoxFuture<'static, _> =
             Box::pin(self.clone().handle_event(ready, arrived, Via::Store(Box::new(restored)), caller));
         if has_key {
@@ -230,7 +237,7 @@ impl Pipeline {
         let mut event = Event::new(delivery);
         event.is_undecoded = undecoded.is_some();
         event.is_from_emulator = event.delivery.is_from_emulator(&head.headers);
-        let rejection = match undecoded {
+        let mut rejection = match undecoded {
             None => event
                 .derive_keys(config, &head)
                 .await
@@ -238,13 +245,23 @@ impl Pipeline {
                 .map(|why| wrong_sender::explain(config, &head.headers, why)),
             undecoded => undecoded,
         };
+        if let Via::Letter(letter) = &via
+            && let Some(key) = letter.key.clone().filter(|_| rejection.is_none())
+        {
+            rejection = event.resume_under(config, key).err();
+        }
         let has_parameters = *self.has_parameters.get_or_init(|| path_params(&head).is_some());
 
         let mut writer = RequestWriter::new(&self.config, &event, &head, has_parameters);
         span::record_delivery(&self.span, &head.headers, &event.delivery, event.key());
         let mut gate = Gate::new(config, &mut event, &head, &mut writer, &mut caller);
+        let mut replayed_letter = None;
         let mut admitted = match via {
             Via::Sender => gate.admit_sent(rejection).await,
+            Via::Letter(letter) => {
+                replayed_letter = Some(letter);
+                Box::pin(gate.admit_sent(rejection)).await
+            }
             Via::Unready => Box::pin(gate.admit_sent(Some(Rejection::NotReady))).await,
             Via::Store(restored) => Box::pin(gate.admit_restored(*restored, rejection)).await,
         };
@@ -274,13 +291,23 @@ impl Pipeline {
 
         let found = Snapshot::of(&writer, &event, lease.as_ref());
         let plan = plan(ending, &found);
+        let has_request = writer.record().is_some();
+        let error = ending.has_error().then(|| reply.error_to_store(config, diagnosis)).flatten();
+        if let Some(letter) = replayed_letter {
+            let ended = letter::Ended {
+                ending,
+                has_request,
+                is_acked: reply.verdict.status.is_success(),
+                has_run: lease.is_some(),
+            };
+            Box::pin(letter::finish(&letter.record, &event, ended, error.as_deref())).await;
+        }
         let shared;
         let event = if plan.is_empty() {
             drop(writer);
             &event
         } else {
             shared = Arc::new(event);
-            let error = ending.has_error().then(|| reply.error_to_store(config, diagnosis)).flatten();
             let task_end = reply.end.clone().map(|end| (end, reply.recorded));
             let ended = Ended { ending, found, writer, event: shared.clone(), error, task_end };
             if let Err(error) = Box::pin(apply(plan, ended, lease.as_ref())).await {

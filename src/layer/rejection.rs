@@ -300,6 +300,8 @@ pub(super) enum ReplayRefusal {
     HistoryGone,
     #[error("{LOST}")]
     Lost,
+    #[error("held back: {}", crate::inbox::topic::origin::Hazard::PastTtl)]
+    PastTtl,
 }
 
 impl ReplayRefusal {
@@ -308,7 +310,9 @@ impl ReplayRefusal {
             Self::NotAllowed | Self::OtherRoute => (Outcome::Refused, StatusCode::FORBIDDEN),
             Self::RateLimited => (Outcome::Unavailable, StatusCode::TOO_MANY_REQUESTS),
             Self::InvalidGrant => (Outcome::Unauthorized, StatusCode::UNAUTHORIZED),
-            Self::Closed | Self::HistoryGone | Self::Lost => (Outcome::Conflict, StatusCode::CONFLICT),
+            Self::Closed | Self::HistoryGone | Self::Lost | Self::PastTtl => {
+                (Outcome::Conflict, StatusCode::CONFLICT)
+            }
         }
     }
 }

@@ -13,9 +13,6 @@ const FIXED_SHARE: f64 = 0.4;
 const GROWTH: f64 = 1.3;
 /// The growing part of a pause is multiplied by a random factor between this and 1.
 const LEAST_FACTOR: f64 = 0.6;
-const ADVISED_OUTAGE: Duration = Duration::from_secs(60 * 60);
-/// For a `max_failures` that outlasts the outage, and still gives up before Pub/Sub does.
-const SPARE_ATTEMPTS: u32 = 2;
 
 impl Sizing {
     /// The range of Pub/Sub's pause after a message's failed attempt with this number, from 1. Each pause is about 1.3
@@ -34,7 +31,7 @@ impl Sizing {
     ///
     /// ```
     /// let window = pushonce::sizing::Sizing::default().retry_window();
-    /// assert_eq!((window.start().as_secs(), window.end().as_secs()), (382, 608));
+    /// assert_eq!((window.start().as_secs(), window.end().as_secs()), (31_387, 52_048));
     /// ```
     pub fn retry_window(&self) -> RangeInclusive<Duration> {
         let earlier = self.max_delivery_attempts.saturating_sub(1) as usize;
@@ -47,17 +44,11 @@ impl Sizing {
         self.attempts_within(self.held()) + 2
     }
 
-    /// How many delivery attempts to set, so that they outlast both a held key and an outage of an hour.
-    pub fn advised_attempts(&self) -> u32 {
-        let for_outage = self.attempts_within(ADVISED_OUTAGE) + 1 + SPARE_ATTEMPTS;
-        for_outage.max(self.attempts_needed())
-    }
-
     /// A warning with the id `backoff`, if there are fewer attempts than [`attempts_needed`](Self::attempts_needed).
     pub fn backoff_warning(&self) -> Option<Finding> {
         let (attempts, needed) = (self.max_delivery_attempts, self.attempts_needed());
-        let remedy = match self.advised_attempts() {
-            advised @ ..=100 => format!("raise it to {advised}, which also outlasts an outage of an hour"),
+        let remedy = match self.most_attempts().max(needed) {
+            advised @ ..=100 => format!("raise it to {advised}"),
             _ => format!(
                 "raise it (Pub/Sub takes {MAX_ATTEMPTS} at most), raise the backoff or lower the time limit"
             ),
@@ -86,6 +77,6 @@ impl Sizing {
             let next = sent.start().saturating_add(*pause.start())..=sent.end().saturating_add(*pause.end());
             Some(std::mem::replace(sent, next))
         });
-        times.take(MAX_ATTEMPTS)
+        times.take(MAX_ATTEMPTS as usize)
     }
 }

@@ -14,10 +14,11 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use pushonce_core::__private::env::Env;
-use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TIME_LIMIT, DEFAULT_TTL};
+use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TTL};
 
 /// The most delivery attempts that a dead-letter policy takes.
-const MAX_ATTEMPTS: usize = 100;
+const MAX_ATTEMPTS: u32 = 100;
+const MIN_ATTEMPTS: u32 = 5;
 
 /// The times of a service and of its push subscription. The defaults are those of the Terraform module.
 ///
@@ -26,14 +27,14 @@ const MAX_ATTEMPTS: usize = 100;
 /// use pushonce::sizing::Sizing;
 ///
 /// let hour = Duration::from_secs(3600);
-/// assert_eq!(Sizing::default().attempts_needed(), 17);
+/// assert_eq!(Sizing::default().attempts_needed(), 15);
 /// assert_eq!(Sizing { time_limit: hour, ..Sizing::default() }.attempts_needed(), 25);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sizing {
     /// How long a crashed holder keeps its key. Default 30 s.
     pub lease: Duration,
-    /// How long a handler may run. Default 15 minutes.
+    /// How long a handler may run. Default 540 s.
     pub time_limit: Duration,
     /// How long a done key is remembered. Default 7 days.
     pub ttl: Duration,
@@ -43,7 +44,7 @@ pub struct Sizing {
     pub min_backoff: Duration,
     /// The longest pause between two deliveries. Default 600 s.
     pub max_backoff: Duration,
-    /// After how many failed deliveries a message is dead-lettered. Default 12.
+    /// After how many failed deliveries a message is dead-lettered. Default 100.
     pub max_delivery_attempts: u32,
     /// How long the subscription keeps a message that is not acked. Default 7 days.
     pub retention: Duration,
@@ -53,12 +54,12 @@ impl Default for Sizing {
     fn default() -> Self {
         Self {
             lease: DEFAULT_LEASE,
-            time_limit: DEFAULT_TIME_LIMIT,
+            time_limit: Duration::from_secs(540),
             ttl: DEFAULT_TTL,
             ack_deadline: Duration::from_secs(600),
             min_backoff: Duration::from_secs(10),
             max_backoff: Duration::from_secs(600),
-            max_delivery_attempts: 12,
+            max_delivery_attempts: MAX_ATTEMPTS,
             retention: DEFAULT_TTL,
         }
     }
@@ -69,7 +70,7 @@ impl Sizing {
     /// `PUSHONCE_TTL_SECONDS`, `PUSHONCE_ACK_DEADLINE_SECONDS`, `PUSHONCE_MIN_BACKOFF_SECONDS`, `PUSHONCE_MAX_BACKOFF_SECONDS`,
     /// `PUSHONCE_MAX_DELIVERY_ATTEMPTS` and `PUSHONCE_RETENTION_SECONDS`. Returns `None` if none is set.
     ///
-    /// The default of the TTL is the longer of 7 days and the retention.
+    /// The default of the TTL is the longer of 7 days and the retention. That of the attempts is [as many as fit](Self::most_attempts).
     ///
     /// # Errors
     /// [`InvalidSizing`] if a variable is not a whole number above zero. Correct it.
@@ -92,16 +93,26 @@ impl Sizing {
         let seconds = |number: NonZeroU32| Duration::from_secs(number.get().into());
         let default = Self::default();
         let retention = retention?.map_or(default.retention, seconds);
-        Ok(is_set.then_some(Self {
+        let sizing = Self {
             lease: lease?.map_or(default.lease, seconds),
             time_limit: time_limit?.map_or(default.time_limit, seconds),
             ttl: ttl?.map_or(default.ttl.max(retention), seconds),
             ack_deadline: ack_deadline?.map_or(default.ack_deadline, seconds),
             min_backoff: min_backoff?.map_or(default.min_backoff, seconds),
             max_backoff: max_backoff?.map_or(default.max_backoff, seconds),
-            max_delivery_attempts: attempts?.map_or(default.max_delivery_attempts, NonZeroU32::get),
             retention,
-        }))
+            ..default
+        };
+        let max_delivery_attempts = attempts?.map_or(sizing.most_attempts(), NonZeroU32::get);
+        Ok(is_set.then_some(Self { max_delivery_attempts, ..sizing }))
+    }
+
+    /// Pub/Sub's maximum of 100 delivery attempts, or fewer if the retention could end before the last one.
+    pub fn most_attempts(&self) -> u32 {
+        let longest = self.max_backoff.saturating_add(self.ack_deadline).as_secs().max(1);
+        u32::try_from(self.retention.as_secs() / longest)
+            .unwrap_or(u32::MAX)
+            .clamp(MIN_ATTEMPTS, MAX_ATTEMPTS)
     }
 
     /// How long a key can be held after Pub/Sub has disconnected: the time limit and one lease.

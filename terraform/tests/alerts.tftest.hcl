@@ -11,10 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  # So that no plan warns of the default time limit or attempts.
-  detached_work = true
-  min_instances = 1
-  sizing        = { max_delivery_attempts = 26 }
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "every_alert_links_to_its_heading" {
@@ -54,7 +51,7 @@ run "metrics_units_and_thresholds" {
       ] } == {
       dead-lettered          = ["orders-push", "dead_letter_message_count", "0", "0s"]
       dead-letter-backlog    = ["orders-dead-letter", "num_undelivered_messages", "0", "3600s"]
-      backlog-too-old        = ["orders-push", "oldest_unacked_message_age", "3060", "300s"]   # seconds
+      backlog-too-old        = ["orders-push", "oldest_unacked_message_age", "2340", "300s"]   # seconds
       backlog-near-retention = ["orders-push", "oldest_unacked_message_age", "302400", "300s"] # seconds
       push-too-slow          = ["orders-push", "push_request_latencies", "480000000", "300s"]  # microseconds
       push-refused           = ["orders-push", "push_request_count", "0", "0s"]

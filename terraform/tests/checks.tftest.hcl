@@ -11,7 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 } # the defaults would make the plan warn
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "a_live_grant_to_all_users_warns" {
@@ -67,41 +67,46 @@ run "detached_work_without_a_minimum_warns" {
   expect_failures = [check.detached_work]
 }
 
-run "the_defaults_get_one_warning_with_the_whole_line" {
+run "the_defaults_outlast_a_night_without_a_warning" {
   command = plan
-  variables {
-    sizing = {}
-  }
-  expect_failures = [check.time_limit]
 
   assert {
-    condition     = endswith(local.sizing_advice, "\n  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 }")
-    error_message = local.sizing_advice
+    condition     = local.sizing == { lease_seconds = 30, time_limit_seconds = 540, ttl_seconds = 604800, ack_deadline_seconds = 600, min_backoff_seconds = 10, max_backoff_seconds = 600, max_delivery_attempts = 100, retention_seconds = 604800 }
+    error_message = jsonencode(local.sizing)
   }
+  assert {
+    condition     = local.metric_alerts.backlog-too-old.threshold + 60 * local.metric_alerts.backlog-too-old.minutes < 3600
+    error_message = "one message that has failed for an hour must fire an alert, however many others succeed"
+  }
+}
+
+run "the_defaults_follow_the_request_timeout_and_the_retention" {
+  command = plan
+  variables {
+    sizing                  = { retention_seconds = 86400 }
+    request_timeout_seconds = 60
+  }
+
+  assert {
+    condition     = local.sizing.time_limit_seconds == 54 && local.sizing.max_delivery_attempts == 72
+    error_message = jsonencode(local.sizing)
+  }
+}
+
+run "alerts_must_reach_someone" {
+  command = plan
+  variables {
+    notification_channels = []
+  }
+  expect_failures = [var.notification_channels]
 }
 
 run "too_few_attempts_for_the_real_backoff_warn" {
   command = plan
   variables {
-    sizing = { time_limit_seconds = 540, ttl_seconds = 700000, retention_seconds = 14400 }
+    sizing = { max_delivery_attempts = 12 }
   }
   expect_failures = [check.backoff]
-
-  assert {
-    condition     = startswith(local.sizing_advice, "max_delivery_attempts is 12: expected at least 15, because Pub/Sub can use up 12 in 382 s")
-    error_message = local.sizing_advice
-  }
-  assert {
-    condition     = local.sizing_line == "sizing = { ttl_seconds = 700000, time_limit_seconds = 540, retention_seconds = 31201, max_delivery_attempts = 26 }"
-    error_message = "the line keeps the caller's values, and raises a retention that the attempts would outlast: ${local.sizing_line}"
-  }
-}
-
-run "that_advice_resolves_the_warning" {
-  command = plan
-  variables {
-    sizing = { ttl_seconds = 700000, time_limit_seconds = 540, retention_seconds = 31201, max_delivery_attempts = 26 }
-  }
 }
 
 run "attempts_that_outlast_a_held_key_do_not_warn" {
@@ -131,7 +136,7 @@ run "detached_work_may_outlast_its_request" {
 run "a_handler_that_can_outlast_the_ack_deadline_warns" {
   command = plan
   variables {
-    sizing                  = {}
+    sizing                  = { time_limit_seconds = 900 }
     request_timeout_seconds = 960
   }
   expect_failures = [check.ack_deadline]

@@ -17,7 +17,7 @@ variables {
     writers = ["bo@example.com", "Ada@example.com"]
   }
 
-  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 } # the defaults would make the plan warn
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "there_is_no_console_by_default" {

@@ -11,7 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 } # the defaults would make the plan warn
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "a_trigger_replaces_the_push_subscription" {
@@ -72,7 +72,7 @@ run "eventarcs_subscription_gets_the_modules_numbers" {
       "--min-retry-delay=10s",
       "--max-retry-delay=600s",
       "--dead-letter-topic=projects/shop-prod/topics/orders-dead-letter",
-      "--max-delivery-attempts=26",
+      "--max-delivery-attempts=100",
     ])
     error_message = local.eventarc_settings
   }

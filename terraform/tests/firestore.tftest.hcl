@@ -13,7 +13,7 @@ variables {
   store              = "firestore://data/shop?collection=order-keys"
   grant_store_access = true
 
-  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 } # the defaults would make the plan warn
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "the_database_is_used_but_not_managed" {

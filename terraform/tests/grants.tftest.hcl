@@ -11,7 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 } # the defaults would make the plan warn
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "only_the_push_account_invokes_the_service" {
@@ -75,7 +75,8 @@ run "pubsub_may_dead_letter" {
 run "the_agent_belongs_to_the_subscriptions_project" {
   command = plan
   variables {
-    dead_letter_project = "shop-letters"
+    dead_letter_project               = "shop-letters"
+    dead_letter_notification_channels = ["projects/shop-letters/notificationChannels/2"]
   }
 
   assert {

@@ -12,7 +12,7 @@ variables {
   name         = "orders"
   pushonce_run = true
 
-  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 } # the defaults would make the plan warn
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "run_is_one_container_with_the_settings_of_the_proxy" {

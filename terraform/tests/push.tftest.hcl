@@ -11,10 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  # So that no plan warns of the default time limit or attempts.
-  detached_work = true
-  min_instances = 1
-  sizing        = { max_delivery_attempts = 26 }
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "wrapped_by_default_with_all_that_a_push_needs" {
@@ -161,23 +158,6 @@ run "the_sizing_reaches_service_and_subscription" {
       google_pubsub_subscription.push["orders"].message_retention_duration,
     ] == ["510s", "520", "11s", "590s", "33", "700000s"]
     error_message = "the numbers of the subscription"
-  }
-}
-
-run "the_defaults_are_those_of_the_crate" {
-  command = plan
-  variables {
-    sizing = {}
-  }
-  expect_failures = [check.backoff]
-
-  assert {
-    condition     = jsonencode(local.sizing) == jsonencode(jsondecode(file("../tests/it/sizing/cases.json"))[0].sizing)
-    error_message = jsonencode(local.sizing)
-  }
-  assert {
-    condition     = jsonencode(local.default_sizing) == jsonencode(local.sizing)
-    error_message = jsonencode(local.default_sizing)
   }
 }
 

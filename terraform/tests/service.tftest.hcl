@@ -11,7 +11,7 @@ variables {
   image   = "europe-west1-docker.pkg.dev/shop-prod/images/orders@sha256:00"
   name    = "orders"
 
-  sizing = { time_limit_seconds = 540, max_delivery_attempts = 26 } # the defaults would make the plan warn
+  notification_channels = ["projects/shop-prod/notificationChannels/1"]
 }
 
 run "defaults" {

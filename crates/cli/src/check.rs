@@ -25,7 +25,7 @@ pub(crate) struct Check {
     /// Lease duration [default: 30]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     lease: Option<Duration>,
-    /// Handler timeout [default: 15m]
+    /// Handler timeout [default: 540]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     time_limit: Option<Duration>,
     /// Deduplication window [default: 7d, or the retention if that is longer]
@@ -40,7 +40,7 @@ pub(crate) struct Check {
     /// Maximum retry delay [default: 600]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     max_backoff: Option<Duration>,
-    /// Attempts before dead-lettering [default: 12]
+    /// Attempts before dead-lettering [default: 100, or as many as fit the retention]
     #[arg(long, value_name = "N")]
     max_delivery_attempts: Option<u32>,
     /// Retention of unacked messages [default: 7d]
@@ -51,16 +51,17 @@ pub(crate) struct Check {
 impl Check {
     pub(crate) fn run(&self) -> Result<Output, BoxError> {
         let defaults = Sizing::default();
-        let sizing = Sizing {
+        let mut sizing = Sizing {
             lease: self.lease.unwrap_or(defaults.lease),
             time_limit: self.time_limit.unwrap_or(defaults.time_limit),
             ttl: self.ttl.unwrap_or(defaults.ttl.max(self.retention.unwrap_or_default())),
             ack_deadline: self.ack_deadline.unwrap_or(defaults.ack_deadline),
             min_backoff: self.min_backoff.unwrap_or(defaults.min_backoff),
             max_backoff: self.max_backoff.unwrap_or(defaults.max_backoff),
-            max_delivery_attempts: self.max_delivery_attempts.unwrap_or(defaults.max_delivery_attempts),
             retention: self.retention.unwrap_or(defaults.retention),
+            ..defaults
         };
+        sizing.max_delivery_attempts = self.max_delivery_attempts.unwrap_or(sizing.most_attempts());
         let findings: Vec<_> = sizing.findings().into_iter().map(Finding::from).collect();
         let window = sizing.retry_window();
         let mut report = Report {

@@ -36,6 +36,7 @@ mod proxy;
 mod pubsub;
 mod purge;
 mod push;
+mod queue;
 mod receive;
 mod redrive;
 mod replay;

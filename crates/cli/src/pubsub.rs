@@ -7,6 +7,7 @@ use google_cloud_gax::error::rpc::{Code, Status};
 use google_cloud_gax::exponential_backoff::{ExponentialBackoff, ExponentialBackoffBuilder};
 use google_cloud_gax::retry_policy::{Aip194Strict, RetryPolicyExt as _};
 use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
+use google_cloud_pubsub::model::Subscription;
 use http::StatusCode;
 use http::uri::Authority;
 use pushonce_core::retry::retry;
@@ -47,6 +48,16 @@ impl PubSub {
             .with_retry_policy(Aip194Strict.with_attempt_limit(MAX_ATTEMPTS))
             .with_backoff_policy(backoff());
         Ok(builder.with_credentials(self.0.credentials.clone()).build().await?)
+    }
+
+    /// The error says why it can't be read.
+    pub(crate) async fn read_subscription(&self, name: &str) -> Result<Subscription, String> {
+        let read = async {
+            self.call(self.subscriptions().await?.get_subscription().set_subscription(name).send()).await
+        };
+        read.await
+            .map_err(|error| error.to_string())?
+            .map_err(|status| describe_refusal(&status, "roles/pubsub.viewer"))
     }
 
     /// Calls a method of a subscription, such as `pull`, for which Google's client has only streams. Every such method is
@@ -92,6 +103,10 @@ impl PubSub {
         }
         .into())
     }
+}
+
+pub(crate) fn has_transform(subscription: &Subscription) -> bool {
+    subscription.message_transforms.iter().any(|transform| !transform.disabled)
 }
 
 fn backoff() -> ExponentialBackoff {

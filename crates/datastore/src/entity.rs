@@ -11,6 +11,9 @@ use pushonce_core::store::document::belongs;
 use pushonce_core::store::record::State;
 use pushonce_core::store::{Record, StoreError, Version};
 
+/// The only indexed property. It is a hash, so its index has no hotspot.
+pub(super) const ORIGIN: &str = "origin";
+
 /// The project, database, namespace and kind of a store's entities.
 #[derive(Debug)]
 pub(super) struct Space {
@@ -46,7 +49,9 @@ impl Space {
             ("written_at", Field::Time(fields::timestamp(record.written))),
         ];
         let all = fields::of(key, record)?.into_iter().chain(for_people);
-        let properties = all.map(|(name, field)| (name.to_owned(), unindexed(field))).collect();
+        let origin =
+            record.origin().and_then(|(origin, _)| origin.tag()).map(|tag| (ORIGIN.to_owned(), indexed(tag)));
+        let properties = all.map(|(name, field)| (name.to_owned(), unindexed(field))).chain(origin).collect();
         Ok(pb::Entity { key: Some(self.key(name(key))), properties })
     }
 }
@@ -106,7 +111,11 @@ pub(super) fn base(version: &Version) -> Result<i64, StoreError> {
     })
 }
 
-// Indexes cost writes, and an index on a rising timestamp is a hotspot.
+pub(super) fn indexed(number: i64) -> pb::Value {
+    pb::Value { value_type: Some(ValueType::IntegerValue(number)), ..pb::Value::default() }
+}
+
+// An index on a rising timestamp is a hotspot.
 fn unindexed(field: Field) -> pb::Value {
     let value = match field {
         Field::Text(text) => ValueType::StringValue(text),

@@ -49,7 +49,7 @@ pub use self::transaction::CommitExt;
 use pushonce_core::key::Key;
 use pushonce_core::random;
 use pushonce_core::store::{
-    Backend, BoxFuture, Filter, Listing, Page, Record, Standing, StoreError, Stored, Swap, Version,
+    Backend, BoxFuture, Filter, Found, Listing, Page, Record, Standing, StoreError, Stored, Swap, Version,
 };
 use pushonce_core::time::{Clock, micros};
 
@@ -152,6 +152,10 @@ impl Backend for Datastore {
             let write = Write::Delete { key: self.space.key(entity::name(key)), base: entity::base(seen)? };
             Ok(self.client.commit(&self.space, write).await?.is_some())
         })
+    }
+
+    fn find_by_origin(&self, tag: i64) -> BoxFuture<'_, Result<Vec<Found>, StoreError>> {
+        Box::pin(self.query_origin(tag))
     }
 
     fn is_access_denied(&self, error: &StoreError) -> bool {

@@ -142,6 +142,33 @@ impl Datastore {
         Ok((named.into_iter().filter_map(|(_, listed)| listed).collect(), bytes))
     }
 
+    pub(super) async fn query_origin(&self, tag: i64) -> Result<Vec<Found>, StoreError> {
+        let equal = pb::PropertyFilter {
+            property: Some(pb::PropertyReference { name: entity::ORIGIN.to_owned() }),
+            op: Operator::Equal.into(),
+            value: Some(entity::indexed(tag)),
+        };
+        let mut query = pb::Query {
+            kind: vec![pb::KindExpression { name: self.space.kind.clone() }],
+            filter: Some(pb::Filter { filter_type: Some(FilterType::PropertyFilter(equal)) }),
+            ..pb::Query::default()
+        };
+        let mut found = Vec::new();
+        loop {
+            let batch = self.client.query(&self.space, query.clone()).await?;
+            found.extend(batch.entity_results.iter().filter_map(|result| {
+                let entity = result.entity.as_ref()?;
+                let stored = entity::any_record(entity)
+                    .and_then(|record| self.stored(record, result, batch.read_time.as_ref()));
+                Some(Found { key: entity::shown(entity), stored })
+            }));
+            if batch.more_results() != MoreResultsType::NotFinished {
+                return Ok(found);
+            }
+            query.start_cursor = batch.end_cursor;
+        }
+    }
+
     pub(super) async fn purge(&self, limit: usize) -> Result<usize, StoreError> {
         let mut purged = 0;
         let mut after = Some(Vec::new());

@@ -2,4 +2,6 @@
 module "orders" {
   trigger             = "eventarc"
   dead_letter_project = "offline-letters"
+
+  dead_letter_notification_channels = ["projects/offline-letters/notificationChannels/2"]
 }

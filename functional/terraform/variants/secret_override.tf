@@ -4,8 +4,11 @@ module "orders" {
   network             = { network = "default", subnetwork = "default" }
   topic               = "projects/elsewhere/topics/orders"
   dead_letter_project = "offline-letters"
-  auth                = "verify"
-  public              = "check-disabled"
 
-  console = { image = "images/${md5(google_monitoring_notification_channel.email[0].name)}", readers = ["group:support@example.com"], writers = ["ada@example.com"] }
+  dead_letter_notification_channels = ["projects/offline-letters/notificationChannels/2"]
+
+  auth   = "verify"
+  public = "check-disabled"
+
+  console = { image = "images/${md5(google_monitoring_notification_channel.email.name)}", readers = ["group:support@example.com"], writers = ["ada@example.com"] }
 }

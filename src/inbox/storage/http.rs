@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::base64_bytes;
 use super::credentials::{FieldPolicy, looks_like_credential};
+use super::push::Push;
 use crate::delivery::{Delivery, Field, Shape, path_params, unwrapped};
 use crate::sender::{Credentials, Sender, Signing, encode_parameter};
 use pushonce_core::key::hex;
@@ -31,6 +32,8 @@ pub(crate) struct Supplied {
     /// Values are Latin-1, so that any bytes fit into JSON.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) query: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) push: Option<Push>,
 }
 
 /// The request's URI, including any prefix that `Router::nest` has stripped.
@@ -83,6 +86,31 @@ pub(crate) struct HttpRequest {
 }
 
 impl HttpRequest {
+    /// A POST that nobody has captured. Header values are Latin-1.
+    pub(super) fn post(
+        query: Option<String>,
+        headers: Vec<(String, String)>,
+        format: Format,
+        body: Bytes,
+    ) -> Self {
+        Self {
+            method: "POST".to_owned(),
+            path: String::new(),
+            query,
+            headers,
+            format,
+            digest: String::new(),
+            body: Some(body),
+            original_body: None,
+            data_at: None,
+            original_type: None,
+            omitted: Vec::new(),
+            omitted_attributes: Vec::new(),
+            secret: None,
+            signs_path: false,
+        }
+    }
+
     pub(crate) fn capture(
         head: &Parts,
         delivery: &Delivery,

@@ -1,8 +1,7 @@
-//! Links a message that Pub/Sub has forwarded to a dead-letter topic to its stored request, or else to its key. Forwarding
-//! gives the message a new id, so the link is named by the message's content instead. The link holds no payload.
+//! Reads the links by which a forwarded message finds its stored request or its key, if that key has no origin. Nothing
+//! writes a link any more. It is named by the message's content, and holds no payload.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -12,25 +11,18 @@ use super::marker::parse_key;
 use super::records::id_of;
 use super::request::{Binding, Flags, StoredRequest};
 use super::subscriptions::with_part;
-use crate::delivery::Delivery;
 use crate::delivery::unwrapped::is_transport;
 use crate::document::{Document, read_key};
 use crate::pubsub::dead_letter::is_of_dead_letter;
 use pushonce_core::__private::{Identity, OtherWork};
 use pushonce_core::key::{Consumer, Key, hex};
-use pushonce_core::lease::{Amend, Entry, First};
+use pushonce_core::lease::Entry;
 use pushonce_core::store::{Store, StoreError};
-
-/// Pub/Sub makes at least this many delivery attempts before it forwards a message to a dead-letter topic.
-pub(crate) const MIN_FORWARDED_ATTEMPT: u32 = 5;
-/// A day more than the 31 days for which a subscription can keep a forwarded message.
-const TTL: Duration = Duration::from_secs(32 * 24 * 60 * 60);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LastAttempt {
     /// The id of the stored request, or an empty string. The stored form always has this member.
     pub(crate) request: String,
-    pub(crate) attempt: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) original: Option<Original>,
     /// The id of the dead letter that has taken `original`.
@@ -62,37 +54,8 @@ impl LastAttempt {
         Consumer::reserved("last-attempts")
     }
 
-    /// Where the link of a pushed message is stored. `None` if the push lacks a part of the link's name.
-    pub(crate) fn place_of(store: &Store, push: &Delivery) -> Option<Entry> {
-        let attributes = push.attributes().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let published_ms = push.publish_time()?.timestamp_millis();
-        entry(store, push.subscription()?, published_ms, &push.data().ok()?, &attributes)
-    }
-
-    /// Two messages of one batch can have the same content and publish time, and so one link. It then names the message that
-    /// has had more attempts, which Pub/Sub forwards first.
-    pub(crate) async fn write(self, at: &Entry) -> Result<(), StoreError> {
-        let written = at.amend(First::Nothing, |current, stamp| {
-            let is_kept = Self::unexpired(current).ok().flatten().is_some_and(|found| {
-                match (found.message_id() == self.message_id(), &found.taken_by) {
-                    (true, Some(_)) => true,
-                    (false, None) => found.attempt > self.attempt,
-                    _ => false,
-                }
-            });
-            Ok(match is_kept {
-                true => Amend::Leave(()),
-                false => Amend::Write(Box::new(self.new_record(current, TTL, stamp)?.stamped(stamp)), ()),
-            })
-        });
-        written.await.map(drop)
-    }
-
-    /// Finds the link of a forwarded message, and its place.
-    pub(crate) async fn read(
-        store: &Store,
-        forwarded: &DeadLetterEntry,
-    ) -> Result<Option<(Entry, Self)>, StoreError> {
+    /// Finds the link of a forwarded message.
+    pub(crate) async fn read(store: &Store, forwarded: &DeadLetterEntry) -> Result<Option<Self>, StoreError> {
         let (Some(subscription), Some(published), Some(data)) =
             (&forwarded.subscription, forwarded.published_at, &forwarded.data)
         else {
@@ -115,37 +78,24 @@ impl LastAttempt {
                 if let Some(original) = &mut found.original {
                     original.leave_other_route(store, subscription).await?;
                 }
-                return Ok(Some((at, found)));
+                return Ok(Some(found));
             }
         }
         Ok(None)
     }
-
-    /// Reserves the link for one dead letter. Returns false if another has taken it, or if it names another message by now.
-    pub(crate) async fn take(&self, at: &Entry, letter_id: &str) -> Result<bool, StoreError> {
-        let taken = at.amend(First::Unread, |current, stamp| {
-            let found = Self::find(current)?.filter(|(_, found)| found.message_id() == self.message_id());
-            Ok(match found {
-                Some((stored, found @ Self { taken_by: None, .. })) => {
-                    let next = Self { taken_by: Some(letter_id.to_owned()), ..found };
-                    Amend::Write(next.updated_record(stored, stamp)?, true)
-                }
-                found => Amend::Leave(found.is_some_and(|(_, found)| found.is_free_for(letter_id))),
-            })
-        });
-        Ok(taken.await?.value)
-    }
-
-    pub(crate) fn is_free_for(&self, letter_id: &str) -> bool {
-        self.taken_by.as_ref().is_none_or(|taker| taker == letter_id)
-    }
-
-    fn message_id(&self) -> Option<&str> {
-        self.original.as_ref().map(|original| original.message_id.as_str())
-    }
 }
 
 impl Original {
+    pub(crate) fn new(key: &Key, message_id: &str, arrival_us: u64) -> Self {
+        Self {
+            key: key.in_full(),
+            message_id: message_id.to_owned(),
+            arrival_us,
+            own_payload: None,
+            identity: None,
+        }
+    }
+
     pub(crate) fn key(&self) -> Option<Key> {
         parse_key(&self.key)
     }
@@ -163,8 +113,8 @@ impl Original {
     }
 
     /// Makes a forwarded message an event of its key, as if its route had stored it during its last delivery.
-    pub(crate) fn apply_to(&self, letter: DeadLetterEntry) -> StoredRequest {
-        let (mut event, key) = (StoredRequest::from(letter), self.key());
+    pub(crate) fn apply_to(&self, event: &mut StoredRequest) {
+        let key = self.key();
         event.consumer = key.as_ref().map(|key| key.consumer().to_string());
         event.key = key.map(|key| key.text().to_owned());
         event.source_message_id = Some(self.message_id.clone());
@@ -172,7 +122,6 @@ impl Original {
         event.meta.checked_digest.clone_from(&self.own_payload);
         event.meta.flags = Flags::new(Binding::Named, self.own_payload.is_some());
         event.note_run(None);
-        event
     }
 }
 

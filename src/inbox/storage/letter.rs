@@ -47,6 +47,9 @@ pub struct DeadLetterEntry {
     /// When the message was first published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub published_at: Option<DateTime<Utc>>,
+    /// When it was published to the dead-letter topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forwarded_at: Option<DateTime<Utc>>,
     /// When the dead letter was stored.
     pub received_at: DateTime<Utc>,
     /// The attributes that the publisher set, without those that were added when the message became a dead letter.
@@ -148,6 +151,7 @@ impl DeadLetterEntry {
             subscription: None,
             attempts: None,
             published_at: None,
+            forwarded_at: None,
             received_at,
             attributes: BTreeMap::new(),
             ordering_key: None,
@@ -161,8 +165,8 @@ impl DeadLetterEntry {
         }
     }
 
-    /// The method and the path of the stored request, which `pushonce replay` needs. `None` for a dead letter of a
-    /// topic, and for a discarded one.
+    /// The method and the path of the stored request. `None` for a discarded one, and for a dead letter of a topic, whose
+    /// replay needs [the path](super::super::Replay::path) of its subscription's route.
     pub fn route(&self) -> Option<(&str, &str)> {
         self.http.as_ref().map(|request| (&*request.method, &*request.path))
     }
@@ -183,7 +187,8 @@ impl DeadLetterEntry {
 impl DeadLetterEntry {
     /// Whether it has a route that a replay can reach.
     pub fn can_replay(&self) -> bool {
-        self.route().is_some_and(|(_, path)| !path.starts_with(super::http::FUNCTION_PATH))
+        self.route()
+            .map_or(self.subscription.is_some(), |(_, path)| !path.starts_with(super::http::FUNCTION_PATH))
     }
 
     /// The stored request's headers. Values are decoded as Latin-1, so each byte becomes one character.

@@ -11,6 +11,7 @@ pub(crate) mod letter;
 pub(crate) mod lock;
 pub(crate) mod marker;
 pub(crate) mod payload;
+pub(crate) mod push;
 pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod restarts;

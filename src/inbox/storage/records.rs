@@ -173,12 +173,12 @@ impl RequestRecord {
     }
 
     /// Whether a success of its key may delete it. A dead letter from a topic names its key in attributes that a publisher
-    /// can forge, so it stays unless a link confirms that key. A redriven one stays as the record of its redrive.
+    /// can forge, so it stays unless its origin confirms that key. A redriven one stays as the record of its redrive.
     pub(crate) fn is_deleted_when_done(&self) -> bool {
         self.is_from_route() || (self.is_open() && self.is_linked())
     }
 
-    /// Whether a dead letter from a topic has its key from the link that its route wrote, which a publisher can't forge.
+    /// Whether a dead letter from a topic has its key from what its route wrote, which a publisher can't forge.
     pub(crate) fn is_linked(&self) -> bool {
         !self.is_from_route() && self.meta.since_us.is_some()
     }

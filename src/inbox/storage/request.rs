@@ -10,7 +10,7 @@ use super::wait::{Awaited, Wait, WaitReason};
 use crate::canonical;
 use crate::document::{self, Document};
 use pushonce_core::__private::{Blob, Identity, UrlTag, Waiter, event_name};
-use pushonce_core::key::{Key, hex, join};
+use pushonce_core::key::{Key, hex, join, split};
 use pushonce_core::store::{Record, StoreError};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -98,6 +98,10 @@ pub(crate) struct StoredVersion {
     /// Whether the event has a task that `follow` tracks. Only a delivery can end that task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_task: bool,
+}
+
+pub(crate) fn has_part(key: &Key, part: &str) -> bool {
+    key.text() == part || split(key.text()).is_some_and(|parts| parts.contains(&part))
 }
 
 /// The separate key of an event that has restarted. Its form is stored, so it must never change.
@@ -308,6 +312,17 @@ impl StoredRequest {
     /// Whether its route has refused it before a run, and it has no key.
     pub(crate) fn lacks_key(&self) -> bool {
         self.key.is_none() && self.meta.key_tag.is_none() && !self.has_run() && self.meta.error.is_some()
+    }
+
+    /// Whether it is a forwarded message that has found its key by its content, and that key is a message id. An equal
+    /// message of the same batch, its twin, would have found that key too.
+    pub(crate) fn may_have_twins_key(&self) -> bool {
+        let id = self.source_message_id.as_ref().filter(|id| **id != self.id);
+        (self.http.is_none()
+            && self.source == Source::Attempts
+            && self.is_open()
+            && self.meta.since_us.is_some())
+            && self.named_key().zip(id).is_some_and(|(key, id)| has_part(&key, id))
     }
 
     pub(crate) fn is_discarded(&self) -> bool {

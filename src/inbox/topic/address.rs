@@ -34,7 +34,7 @@ pub(crate) enum Role {
 pub fn skipping<'a>(source: &str, of_topic: &'a [String]) -> Option<Vec<&'a str>> {
     let names = of_topic.iter().map(String::as_str);
     let is_attached = names.clone().any(|name| name == source || short_name(name) == source);
-    is_attached.then(|| names.filter(|name| short_name(name) != short_name(source)).collect())
+    is_attached.then(|| names.filter(|name| *name != source && short_name(name) != source).collect())
 }
 
 pub(super) fn write(copy: &Message, source: &str, of_topic: &[String]) -> String {
@@ -65,10 +65,9 @@ fn role(address: &str, subscription: Option<&str>, data: &[u8], attributes: Opti
         return Some(Role::PassedOn);
     }
     let (mut tags, own) = (tags.split(','), tag(subscription?));
-    if tags.next()? == tag(short_name(subscription?)) {
-        return Some(Role::Source);
-    }
-    tags.any(|tag| tag == own).then_some(Role::Skip)
+    // Another project's subscription can have the source's short name, so the full names of the others decide first.
+    let is_source = tags.next()? == tag(short_name(subscription?));
+    if tags.any(|tag| tag == own) { Some(Role::Skip) } else { is_source.then_some(Role::Source) }
 }
 
 /// Like a payload check, it ignores the formatting of JSON.

@@ -1,69 +1,26 @@
 //! Builds the message that a redrive publishes, and predicts what its route will do with it.
 
-use std::collections::HashMap;
-
 use chrono::{DateTime, SecondsFormat, Utc};
-use sha2::{Digest as _, Sha256};
 
 use super::address::{self, Role};
-use crate::inbox::storage::last_attempt::LastAttempt;
+use super::origin::Hazard;
 use crate::inbox::storage::letter::DeadLetterEntry;
 use crate::inbox::storage::marker::parse_key;
-use crate::inbox::storage::request::StoredRequest;
+use crate::inbox::storage::request::{StoredRequest, has_part};
 use crate::key_rule::time::FIRST_PUBLISHED;
 use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES, Message};
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY, REDRIVEN_TO};
-use pushonce_core::key::{Key, split};
-use pushonce_core::store::{Store, StoreError};
+use pushonce_core::key::Key;
 
 /// What the store says about the copy of a dead letter.
 #[derive(Debug, Clone, Default)]
 pub struct Prediction {
     /// The key that has the message's steps, or had them.
     pub key: Option<Key>,
-    /// Whether the copy may run from the first step, under new idempotency keys.
+    /// Whether the copy may repeat finished steps.
     pub starts_over: bool,
     /// Why `redrive --all` holds the dead letter back, if it does.
     pub hazard: Option<Hazard>,
-}
-
-/// Why a copy is likely to repeat work.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Hazard {
-    /// The dead letter has no key, but a message with its content and publish time has arrived under this message id.
-    ProbableKey(Key),
-    /// It is a copy of another subscription's dead letter, which its route would have skipped if it had been up.
-    OthersCopy,
-    /// The message has no room for all attributes of a redrive.
-    TooManyAttributes,
-}
-
-/// The keys of the requests that routes have stored, by what they share with a forwarded message. A request has no link if
-/// its only delivery crashed, or if Pub/Sub missed its ack. A replay and a redrive would then both run the message.
-#[derive(Debug, Default)]
-pub struct StoredMessages(HashMap<Likeness, Key>);
-
-/// A message's subscription, publish time in milliseconds, length and digest. A listing omits large data, and so the digest.
-type Likeness = (String, i64, u64, Option<[u8; 32]>);
-
-impl StoredMessages {
-    /// Notes an entry of a listing, if it is a route's open request whose key is its message id.
-    pub fn note(&mut self, entry: &DeadLetterEntry) {
-        let is_by_id = |key: &Key| entry.source_message_id.as_ref().is_some_and(|id| has_part(key, id));
-        if entry.route().is_some() && entry.redriven.is_none() && entry.message_id.is_none() {
-            self.0.extend(likeness(entry).zip(entry.named_key().filter(is_by_id)));
-        }
-    }
-
-    fn find(&self, letter: &DeadLetterEntry) -> Option<Key> {
-        let whole = likeness(letter)?;
-        self.0.get(&whole).or_else(|| self.0.get(&(whole.0.clone(), whole.1, whole.2, None))).cloned()
-    }
-}
-
-fn likeness(entry: &DeadLetterEntry) -> Option<Likeness> {
-    let digest = entry.data.as_ref().map(|data| Sha256::digest(data).into());
-    Some((entry.subscription.clone()?, entry.published_at?.timestamp_millis(), entry.data_len, digest))
 }
 
 /// When the message was published, before any redrive.
@@ -72,45 +29,24 @@ pub fn first_published(letter: &DeadLetterEntry) -> DateTime<Utc> {
     first.or(letter.published_at).unwrap_or(letter.received_at)
 }
 
-/// Reads the link of a dead letter that has no key. It assumes that the record of any other's key still exists.
-pub(super) async fn predict(
-    store: &Store,
-    letter: &StoredRequest,
-    stored: &StoredMessages,
-) -> Result<Prediction, StoreError> {
-    let (named, role) = (letter.named_key(), address::role_of_letter(letter));
+/// `hazard` is what the dead letter's origin has shown. It assumes that the record of a named key still exists.
+pub(super) fn predict(letter: &StoredRequest, hazard: Option<Hazard>) -> Prediction {
+    let named = letter.named_key().filter(|_| hazard.is_none());
     let (copy, fits) = build(letter, named.as_ref(), &[]);
-    let hazard = (!fits).then_some(Hazard::TooManyAttributes);
-    if let Some(key) = named {
-        let needs_attribute = letter.attributes.contains_key(REDRIVEN_FROM)
-            || letter.source_message_id.as_ref().is_some_and(|id| has_part(&key, id));
-        let starts_over = !fits && needs_attribute && !copy.attributes.contains_key(REDRIVEN_KEY);
-        return Ok(Prediction { key: Some(key), starts_over, hazard });
-    }
-    if role == Some(Role::Skip) {
-        return Ok(Prediction { key: None, starts_over: true, hazard: Some(Hazard::OthersCopy) });
-    }
+    let needs_attribute = |key: &Key| {
+        letter.attributes.contains_key(REDRIVEN_FROM)
+            || letter.source_message_id.as_ref().is_some_and(|id| has_part(key, id))
+    };
+    let loses_key =
+        !fits && named.as_ref().is_some_and(needs_attribute) && !copy.attributes.contains_key(REDRIVEN_KEY);
     // The dead letter of a copy still has the attribute that led that copy to its key.
-    let inherited = letter.attributes.get(REDRIVEN_KEY).filter(|_| role == Some(Role::Source));
-    if let Some(key) = inherited.and_then(|key| parse_key(key)) {
-        return Ok(Prediction { key: Some(key), starts_over: false, hazard });
+    let inherited =
+        letter.attributes.get(REDRIVEN_KEY).filter(|_| address::role_of_letter(letter) == Some(Role::Source));
+    Prediction {
+        key: named.or_else(|| parse_key(inherited?)),
+        starts_over: hazard.is_some() || loses_key,
+        hazard: hazard.or((!fits).then_some(Hazard::TooManyAttributes)),
     }
-    let original = LastAttempt::read(store, letter).await?.and_then(|(_, link)| link.original);
-    Ok(match original.and_then(|original| Some((original.key()?, original.message_id))) {
-        Some((key, id)) if has_part(&key, &id) => {
-            Prediction { key: None, starts_over: true, hazard: Some(Hazard::ProbableKey(key)) }
-        }
-        // The route has found this key without the message's id, so it will find the same key for the copy.
-        Some((key, _)) => Prediction { key: Some(key), starts_over: false, hazard },
-        None => {
-            let hazard = stored.find(letter).map(Hazard::ProbableKey).or(hazard);
-            Prediction { key: None, starts_over: true, hazard }
-        }
-    })
-}
-
-fn has_part(key: &Key, message_id: &str) -> bool {
-    key.text() == message_id || split(key.text()).is_some_and(|parts| parts.contains(&message_id))
 }
 
 /// Returns the copy, and whether it has all of its attributes. `of_topic` are the topic's subscriptions, if they are known.

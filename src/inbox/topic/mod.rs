@@ -2,5 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod copy;
+pub(crate) mod index;
+pub(crate) mod origin;
 pub(crate) mod receive;
 pub(crate) mod redrive;

@@ -2,12 +2,11 @@
 
 use chrono::{DateTime, Utc};
 
+use super::index::Origins;
+use super::origin::Match;
 use crate::Delivery;
 use crate::document::read_key;
-use crate::inbox::close::read_work_key;
 use crate::inbox::error::NotKept;
-use crate::inbox::reopen::name_in_unfinished_key;
-use crate::inbox::storage::last_attempt::{LastAttempt, Original};
 use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records::{self, RequestRecord, Space};
@@ -19,8 +18,7 @@ use crate::pubsub::dead_letter::{
 };
 use pushonce_core::__private::{DEAD_LETTER_TTL, KeyHistory};
 use pushonce_core::key::Key;
-use pushonce_core::lease::Entry;
-use pushonce_core::store::{Store, StoreError, Stored};
+use pushonce_core::store::{Store, StoreError};
 
 /// Builds the entry for a message that a dead-letter subscription has pushed.
 pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry, NotKept> {
@@ -37,6 +35,7 @@ pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry,
         subscription: subscription(text(SUBSCRIPTION_PROJECT), text(SUBSCRIPTION)),
         attempts: text(DELIVERY_COUNT).and_then(|count| count.parse().ok()),
         published_at: text(PUBLISH_TIME).and_then(|time| parse_time(&time)),
+        forwarded_at: delivery.publish_time(),
         attributes: own.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         ordering_key: delivery.ordering_key().map(str::to_owned),
         ..DeadLetterEntry::new(id, source, Some(data), now)
@@ -44,16 +43,16 @@ pub fn entry(delivery: &Delivery, now: DateTime<Utc>) -> Result<DeadLetterEntry,
 }
 
 /// Stores a dead letter. If the event is already stored, by an earlier call or by its route, the existing entry is reused.
-/// Returns the entry, and `true` if the dead letter is new. `published` is when the dead letter was published. If that is
-/// after the entry's redrive, the redriven message has failed again, and the new dead letter replaces the entry.
+/// Returns the entry, and `true` if the dead letter is new. If it was published after the entry's redrive, the redriven
+/// message has failed again, and the new dead letter replaces the entry.
 pub async fn receive(
-    store: &Store,
+    origins: &Origins,
     letter: DeadLetterEntry,
-    published: Option<DateTime<Utc>>,
 ) -> Result<(DeadLetterEntry, bool), StoreError> {
-    let mut event = StoredRequest::from(letter.clone());
-    match find_origin(store, &letter).await? {
-        Some(Origin::Request(request)) => {
+    let (store, published, mut event) =
+        (&origins.store, letter.forwarded_at, StoredRequest::from(letter.clone()));
+    match Box::pin(origins.find(&letter)).await? {
+        Match::Request(request) => {
             let is_new = request.is_open() && request.message_id.is_none();
             // The dead letter is acked after this, so its request must last as long as a new dead letter would.
             let marked = match is_new {
@@ -61,25 +60,15 @@ pub async fn receive(
                 false => None,
             };
             let marked = marked.unwrap_or(*request).request.letter;
-            // A message that Pub/Sub forwards has lost its original id, so its request was found by content. Two messages
-            // can have the same content. If the request is already linked to a different message, store `letter` separately.
-            let is_another = letter.source == Source::Attempts
-                && marked.message_id.is_some()
-                && marked.message_id != letter.message_id;
-            if !is_another {
+            // If a twin has taken the request meanwhile, or the request has been closed, store `letter` separately.
+            if letter.source != Source::Attempts || marked.message_id == letter.message_id {
                 return Ok((marked, is_new));
             }
         }
-        Some(Origin::Key(at, link)) => {
-            if let Some(original) = &link.original
-                && let Some(key) = original.key()
-                && link.take(&at, &letter.id).await?
-            {
-                event = original.apply_to(letter.clone());
-                name_in_unfinished_key(&Entry { store: store.clone(), key }, &letter.id).await?;
-            }
+        Match::Key(original, stored) if origins.take(&original, &stored, &letter.id).await? => {
+            original.apply_to(&mut event);
         }
-        None => {}
+        _ => {}
     }
     let letter = event.letter.clone();
     let at = Space::Letters.entry(store, &letter.id);
@@ -98,46 +87,20 @@ pub async fn receive(
     Ok((if is_new { letter } else { record.request.letter }, is_new))
 }
 
-/// The key under which a redrive of this dead letter would resume, once it is stored. Changes nothing.
-pub async fn find_key(store: &Store, letter: &DeadLetterEntry) -> Result<Option<Key>, StoreError> {
-    Ok(match find_origin(store, letter).await? {
-        Some(Origin::Request(request)) => request.named_key(),
-        Some(Origin::Key(_, link)) => link.original.and_then(|original| original.key()),
-        None => letter.named_key(),
+/// The key under which this dead letter would resume, once it is stored. Changes nothing.
+pub async fn find_key(origins: &Origins, letter: &DeadLetterEntry) -> Result<Option<Key>, StoreError> {
+    Ok(match origins.find(letter).await? {
+        Match::Request(request) => request.named_key(),
+        Match::Key(original, _) => original.key(),
+        _ => letter.named_key(),
     })
 }
 
-/// What the route has stored about a dead letter's event. Using it keeps the event from being listed twice.
-enum Origin {
-    Request(Box<RequestRecord>),
-    /// A link to the event's key, and the link's place.
-    Key(Entry, LastAttempt),
-}
-
-async fn find_origin(store: &Store, letter: &DeadLetterEntry) -> Result<Option<Origin>, StoreError> {
-    if letter.source != Source::Attempts {
-        return Ok(find_request(store, letter).await?.map(|found| Origin::Request(Box::new(found))));
-    }
-    let Some((at, link)) = LastAttempt::read(store, letter).await? else { return Ok(None) };
-    // Normally the last delivery wrote the link. An earlier one may have, if the later ones never reached the service. But
-    // such a link may also belong to another message with the same content, whose success must not hide this dead letter.
-    let is_last = letter.attempts.is_some_and(|attempts| link.attempt >= attempts);
-    let is_open = |key: &Stored| !key.has_succeeded();
-    // Once that request is deleted, another message with the same id can take its place, as after an emulator's restart.
-    let published = |entry: &DeadLetterEntry| entry.published_at.map(|time| time.timestamp_millis());
-    if let Some(request) = Space::Requests.read(store, &link.request).await?
-        && published(&request).is_none_or(|own| Some(own) == published(letter))
-        && (is_last || (request.is_open() && read_work_key(&request).await?.as_ref().is_none_or(is_open)))
-    {
-        return Ok(Some(Origin::Request(Box::new(request))));
-    }
-    let key = link.original.as_ref().and_then(Original::key).filter(|_| link.is_free_for(&letter.id));
-    let Some(key) = key else { return Ok(None) };
-    Ok(read_key(store, &key).await?.filter(|key| is_last || is_open(key)).map(|_| Origin::Key(at, link)))
-}
-
 /// Finds the stored request of a dead letter that its route has published.
-async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<RequestRecord>, StoreError> {
+pub(super) async fn find_published_request(
+    store: &Store,
+    letter: &DeadLetterEntry,
+) -> Result<Option<RequestRecord>, StoreError> {
     let (Some(key), Some(_)) = (letter.named_key(), &letter.source_message_id) else { return Ok(None) };
     let named = read_key(store, &key).await?.map(|stored| KeyHistory::of(&stored.record).into_requests());
     for id in named.unwrap_or_default().iter().rev() {
@@ -152,9 +115,10 @@ async fn find_request(store: &Store, letter: &DeadLetterEntry) -> Result<Option<
 }
 
 /// Turns the request into a dead letter, and saves its message id in the dead-letter topic. Later calls do nothing.
-fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
+pub(super) fn mark_received(event: &mut StoredRequest, letter: &DeadLetterEntry) {
     if event.message_id.is_none() {
         event.message_id.clone_from(&letter.message_id);
+        event.forwarded_at = letter.forwarded_at;
         event.attempts = event.attempts.max(letter.attempts.filter(|_| letter.source == Source::Attempts));
         event.source = if event.is_pending() { letter.source } else { event.source };
     }

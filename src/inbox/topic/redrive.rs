@@ -4,7 +4,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::copy::{self, Prediction, StoredMessages};
+use super::copy::{self, Prediction};
+use super::index::Origins;
+use super::origin::hold_back;
 use crate::document;
 use crate::follow::{End, Follow};
 use crate::inbox::error::RedriveError;
@@ -41,8 +43,9 @@ pub struct Redrive {
     follow: Option<Arc<dyn Follow>>,
     dry_run: bool,
     from_start: bool,
-    /// Set if a dead letter with a hazard is refused.
-    holds_back: Option<Arc<StoredMessages>>,
+    /// Whether a dead letter with a hazard is refused.
+    holds_back: bool,
+    origins: Arc<Origins>,
     subscriptions: Arc<[String]>,
 }
 
@@ -70,8 +73,17 @@ pub enum Redriven {
 
 impl Redrive {
     pub(crate) fn new(store: Store, id: String) -> Self {
-        let subscriptions = Arc::default();
-        Self { store, id, follow: None, dry_run: false, from_start: false, holds_back: None, subscriptions }
+        let (subscriptions, origins) = (Arc::default(), Origins::new(&store));
+        Self {
+            store,
+            id,
+            follow: None,
+            dry_run: false,
+            from_start: false,
+            holds_back: false,
+            origins,
+            subscriptions,
+        }
     }
 
     /// Also sets the task that tracks this message back to `processing`. Pass `Submitter::tasks` from `pushonce-submit`.
@@ -110,18 +122,28 @@ impl Redrive {
         topic: String,
         prediction: &mut Prediction,
     ) -> Result<Redriven, RedriveError> {
-        let record = self.read().await?;
-        let entry = &record.request.letter;
+        let mut record = self.read().await?;
+        let mut hazard = None;
+        if record.is_open() {
+            (record, hazard) = Box::pin(self.origins.resolve(record, self.dry_run)).await?;
+        }
         if let Some(before) =
-            entry.redriven.as_ref().filter(|before| !self.from_start || before.topic == topic)
+            record.redriven.as_ref().filter(|before| !self.from_start || before.topic == topic)
         {
             return Ok(Redriven::Before(before.clone()));
         }
-        *prediction =
-            copy::predict(&self.store, &record, &self.holds_back.clone().unwrap_or_default()).await?;
-        if self.holds_back.is_some() && prediction.hazard.is_some() {
+        *prediction = copy::predict(&record, hazard.clone());
+        if let Some(hazard) = prediction.hazard.as_ref().filter(|_| self.holds_back) {
+            if !self.dry_run {
+                hold_back(&record, hazard).await?;
+            }
             return Err(RedriveError::HeldBack);
         }
+        if hazard.is_some() {
+            // The operator takes it for another message than the one under that key.
+            (record.request.key, record.request.source_message_id) = (None, None);
+        }
+        let entry = &record.request.letter;
         let (key, resumed) = self.reopen_key(&record, prediction).await?;
         let task = self.task(entry).await?;
         // A task's key is its id, which the copy keeps.
@@ -154,7 +176,7 @@ impl Redrive {
 
     /// Resets the key if it is rejected. A dry run only checks. Returns `(reset, resumed)`, each either the key or `None`:
     /// `reset` is set if the key needed a reset, and `resumed` if the new message can resume after the key's recorded steps.
-    async fn reopen_key(
+    pub(crate) async fn reopen_key(
         &self,
         record: &RequestRecord,
         prediction: &mut Prediction,
@@ -248,9 +270,9 @@ impl Redrive {
         Self { subscriptions, ..self }
     }
 
-    /// Refuses a dead letter whose copy is likely to repeat work.
-    pub fn hold_back_hazards(self, stored: Arc<StoredMessages>) -> Self {
-        Self { holds_back: Some(stored), ..self }
+    /// Shares what one command has read. With `holds_back`, a dead letter whose copy may repeat work is refused.
+    pub fn in_command(self, origins: Arc<Origins>, holds_back: bool) -> Self {
+        Self { holds_back, origins, ..self }
     }
 
     /// Like [`to`](Self::to), and also says what the route will do with the copy.
@@ -282,8 +304,8 @@ async fn publish(
     topic: &str,
     message: &Message,
 ) -> Result<Arc<str>, PublishError> {
-    let published = within(PUBLISH_TIMEOUT, pin!(publisher.publish(topic, message))).await;
     let what = || format!("no response within {PUBLISH_TIMEOUT:?}");
+    let published = within(PUBLISH_TIMEOUT, pin!(publisher.publish(topic, message))).await;
     published.unwrap_or_else(|| Err(PublishError::Unanswered { what: what(), source: None }))
 }
 

@@ -26,11 +26,10 @@ pub(super) fn first_options(
 ) -> ClaimOptions {
     let delivery = &event.delivery;
     let trace = Trace::of(headers).or_else(|| Trace::of_publisher(delivery));
-    let retain = match delivery.attempt() {
+    let retain = match delivery.subscription() {
         _ if config.keeps_requests => Retain::OnClaim,
-        // Pub/Sub counts attempts only for a subscription with a dead-letter topic.
-        Some(_) if config.sender.is_none() => Retain::OnFailure,
-        _ => Retain::OnRejection,
+        Some(_) => Retain::UntilDone,
+        None => Retain::OnRejection,
     };
     ClaimOptions {
         is_admitted: event.is_admitted,
@@ -38,9 +37,8 @@ pub(super) fn first_options(
         tracking: Some(Tracking {
             trace_id: trace.map(|trace| trace.id_bytes()),
             stores_errors: config.stores_errors,
-            is_replay: delivery.is_replay(),
+            is_replay: delivery.is_stored_replay(),
             retain,
-            retain_after_runs: event.runs_before_forwarding(),
             event: None,
             identity: *writer.identity(),
             route: writer.route(),

@@ -55,6 +55,8 @@ pub(super) struct Config {
     /// The paths of the members that `.compare()` names.
     pub(super) compared_paths: Vec<Vec<String>>,
     pub(super) mode: Mode,
+    /// The delivery attempts of the push subscription, if the environment names them.
+    pub(super) max_attempts: Option<u32>,
     pub(super) sizing_warnings: Vec<Finding>,
 }
 
@@ -227,23 +229,14 @@ impl Config {
         }
     }
 
-    /// Warns if Pub/Sub can give up on a healthy message, or before `max_failures` does.
+    /// Warns if Pub/Sub can give up on a healthy message.
     pub(super) fn warn_about_attempts(&self) {
         // Without its own variable, the number of attempts is only a default. A deferred message is acked before it runs.
-        let [.., attempts, _retention] = Env::read().sizing;
-        let applies = matches!(attempts, Ok(Some(_))) && self.sender.is_none() && !self.is_deferred;
+        let applies = self.max_attempts.is_some() && !self.is_deferred;
         let Some(subscription) = self.subscription.clone().ok().flatten().filter(|_| applies) else { return };
         let Settings { lease, time_limit, .. } = self.settings;
         if let Some(warning) = (Sizing { lease, time_limit, ..subscription }).backoff_warning() {
             self.warn_once(&warning.text);
-        }
-        let attempts = subscription.max_delivery_attempts;
-        if let Some(failures) = self.max_failures.filter(|failures| *failures >= attempts) {
-            self.warn_once(&format!(
-                "`max_failures` is {failures}, but Pub/Sub gives up after {attempts} delivery attempts, so a failing message \
-                 needs a redrive instead of a replay: raise `max_delivery_attempts` above `max_failures` (Pub/Sub takes 100 \
-                 at most)"
-            ));
         }
     }
 

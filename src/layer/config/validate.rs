@@ -53,8 +53,12 @@ impl Config {
                 "`payload_check` compares the whole data, or nothing: remove one of them",
             ));
         }
+        let [.., attempts, _retention] = Env::read().sizing;
+        let max_attempts =
+            attempts.ok().flatten().filter(|_| options.reads_env && options.sender.is_none()).map(Into::into);
         let config = Self {
             options,
+            max_attempts,
             consumer,
             auth,
             is_disabled,

@@ -182,10 +182,6 @@ impl Executor {
                 marker_of(key, event).write(store, ttl).await?;
             }
             (Write::MarkIncomplete, Some(key), _) => marker_of(key, event).write(store, ttl).await?,
-            (Write::Link, ..) => {
-                let _permit = store.admit().await?;
-                writer.write_link(event, self.lease.as_ref()).await?;
-            }
             _ => {}
         }
         Ok(Next::Continue)

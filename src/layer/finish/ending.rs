@@ -70,7 +70,7 @@ impl Ending {
         match why {
             Rejection::Unwanted { .. } => Self::Succeeded,
             Rejection::Stale { .. } => match why.verdict().outcome == Outcome::Stale {
-                is_stale if event.delivery.is_replay() && !(is_stale && config.supersedes) => {
+                is_stale if event.delivery.is_stored_replay() && !(is_stale && config.supersedes) => {
                     Self::StaleReplay
                 }
                 true => Self::Stale,

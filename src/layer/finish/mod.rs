@@ -5,6 +5,7 @@
 
 pub(super) mod apply;
 pub(super) mod ending;
+pub(super) mod letter;
 pub(super) mod plan;
 mod replaced;
 pub(super) mod snapshot;

@@ -55,8 +55,6 @@ pub(super) enum Write {
     Mark,
     /// Writes the marker that makes listings show an unfinished step. It runs even if an earlier deletion has failed.
     MarkIncomplete,
-    /// Links the message to its key and stored request, because Pub/Sub may now forward it to a dead-letter topic.
-    Link,
 }
 
 impl Plan {
@@ -67,13 +65,7 @@ impl Plan {
 
 pub(in crate::layer) fn plan(ending: Ending, found: &Snapshot) -> Plan {
     let is_wake = found.trigger == Trigger::Wake;
-    let mut inbox = if needs_inbox(ending, found) { plan_inbox(ending, found) } else { Vec::new() };
-    // A message that is rejected despite its key, as for a conflict, is not that key's work, and so gets no link to it.
-    let is_nacked = matches!(ending, Ending::Failed | Ending::Blocked)
-        || (ending == Ending::Rejected && found.key == KeyState::None);
-    if found.may_be_forwarded && is_nacked {
-        inbox.push(Write::Link);
-    }
+    let inbox = if needs_inbox(ending, found) { plan_inbox(ending, found) } else { Vec::new() };
     Plan {
         updates_task_first: found.has_task && is_wake,
         inbox,

@@ -23,8 +23,6 @@ pub(in crate::layer) struct Snapshot {
     pub(super) supersedes: bool,
     /// Whether the route sets `max_failures`. Such a route also lists the failures of events that have no key.
     pub(super) has_max_failures: bool,
-    /// Whether Pub/Sub may forward the message to a dead-letter topic after a nack, and no link was written on arrival.
-    pub(super) may_be_forwarded: bool,
     /// Whether `PUSHONCE_DISABLED` has turned the layer off.
     pub(super) is_disabled: bool,
 }
@@ -115,7 +113,6 @@ impl Snapshot {
             },
             supersedes: config.supersedes,
             has_max_failures: config.max_failures.is_some(),
-            may_be_forwarded: writer.needs_link(event, lease),
             is_disabled: config.is_disabled,
         }
     }

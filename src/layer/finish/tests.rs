@@ -35,7 +35,6 @@ const PLAIN: Snapshot = Snapshot {
     replaces: Replaces::Nothing,
     supersedes: false,
     has_max_failures: false,
-    may_be_forwarded: false,
     is_disabled: false,
 };
 const KEPT: Snapshot = Snapshot { request: open(false, true, false), ..PLAIN };
@@ -79,7 +78,6 @@ fn name_of(write: Write, ending: Ending) -> &'static str {
         Write::DeleteSiblings => "delete siblings",
         Write::DeleteKnownMarker | Write::FindAndDeleteMarker => "unmark",
         Write::Mark | Write::MarkIncomplete => "mark",
-        Write::Link => "link",
     }
 }
 
@@ -140,15 +138,6 @@ fn a_key_without_a_request_has_at_most_a_marker() {
         (
             "retry after a failure",
             Snapshot { key: KeyState::Retried, marker: MarkerState::Versioned, ..PLAIN },
-        ),
-        (
-            "fifth attempt or later",
-            Snapshot {
-                key: KeyState::Retried,
-                marker: MarkerState::Versioned,
-                may_be_forwarded: true,
-                ..PLAIN
-            },
         ),
         ("no key", Snapshot { key: KeyState::None, ..PLAIN }),
         ("no key, with `max_failures`", Snapshot { key: KeyState::None, has_max_failures: true, ..PLAIN }),

@@ -12,10 +12,14 @@ use crate::layer::config::{Config, InvalidLayer};
 use crate::layer::warnings::Warnings;
 use crate::sender::Sender;
 use crate::sizing::Sizing;
+use pushonce_core::__private::env::Env;
 use pushonce_core::key::KeyInLogs;
 use pushonce_core::store::Store;
 use pushonce_core::store::record::Verb;
 use pushonce_core::verbs::Settings;
+
+/// Cloud Run's default request timeout is 300 s, and a handler that outlives its request loses its CPU.
+const CLOUD_RUN_TIME_LIMIT: std::time::Duration = std::time::Duration::from_secs(270);
 
 /// # Every route
 impl IdempotentLayer {
@@ -23,7 +27,13 @@ impl IdempotentLayer {
     pub fn new(consumer: impl AsRef<str>, store: impl Into<Store>) -> Self {
         let defaults = Self::without_env(consumer, store).options;
         let mut options = Options { reads_env: true, subscription: Sizing::from_env(), ..defaults };
+        let env = Env::read();
+        if env.is_cloud_run_service {
+            options.settings.time_limit = CLOUD_RUN_TIME_LIMIT;
+        }
         if let Ok(Some(Sizing { lease, time_limit, ttl, .. })) = options.subscription {
+            let time_limit =
+                if matches!(env.sizing[1], Ok(Some(_))) { time_limit } else { options.settings.time_limit };
             options.settings = Settings { lease, time_limit, ttl, ..options.settings };
         }
         Self { options }

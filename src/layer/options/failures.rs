@@ -25,8 +25,8 @@ impl IdempotentLayer {
     /// `Lease::sleep` resets the count. If the last allowed run panics, times out or crashes, the message becomes a dead
     /// letter only when it is delivered again. Startup fails if `runs` is zero.
     ///
-    /// On Pub/Sub, 24 failures outlast an outage of an hour. Give the subscription more delivery attempts than that, such
-    /// as 26, or Pub/Sub gives up first. The layer warns of this at startup if `PUSHONCE_MAX_DELIVERY_ATTEMPTS` is set.
+    /// A push route rarely needs it, because it turns an outage that would heal by itself into work for a person. If
+    /// `PUSHONCE_MAX_DELIVERY_ATTEMPTS` is set, a message that fails its last delivery attempt is a dead letter anyway.
     ///
     /// Failures are counted per key, so the copies of a message share the limit. An event without a key is stored and listed as
     /// soon as it fails or gets 422.

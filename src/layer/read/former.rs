@@ -51,7 +51,7 @@ impl Spellings {
                     Some(other) => next = separate_key(&key, &event.delivery, &identity, other),
                     // A replay runs another event under the route's own key, where its copies must find it.
                     None if identity.conflict_with(&stored).is_some()
-                        && (event.delivery.is_replay()
+                        && (event.delivery.is_stored_replay()
                             || read_key(&config.store, &self.key).await?.as_ref().is_some_and(has_work)) => {}
                     None if has_work(&stored)
                         && route.is_some_and(|route| stored.record.is_of_route(route)) =>

@@ -6,13 +6,14 @@ use chrono::SecondsFormat;
 
 use super::key::Event;
 use crate::canonical;
-use crate::delivery::{Delivery, pointer};
+use crate::delivery::{Delivery, Shape, pointer};
 use crate::inbox::storage::subscriptions::with_part;
+use crate::inbox::topic::origin::{UNKNOWN_ATTRIBUTES, hash_attributes, hash_time, short};
 use crate::key_rule::{CONTINUED_KEY, EVENT_ID, EVENT_SEAL};
 use crate::layer::config::{Config, Mode};
 use crate::layer::options::PayloadCheck;
 use crate::pubsub::dead_letter::REDRIVEN_FROM;
-use pushonce_core::__private::{Content, Identity, Origin, OtherWork, stable_hash, stable_hasher};
+use pushonce_core::__private::{Content, Identity, Origin, OtherWork, stable_hasher};
 use pushonce_core::key::Key;
 
 /// The attributes and headers in which senders name the type of an event. The first one counts.
@@ -25,30 +26,32 @@ pub(in crate::layer) fn describe(config: &Config, event: &Event, route: Option<u
     if config.mode == Mode::Api {
         return Identity::default();
     }
-    let time = delivery.publish_time().map_or(0, |time| short(&time.timestamp_millis().to_be_bytes()));
+    let time = delivery.publish_time().map_or(0, hash_time);
     let origin = delivery.subscription().map(|subscription| Origin {
         subscription: short(subscription.as_bytes()),
         path: route.unwrap_or_default(),
         time,
         data: delivery.short_hash().unwrap_or_default() as u32,
     });
+    let attributes = match delivery.shape() {
+        _ if origin.is_none() => None,
+        Shape::Unwrapped => Some(UNKNOWN_ATTRIBUTES),
+        _ => hash_attributes(delivery.attributes()),
+    };
+    let plain = Identity { origin, attributes, ..Identity::default() };
     let has_id = config.key.uses_message_id(delivery, task);
     // A task is tracked under its id, so only one route can run it.
     if task.is_some() && (has_id || event.key().map(Key::text) == task) {
-        return Identity { origin, ..Identity::default() };
+        return plain;
     }
     if !has_id {
-        return Identity { origin, content: content_of(config, delivery, time), ..Identity::default() };
+        return Identity { content: content_of(config, delivery, time), ..plain };
     }
     let is_published = delivery.attribute(EVENT_ID).is_some();
     let is_copy =
         is_published || [REDRIVEN_FROM, CONTINUED_KEY].iter().any(|name| delivery.attribute(name).is_some());
     let content = is_published.then(|| published_content(config, delivery)).flatten();
-    Identity { origin, content, is_default_key: true, is_message_id: origin.is_some() && !is_copy }
-}
-
-fn short(bytes: &[u8]) -> u32 {
-    stable_hash(bytes) as u32
+    Identity { content, is_default_key: true, is_message_id: origin.is_some() && !is_copy, ..plain }
 }
 
 fn is_check_off(config: &Config) -> bool {

@@ -9,7 +9,7 @@ use http::{HeaderMap, Method};
 
 use super::former::Spellings;
 use super::{isolation, per_route, version};
-use crate::delivery::{Delivery, Origin};
+use crate::delivery::{Delivery, Origin, Shape};
 use crate::document::read_key;
 use crate::follow::Follow;
 use crate::inbox::reopen::reopen_for_redriven;
@@ -80,7 +80,7 @@ impl Event {
     }
 
     pub(in crate::layer) fn is_wake(&self) -> bool {
-        self.delivery.is_restored() && !self.delivery.is_replay()
+        self.delivery.is_restored() && !self.delivery.is_stored_replay()
     }
 
     /// The stored request of the older event that this one has replaced under `newest`, if that is still open.
@@ -136,6 +136,19 @@ impl Event {
             self.job.take_if(|job| request.work_key().as_ref() != Some(&job.entry.key));
         }
         underived.filter(|why| lacks_part || matches!(why, Rejection::Run(RunError::Store(_))))
+    }
+
+    /// Runs a dead letter of a topic under the key that has its steps, even if the key rule has changed since.
+    pub(in crate::layer) fn resume_under(&mut self, config: &Config, key: Key) -> Result<(), Rejection> {
+        let is_by_id = config.key.uses_message_id(&self.delivery, self.task_id.as_deref());
+        // An unwrapped push leaves no hash of its attributes, so `key` may be that of a message with other attributes.
+        if self.key().is_some_and(|own| *own != key)
+            && (is_by_id || self.delivery.shape() != Shape::Unwrapped)
+        {
+            let current = self.job.replace(job_under(config, &self.delivery, key)?);
+            self.alias_job = current.filter(|_| !is_by_id).map(Box::new);
+        }
+        Ok(())
     }
 
     pub(in crate::layer) async fn derive_keys(
@@ -202,7 +215,7 @@ impl Event {
         let is_by_id = || id.is_none() && config.key.uses_message_id(delivery, None);
         // A copy may have been stored without a key, so its replay must derive the key that its delivery would.
         let is_redriven = delivery.attribute(REDRIVEN_FROM).is_some()
-            && (!delivery.is_restored() || (delivery.is_replay() && is_by_id()))
+            && (!delivery.is_restored() || (delivery.is_stored_replay() && is_by_id()))
             && address::role_of_push(delivery) != Some(Role::PassedOn);
         if is_isolated || is_redriven || id.is_some() {
             let _permit = Box::pin(config.store.admit()).await?;

@@ -1,19 +1,23 @@
 //! Redeems the grant of a replay, and rebuilds the stored request.
 
 use chrono::SecondsFormat;
+use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
 use http_body::Body;
 
 use crate::body::{self, Limits};
-use crate::delivery::{Delivery, GRANT_HEADER};
+use crate::delivery::{Delivery, GRANT_HEADER, Origin};
 use crate::inbox::storage::grant;
 use crate::inbox::storage::http::{Format, HttpRequest, Supplied, full_uri};
+use crate::inbox::storage::marker::parse_key;
 use crate::inbox::storage::records::RequestRecord;
 use crate::inbox::storage::request::{Grant, Overrides, StoredRequest};
+use crate::inbox::topic::origin::is_older_than;
 use crate::layer::config::Config;
 use crate::layer::rejection::{Rejection, ReplayRefusal};
 use crate::timer::wake::Token;
+use pushonce_core::key::Key;
 use pushonce_core::lease::RunError;
 use pushonce_core::store::BoxError;
 
@@ -28,20 +32,49 @@ pub(in crate::layer) struct Restored {
     pub(in crate::layer) wake: Option<Token>,
 }
 
+/// What a replay runs.
+pub(in crate::layer) enum Replayed {
+    Request(Restored),
+    Letter(Letter),
+}
+
+/// A dead letter of a topic. Its route has no request for it, so it is admitted like Pub/Sub's next attempt.
+pub(in crate::layer) struct Letter {
+    pub(in crate::layer) record: RequestRecord,
+    /// The unfinished key that has its steps.
+    pub(in crate::layer) key: Option<Key>,
+}
+
 /// Redeems the replay's grant, and replaces the headers and query in `head` with those of the stored request.
 pub(in crate::layer) async fn read_replay<B>(
     config: &Config,
     head: &mut Parts,
     body: B,
-) -> Result<(Delivery, Restored), Rejection>
+) -> Result<(Delivery, Replayed), Rejection>
 where
     B: Body<Error: Into<BoxError>>,
 {
     let (grant, record, secret) = redeem(config, head).await?;
-    let request = find_request(config, &record, head, grant.overrides.has_moved)?;
-    let supplied = read_supplied(&grant, &secret, body).await?;
-    let delivery = rebuild(config, &record, request, &supplied, head)?;
-    Ok((delivery, Restored { record, overrides: grant.overrides, wake: None }))
+    let (supplied, received_at) = (read_supplied(&grant, &secret, body).await?, record.received_at);
+    let Some(push) = supplied.push.as_ref().filter(|_| !record.is_from_route()) else {
+        let request = find_request(config, &record, head, grant.overrides.has_moved)?;
+        let delivery =
+            rebuild(config, &record, request, &supplied, head)?.with_origin(Origin::Replay { received_at });
+        return Ok((
+            delivery,
+            Replayed::Request(Restored { record, overrides: grant.overrides, wake: None }),
+        ));
+    };
+    let key = push.key.as_deref().and_then(parse_key);
+    if config.sender.is_some() || key.as_ref().is_some_and(|key| *key.consumer() != config.consumer) {
+        return Err(ReplayRefusal::OtherRoute.into());
+    }
+    if key.is_none() && !grant.overrides.from_start && is_older_than(&record, config.settings.ttl) {
+        return Err(ReplayRefusal::PastTtl.into());
+    }
+    let request = push.request(&record, head.headers.get(HOST).and_then(|host| host.to_str().ok()));
+    let delivery = rebuild(config, &record, &request, &supplied, head)?.of_letter(received_at);
+    Ok((delivery, Replayed::Letter(Letter { record, key })))
 }
 
 /// The stored HTTP request, if its method, path and consumer match this route. `has_moved` skips the check of the path.

@@ -5,7 +5,6 @@
 pub(super) mod alias;
 pub(super) mod defer;
 pub(super) mod identity;
-mod link;
 pub(super) mod lookup;
 pub(super) mod marker;
 mod skipped;

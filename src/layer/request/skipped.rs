@@ -17,7 +17,7 @@ use pushonce_core::__private::OtherWork;
 use pushonce_core::store::StoreError;
 
 const OTHER_PATH: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
-    `.keys_per_route()` to their layer, and use `pushonce replay --from-start ID`. Or give each route a consumer name of its own, \
+    `.keys_per_route()` to their layer (`keys-per-route` in the proxy), and use `pushonce replay --from-start ID`. Or give each route a consumer name of its own, \
     which changes its keys, so that a late or republished copy runs again. To share keys on purpose, set `shared_consumer` \
     (`shared-consumer` in the proxy), and discard it";
 const REMEDIES: &str = "If both must run, add what tells them \

@@ -6,7 +6,6 @@ use super::{RequestWriter, identity};
 use crate::document::{read_key, time};
 use crate::inbox::close::discard_unchanged;
 use crate::inbox::reopen::name_in_rejected_key;
-use crate::inbox::storage::last_attempt::MIN_FORWARDED_ATTEMPT;
 use crate::inbox::storage::letter::Source;
 use crate::inbox::storage::payload::MAX_FIELD_BYTES;
 use crate::inbox::storage::records::Space;
@@ -48,14 +47,7 @@ impl RequestWriter {
         self.write(event, &arrive, |found| if found.is_discarded() { Merge::Leave } else { Merge::Replace })
             .await?;
         match &self.record {
-            Some(own) if own.is_open() => {
-                // If Pub/Sub dead-letters the message, a link leads that dead letter to this request. Ignore a failed write:
-                // the event is then merely listed twice.
-                let attempt = event.delivery.attempt().unwrap_or(own.meta.retries.saturating_add(1));
-                if attempt >= MIN_FORWARDED_ATTEMPT {
-                    drop(Box::pin(self.write_link(event, None)).await);
-                }
-            }
+            Some(own) if own.is_open() => {}
             Some(tombstone) if self.discard_stands(tombstone, event).await? => return Ok(false),
             Some(_) => self.write(event, &arrive, |_| Merge::Replace).await?,
             None => {}

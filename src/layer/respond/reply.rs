@@ -82,7 +82,7 @@ impl Reply {
             // leave the task unchanged, because the operator can still run the event with `--allow-stale`.
             NotRun::Rejected(why @ Rejection::Stale { .. })
                 if why.verdict().outcome == Outcome::Stale
-                    && (config.supersedes || !event.delivery.is_replay()) =>
+                    && (config.supersedes || !event.delivery.is_stored_replay()) =>
             {
                 Self { end: Some(End::Completed(None)), ..Self::rejected(config, why) }
             }
@@ -169,7 +169,7 @@ impl Reply {
         let cause = error.source().map(chain).unwrap_or_default();
         let sent = |but| format!("sent to the dead letters, but {but}: {cause}").into();
         match end {
-            Some(RunEnd::Stale) if doubt.is_none() && event.delivery.is_replay() => {
+            Some(RunEnd::Stale) if doubt.is_none() && event.delivery.is_stored_replay() => {
                 listed(Outcome::Stale, error)
             }
             Some(RunEnd::GivenUp | RunEnd::Stale) => match doubt {

@@ -36,7 +36,7 @@ pub(super) async fn give_up_if_due(
     failed: Unsuccessful,
     max_failures: Option<u32>,
 ) -> (Option<RunEnd>, BoxError) {
-    let Run { config, lease, .. } = *run;
+    let Run { config, event, lease, .. } = *run;
     let has_run = !matches!(failed, Unsuccessful::TooManyFailures);
     let failures = match lease.filter(|_| max_failures.is_some()) {
         Some(lease) => lease.holder().failed_runs().await.saturating_add(has_run.into()),
@@ -50,6 +50,13 @@ pub(super) async fn give_up_if_due(
         None if max_failures.is_some_and(|max| failures >= max) => {
             lease.inspect(|lease| lease.holder().pass(Point::GiveUp));
             (Source::Failures, format!("gave up after {failures} failed runs"))
+        }
+        // Pub/Sub would forward the message now. A stored dead letter needs no `receive`, and keeps its request.
+        None if config.stores_rejections()
+            && !event.delivery.is_restored()
+            && config.max_attempts.is_some_and(|max| event.delivery.attempt() >= Some(max)) =>
+        {
+            (Source::Failures, "gave up at Pub/Sub's last delivery attempt".to_owned())
         }
         None => {
             lease

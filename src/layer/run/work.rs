@@ -13,7 +13,7 @@ use super::stale::{list_if_overtaken, list_stale};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::request::RequestWriter;
-use crate::layer::request::marker::{UPDATE_TIMEOUT, mark_failure, report_remarks};
+use crate::layer::request::marker::{mark_failure, report_remarks};
 use pushonce_core::__private::{Acquired, FOREIGN_STEPS, HELD_BACK, Point, Remark, UnfinishedStep};
 use pushonce_core::lease::{Continued, Lease};
 use pushonce_core::outcome::Outcome;
@@ -52,10 +52,6 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
         let reason = run.writer.open_record().and_then(|own| own.meta.error.as_ref().or(own.reason.as_ref()));
         if event.overrides.is_named && reason.is_some_and(|reason| reason.contains(HELD_BACK)) {
             lease.inspect(|lease| lease.holder().release_new_steps());
-        }
-        if run.writer.needs_link_before_run(event, lease) {
-            let linked = Box::pin(run.writer.write_link(event, lease));
-            drop(tokio::time::timeout(UPDATE_TIMEOUT, linked).await);
         }
         let waiting = lease.filter(|_| config.queue().is_some());
         if let Some(lease) = waiting

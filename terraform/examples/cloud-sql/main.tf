@@ -22,6 +22,11 @@ variable "region" {
   default     = "europe-west1"
 }
 
+variable "email" {
+  description = "The e-mail address that gets the alerts."
+  type        = string
+}
+
 variable "image" {
   description = "The image, by digest, built with --build-arg FEATURES=postgres."
   type        = string
@@ -103,6 +108,12 @@ resource "google_secret_manager_secret_version" "store" {
   )
 }
 
+resource "google_monitoring_notification_channel" "email" {
+  display_name = "orders"
+  type         = "email"
+  labels       = { email_address = var.email }
+}
+
 module "orders" {
   source = "../.."
 
@@ -114,16 +125,12 @@ module "orders" {
 
   startup_probe_path = "/healthz/startup"
 
-  sizing = {
-    time_limit_seconds    = 540 # below the request timeout
-    max_delivery_attempts = 26  # outlasts an outage of an hour
-  }
-
   cloud_sql_instances  = [google_sql_database_instance.orders.connection_name]
   store_secret         = "projects/${var.project}/secrets/${google_secret_manager_secret.store.secret_id}"
   store_secret_version = google_secret_manager_secret_version.store.version
   max_instances        = 8 # five connections each, and twice as many during a rollout
 
+  notification_channels = [google_monitoring_notification_channel.email.name]
   create_service_agents = true
   deletion_protection   = var.deletion_protection
 }

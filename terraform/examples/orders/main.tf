@@ -35,9 +35,8 @@ variable "supplier_url" {
 }
 
 variable "email" {
-  description = "The e-mail address that gets the alerts. Without it alerts only open incidents."
+  description = "The e-mail address that gets the alerts."
   type        = string
-  default     = null
 }
 
 variable "runbook_url" {
@@ -63,9 +62,12 @@ provider "google" {
   region  = var.region
 }
 
-resource "google_monitoring_notification_channel" "email" {
-  count = var.email == null ? 0 : 1
+moved {
+  from = google_monitoring_notification_channel.email[0]
+  to   = google_monitoring_notification_channel.email
+}
 
+resource "google_monitoring_notification_channel" "email" {
   display_name = "orders"
   type         = "email"
   labels       = { email_address = var.email }
@@ -82,17 +84,12 @@ module "orders" {
   path                  = "/orders"
   environment           = var.supplier_url == null ? {} : { SUPPLIER_URL = var.supplier_url }
   deletion_protection   = var.deletion_protection
-  notification_channels = google_monitoring_notification_channel.email[*].name
+  notification_channels = [google_monitoring_notification_channel.email.name]
   runbook_url           = var.runbook_url
   create_service_agents = true
   redeploy              = var.redeploy
 
   startup_probe_path = "/healthz/startup"
-
-  sizing = {
-    time_limit_seconds    = 540 # below the request timeout
-    max_delivery_attempts = 26  # outlasts an outage of an hour
-  }
 }
 
 output "orders" {

@@ -38,12 +38,6 @@ output "needed" {
   value       = local.needed
 }
 
-output "advised_attempts" {
-  description = "The delivery attempts that outlast both a held key and an outage of an hour. Pub/Sub takes 100 at most."
-  # One delivery comes after the hour, and two are spare.
-  value = max(local.needed, 3 + length([for time in local.earliest : time if time < 3600]))
-}
-
 output "backoff_warning" {
   description = "Why the delivery attempts don't outlast a held key. Null if they do."
   value       = local.attempts >= local.needed ? null : "max_delivery_attempts is ${local.attempts}: expected at least ${local.needed}, because Pub/Sub can use up ${local.attempts} in ${floor(local.earliest[local.last])} s, and a key can be held for ${local.held} s."

@@ -1,9 +1,7 @@
 //! A redriven copy reaches every subscription of its topic, and runs once, on the route that gave up.
 
-use std::sync::Arc;
-
 use axum::Router;
-use pushonce::__private::letters::{Hazard, MAX_SKIPPING, Prediction, StoredMessages};
+use pushonce::__private::letters::{Hazard, MAX_SKIPPING, Origins, Prediction};
 use pushonce::inbox::RedriveError;
 use pushonce::publish::Message;
 use pushonce::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_TO};
@@ -25,10 +23,9 @@ async fn redrive(
     of_topic: &[&str],
     is_of_all: bool,
 ) -> (Prediction, Option<Message>) {
-    let (topic, mut stored) = (FakeTopic::new(), StoredMessages::default());
-    world.letters().await.iter().for_each(|entry| stored.note(entry));
+    let topic = FakeTopic::new();
     let redrive = world.inbox().redrive(id).among(of_topic.iter().map(ToString::to_string).collect());
-    let redrive = if is_of_all { redrive.hold_back_hazards(Arc::new(stored)) } else { redrive };
+    let redrive = redrive.in_command(Origins::new(&world.store), is_of_all);
     let (prediction, result) = redrive.predict_and_publish(&topic.publisher(), TOPIC).await;
     assert!(matches!(result, Ok(_) | Err(RedriveError::HeldBack)), "{result:?}");
     (prediction, topic.messages().pop())
@@ -68,7 +65,7 @@ fn fixed_shop(world: &World) -> (Shop, Router) {
 
 #[tokio::test]
 async fn a_sibling_skips_a_copy_in_each_shape_without_a_store_call() {
-    let world = World::new();
+    let world = World::manual().0;
     let copy = push_of(&copy_after_outage(&world, &[OWN, SIBLING]).await, "c", SIBLING);
     let (shop, app) = fixed_shop(&world);
     world.chaos.take();
@@ -93,7 +90,7 @@ async fn a_subscription_that_the_address_does_not_name_runs_the_copy() {
         (&[], SIBLING),
         (&crowded, &many[MAX_SKIPPING]),
     ] {
-        let world = World::new();
+        let world = World::manual().0;
         let copy = copy_after_outage(&world, of_topic).await;
         assert!(copy.attributes[REDRIVEN_TO].len() <= 1024);
         let status = push_of(&copy, "c", subscription).send(&fixed_shop(&world).1).await.status;
@@ -102,8 +99,17 @@ async fn a_subscription_that_the_address_does_not_name_runs_the_copy() {
 }
 
 #[tokio::test]
+async fn another_projects_subscription_of_the_same_name_skips_the_copy() {
+    let (world, namesake) = (World::manual().0, "projects/other/subscriptions/s");
+    let (copy, app) = (copy_after_outage(&world, &[OWN, namesake]).await, fixed_shop(&world).1);
+    for (subscription, status) in [(namesake, 204), (OWN, 200)] {
+        assert_eq!(push_of(&copy, "c", subscription).send(&app).await.status, status);
+    }
+}
+
+#[tokio::test]
 async fn attributes_that_a_handler_passes_on_stop_no_other_message() {
-    let world = World::new();
+    let world = World::manual().0;
     let copy = copy_after_outage(&world, &[OWN, SIBLING]).await;
     let (shop, app) = fixed_shop(&world);
     assert_eq!(push_of(&copy, "c", OWN).send(&app).await.status, 200);
@@ -118,11 +124,11 @@ async fn attributes_that_a_handler_passes_on_stop_no_other_message() {
 }
 
 #[tokio::test]
-async fn all_copies_of_an_unlinked_letter_have_one_key() {
-    let (world, shop) = (World::new(), Shop::default());
+async fn all_copies_of_a_letter_that_never_ran_have_one_key() {
+    let (world, shop) = (World::manual().0, Shop::default());
     let (copy, app) = (copy_after_outage(&world, &[]).await, app(shop.route(), world.layer()));
     assert_eq!(push_of(&copy, "c-1", OWN).send(&app).await.status, 500);
-    // Pub/Sub gives up on the copy too, which has no link either.
+    // Pub/Sub gives up on the copy too.
     let again = keep(&world, with_attributes(forwarded("d-2"), &copy)).await;
     let second = redrive(&world, &again, &[], true).await.1.unwrap();
     shop.fix();
@@ -134,7 +140,7 @@ async fn all_copies_of_an_unlinked_letter_have_one_key() {
 
 #[tokio::test]
 async fn a_forged_copy_completes_no_other_message() {
-    let (world, shop) = (World::new(), Shop::default());
+    let (world, shop) = (World::manual().0, Shop::default());
     let (copy, app) = (copy_after_outage(&world, &[]).await, app(shop.route(), world.layer()));
     assert_eq!(order().send(&app).await.status, 500);
     shop.fix();
@@ -143,11 +149,11 @@ async fn a_forged_copy_completes_no_other_message() {
 }
 
 #[tokio::test]
-async fn the_first_failure_links_a_message_whose_later_attempts_miss_the_service() {
+async fn a_failed_message_resumes_although_its_later_attempts_miss_the_service() {
     for (keeps_requests, first) in
         [false, true].into_iter().flat_map(|it| first_attempts().map(|push| (it, push)))
     {
-        let (world, shop) = (World::new(), Shop::default());
+        let (world, shop) = (World::manual().0, Shop::default());
         let app =
             app(shop.route(), if keeps_requests { world.layer().keep_requests() } else { world.layer() });
         assert_eq!(first.send(&app).await.status, 500);
@@ -161,9 +167,9 @@ async fn the_first_failure_links_a_message_whose_later_attempts_miss_the_service
 }
 
 #[tokio::test]
-async fn a_letter_that_has_run_without_its_link_is_held_back_unless_its_key_is_a_business_key() {
+async fn a_letter_whose_ack_was_lost_is_held_back_unless_its_key_is_a_business_key() {
     for has_business_key in [false, true] {
-        let (world, shop) = (World::new(), Shop::default());
+        let (world, shop) = (World::manual().0, Shop::default());
         let app = app(shop.route(), if has_business_key { world.layer().key("/id") } else { world.layer() });
         order().attempt(1).send(&app).await;
         shop.fix();
@@ -171,7 +177,7 @@ async fn a_letter_that_has_run_without_its_link_is_held_back_unless_its_key_is_a
         assert_eq!(order().attempt(5).send(&app).await.status, 200);
         let id = keep(&world, forwarded("d-1")).await;
         let (prediction, copy) = redrive(&world, &id, &[OWN], true).await;
-        let hazard = (!has_business_key).then(|| Hazard::ProbableKey(key("m")));
+        let hazard = (!has_business_key).then(|| Hazard::Done(key("m")));
         assert_eq!(
             (prediction.hazard, prediction.starts_over, copy.is_some()),
             (hazard, !has_business_key, has_business_key)
@@ -181,7 +187,7 @@ async fn a_letter_that_has_run_without_its_link_is_held_back_unless_its_key_is_a
 }
 
 #[tokio::test]
-async fn a_request_without_a_link_is_not_both_replayed_and_redriven() {
+async fn a_request_that_never_claimed_its_key_is_not_both_replayed_and_redriven() {
     for (is_replayed_first, first) in
         [false, true].into_iter().flat_map(|it| first_attempts().map(|push| (it, push)))
     {
@@ -195,15 +201,19 @@ async fn a_request_without_a_link_is_not_both_replayed_and_redriven() {
         if is_replayed_first {
             world.inbox().replay(world.letter().await.id).send(app).await.unwrap();
         }
-        let id = keep(&world, forwarded("d-1")).await;
-        let (prediction, copy) = redrive(&world, &id, &[OWN], true).await;
-        assert_eq!((prediction.hazard, copy.is_some()), (Some(Hazard::ProbableKey(key("m"))), false));
+        receive(&world, forwarded("d-1")).await;
+        let (prediction, copy) = redrive(&world, &world.letter().await.id, &[OWN], true).await;
+        assert_eq!(
+            (prediction.hazard, copy.is_some()),
+            (is_replayed_first.then(|| Hazard::Done(key("m"))), !is_replayed_first)
+        );
+        assert_eq!(world.letters().await.len(), 1);
     }
 }
 
 #[tokio::test]
 async fn a_siblings_letter_of_a_copy_is_held_back_and_readdressed_by_its_id() {
-    let world = World::new();
+    let world = World::manual().0;
     let copy = copy_after_outage(&world, &[OWN, SIBLING]).await;
     let given_up = forwarded("d-2").attribute("CloudPubSubDeadLetterSourceSubscription", "sibling");
     let id = keep(&world, with_attributes(given_up, &copy)).await;
@@ -221,7 +231,7 @@ async fn the_prediction_is_true_at_the_limit_of_attributes() {
     for (count, is_held_back, charges) in
         [(96, false, 1), (97, true, 1), (98, true, 1), (99, true, 2), (100, true, 2)]
     {
-        let (world, shop) = (World::new(), Shop::default());
+        let (world, shop) = (World::manual().0, Shop::default());
         let app = app(shop.route(), world.layer());
         let crowd =
             |push| (0..count).fold(push, |push: Push, number| push.attribute(format!("a{number}"), "x"));
@@ -239,11 +249,10 @@ async fn the_prediction_is_true_at_the_limit_of_attributes() {
     }
 }
 
-/// A documented limit: a link can't tell two equal messages of one batch apart.
 #[tokio::test]
-async fn a_twin_that_is_still_retried_at_receive_can_close_the_others_letter() {
-    for (succeeds_before_receive, listed) in [(true, 1), (false, 0)] {
-        let (world, shop) = (World::new(), Shop::default());
+async fn a_twin_that_is_still_retried_closes_no_letter() {
+    for succeeds_before_receive in [true, false] {
+        let (world, shop) = (World::manual().0, Shop::default());
         let app = app(shop.route(), world.layer());
         order().attempt(1).send(&app).await;
         shop.fix();
@@ -252,14 +261,14 @@ async fn a_twin_that_is_still_retried_at_receive_can_close_the_others_letter() {
         }
         receive(&world, forwarded("d-of-twin")).await;
         order().attempt(2).send(&app).await;
-        assert_eq!((shop.charges.count(), world.listed().await), (1, listed));
+        assert_eq!((shop.charges.count(), world.listed().await), (1, 1));
     }
 }
 
 /// A documented limit: if its subscription is deleted first, a copy is lost like any other message of that subscription.
 #[tokio::test]
 async fn a_redriven_letter_keeps_its_data_in_case_nobody_runs_the_copy() {
-    let world = World::new();
+    let world = World::manual().0;
     let copy = copy_after_outage(&world, &[OWN, SIBLING]).await;
     assert_eq!(push_of(&copy, "c", SIBLING).send(&fixed_shop(&world).1).await.status, 204);
     assert_eq!((world.listed().await, world.letter().await.data), (0, Some(copy.data)));

@@ -73,7 +73,7 @@ async fn a_redrive_resumes_on_any_day_of_the_retention() {
 }
 
 #[tokio::test]
-async fn an_unwrapped_or_uncounted_message_is_linked() {
+async fn an_unwrapped_or_uncounted_message_finds_its_key() {
     let unwrapped = order().attempt(5).attribute("Shop", "north").unwrapped();
     let emulated = order().attribute("Shop", "north").header("user-agent", "Java/17.0.15");
     for (push, deliveries) in [(unwrapped, 1), (emulated, 1), (order().attribute("Shop", "north"), 5)] {
@@ -118,7 +118,7 @@ async fn a_redrive_to_the_wrong_topic_can_be_corrected() {
 }
 
 #[tokio::test]
-async fn a_link_serves_one_forwarded_message() {
+async fn a_key_serves_one_forwarded_message() {
     let world = World::new();
     order().attempt(5).send(&app(Shop::default().route(), world.layer())).await;
     for id in ["d-1", "d-2", "d-1", "d-2"] {
@@ -158,7 +158,7 @@ async fn only_its_own_payload_finishes_a_checked_message() {
 }
 
 #[tokio::test]
-async fn a_conflict_is_not_linked_to_its_key() {
+async fn a_conflict_gets_no_key() {
     let world = World::new();
     let app = app(post(async || Ack), world.layer().key("/id").payload_check(PayloadCheck::Refuse));
     assert_eq!(Push::bytes(r#"{"id":"po-1","cents":2}"#).id("other").send(&app).await.status, 200);

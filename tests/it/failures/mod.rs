@@ -10,6 +10,7 @@ mod giving_up;
 mod incomplete;
 mod kept_requests;
 mod keys_per_route;
+mod letter_replays;
 mod other_work;
 mod replay;
 mod retention;

@@ -1,5 +1,7 @@
 //! An event that is both stored by its route and sent to a dead-letter topic, or is redriven.
 
+use std::time::SystemTime;
+
 use pushonce::__private::letters;
 use pushonce::inbox::Source;
 use pushonce::publish::Message;
@@ -11,7 +13,8 @@ use super::Shop;
 use crate::fixture::{World, app};
 
 pub(super) const TOPIC: &str = "projects/p/topics/t";
-const PUBLISHED: &str = "2026-01-02T11:22:33.044Z";
+/// When a manual clock starts.
+const PUBLISHED: &str = "2026-01-01T00:00:00.000Z";
 
 pub(super) fn last_push(topic: &FakeTopic) -> Push {
     let Message { data, attributes, .. } = topic.messages().pop().unwrap();
@@ -38,9 +41,8 @@ pub(super) fn forwarded(id: &str) -> Push {
 pub(super) async fn receive(world: &World, push: Push) {
     let (head, body) = push.request::<bytes::Bytes>().into_parts();
     let letter =
-        letters::parse(&Delivery::decode(&head.headers, body).unwrap(), std::time::SystemTime::now().into())
-            .unwrap();
-    letters::receive(&world.store, letter, None).await.unwrap();
+        letters::parse(&Delivery::decode(&head.headers, body).unwrap(), SystemTime::now().into()).unwrap();
+    letters::receive(&letters::Origins::new(&world.store), letter).await.unwrap();
 }
 
 #[tokio::test]
@@ -109,7 +111,7 @@ async fn a_redriven_tick_keeps_its_period() {
         world.inbox().redrive(world.letter().await.id).to(&topic.publisher(), TOPIC).await.unwrap();
         let route = axum::routing::post(async |tick: Delivery| tick.period().unwrap().to_owned());
         let redriven = last_push(&topic).publish_time("2026-01-09T00:00:00Z");
-        assert_eq!(redriven.send(&app(route, layer())).await.body, "2026-01-02");
+        assert_eq!(redriven.send(&app(route, layer())).await.body, "2026-01-01");
     }
 }
 
@@ -134,4 +136,17 @@ async fn a_redrive_does_not_repeat_the_work_of_another_subscription() {
             assert_eq!((shop.charges.count(), order().send(app).await.status.as_u16()), (1, 204));
         }
     }
+}
+
+#[tokio::test]
+async fn the_event_of_another_route_does_not_hide_a_forwarded_message() {
+    let (world, route) = (World::new(), || Shop::default().route());
+    let app = axum::Router::new().route("/a", route()).route("/b", route()).layer(world.layer().key("/id"));
+    assert_eq!(order().path("/a").send(&app).await.status, 500);
+    assert!(order().path("/b").subscription("projects/p/subscriptions/b").send(&app).await.acked());
+    receive(&world, forwarded("d-1")).await;
+    let failures = world.failures().await;
+    let mut sources: Vec<_> = failures.iter().map(|it| it.request.as_ref().map(|it| it.source)).collect();
+    sources.retain(|source| *source != Some(Source::Duplicate));
+    assert_eq!((failures.len(), sources), (2, vec![Some(Source::Attempts)]));
 }

@@ -94,11 +94,11 @@ fn a_layer_cannot_be_disabled_on_cloud_run() {
 #[test]
 fn the_environment_describes_the_service_and_its_subscription() {
     let name = "the_environment_describes_the_service_and_its_subscription";
-    alone(name, &[("PUSHONCE_LEASE_SECONDS", "45"), ("PUSHONCE_RETENTION_SECONDS", "3600")], async {
+    alone(name, &[("PUSHONCE_LEASE_SECONDS", "45"), ("PUSHONCE_RETENTION_SECONDS", "3000")], async {
         let layer = World::new().layer();
         assert!(format!("{layer:?}").contains("lease: 45s"), "{layer:?}");
         let refused = layer.check().unwrap_err();
-        assert!(refused.to_string().contains("retention is 3600s: expected more than"), "{refused}");
+        assert!(refused.to_string().contains("retention is 3000s: expected more than"), "{refused}");
         // Only Pub/Sub has a retention.
         layer.sender(CloudTasks).check().unwrap();
     });

@@ -388,7 +388,12 @@ async fn a_copy_that_is_published_later_keeps_its_original_time() {
     let body = json!({ "message": at("d", 4, forwarded) }).to_string();
     let delivery = Delivery::decode(&http::HeaderMap::new(), body.into()).unwrap();
     let letter = pushonce::__private::letters::parse(&delivery, std::time::SystemTime::now().into()).unwrap();
-    let (letter, _) = pushonce::__private::letters::receive(&world.store, letter, None).await.unwrap();
+    let (letter, _) = pushonce::__private::letters::receive(
+        &pushonce::__private::letters::Origins::new(&world.store),
+        letter,
+    )
+    .await
+    .unwrap();
     for (from, expected) in [(&*letter.id, STALE), ("unknown", (422, "unkeyed"))] {
         let copy = at("e", 5, json!({ "po": "1", "pushonce-redriven-from": from }));
         assert_eq!(message(&plain, &copy).await.result(), expected);

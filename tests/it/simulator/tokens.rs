@@ -38,11 +38,11 @@ impl Service {
         Self { keys, store: world.chaos, diary, app }
     }
 
-    /// A subscription with this service account and the default sizing.
+    /// A subscription with this service account and twelve attempts.
     fn subscription(&self, email: &str) -> PushSimulator<Router> {
         let (keys, claims) = (self.keys.clone(), Claims::new(AUDIENCE, email));
         PushSimulator::new(self.app.clone())
-            .sizing(&Sizing::default())
+            .sizing(&Sizing { max_delivery_attempts: 12, ..Sizing::default() })
             .token(move |_| keys.token(&claims))
             .real_io()
     }

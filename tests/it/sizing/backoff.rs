@@ -39,19 +39,27 @@ fn push_backoff_has_only_lengthened_the_retries() {
 fn the_cases_have_the_expected_advice() {
     for case in cases() {
         let sizing = case.sizing();
-        let found = (sizing.advised_attempts(), sizing.backoff_warning().is_some());
-        assert_eq!(found, (case.advised, case.backoff_warns), "{}", case.name);
-        assert!(sizing.backoff_warning().is_none_or(|warning| !warning.refused), "{}", case.name);
+        assert_eq!(sizing.backoff_warning().is_some(), case.backoff_warns, "{}", case.name);
     }
 }
 
 #[test]
-fn the_advised_attempts_resolve_both_rules_and_outlast_an_hour() {
-    for case in cases().iter().filter(|case| case.advised <= 100) {
-        let advised = Sizing { max_delivery_attempts: case.advised, ..case.sizing() };
-        assert_eq!(advised.backoff_warning(), None, "{}", case.name);
-        assert!(advised.findings().iter().all(|finding| finding.id != "attempts"), "{}", case.name);
-        assert!(*advised.retry_window().start() > secs(3600), "{}", case.name);
+fn the_defaults_outlast_eight_hours_without_a_warning() {
+    let sizing = Sizing::default();
+    assert_eq!((sizing.backoff_warning(), sizing.findings()), (None, Vec::new()));
+    assert!(*sizing.retry_window().start() > secs(8 * 3600));
+}
+
+#[test]
+fn the_default_attempts_fit_the_retention() {
+    for retention in [7200, 86_400, 119_999, 120_000, 604_800] {
+        let lookup =
+            |name: &str| (name == "PUSHONCE_RETENTION_SECONDS").then(|| retention.to_string().into());
+        let sizing = Sizing::from_variables(lookup).unwrap();
+        assert_eq!(
+            (sizing.findings(), sizing.max_delivery_attempts == 100),
+            (Vec::new(), retention >= 120_000)
+        );
     }
 }
 

@@ -13,7 +13,6 @@ pub(crate) struct Case {
     pub(crate) needed: u32,
     /// The ids of the expected findings.
     pub(crate) findings: Vec<String>,
-    pub(crate) advised: u32,
     pub(crate) backoff_warns: bool,
 }
 
@@ -29,5 +28,10 @@ impl Case {
 }
 
 pub(crate) fn cases() -> Vec<Case> {
-    serde_json::from_str(include_str!("cases.json")).expect("cases")
+    let mut cases: Vec<Case> = serde_json::from_str(include_str!("cases.json")).expect("cases");
+    let first = cases[0].sizing.clone();
+    for case in &mut cases {
+        case.sizing = first.clone().into_iter().chain(case.sizing.clone()).collect();
+    }
+    cases
 }

@@ -1,7 +1,6 @@
 //! The warnings about delivery attempts that a layer logs at startup.
 
 use axum::routing::post;
-use pushonce::sender::GitHub;
 use pushonce::{IdempotentLayer, Store};
 use pushonce_testing::support::alone::alone;
 use pushonce_testing::support::log::Log;
@@ -15,30 +14,14 @@ fn warnings(configure: impl FnOnce(IdempotentLayer) -> IdempotentLayer) -> Vec<S
 }
 
 #[test]
-fn the_default_attempts_start_with_one_warning() {
+fn twelve_attempts_start_with_one_warning() {
     let variables = [("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "12")];
-    alone("sizing::startup::the_default_attempts_start_with_one_warning", &variables, async {
+    alone("sizing::startup::twelve_attempts_start_with_one_warning", &variables, async {
         let [warning] = &warnings(|layer| layer.max_failures(10))[..] else { panic!("expected one warning") };
         assert!(
-            warning.contains("is 12: expected at least 17") && warning.contains("raise it to 26"),
+            warning.contains("is 12: expected at least 17") && warning.contains("raise it to 100"),
             "{warning}"
         );
-    });
-}
-
-#[test]
-fn max_failures_must_be_below_the_attempts() {
-    let variables = [("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "26")];
-    alone("sizing::startup::max_failures_must_be_below_the_attempts", &variables, async {
-        assert_eq!(warnings(|layer| layer.max_failures(25)), [""; 0]);
-        let [warning] = &warnings(|layer| layer.max_failures(26))[..] else { panic!("expected one warning") };
-        assert!(warning.starts_with("`max_failures` is 26, but Pub/Sub gives up after 26"), "{warning}");
-        // Pub/Sub retries neither of these.
-        assert_eq!(
-            warnings(|layer| layer.max_failures(26).sender(GitHub::secret("s")).keep_requests()),
-            [""; 0]
-        );
-        assert!(warnings(|layer| layer.max_failures(26).deferred()).iter().all(|it| !it.contains("Pub/Sub")));
     });
 }
 

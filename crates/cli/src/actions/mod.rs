@@ -18,14 +18,11 @@ use crate::event_row::{awaited_signal, can_replay};
 const MAX_NAMED_STEPS: usize = 10;
 const REDRIVE_REACH: &str =
     "Every subscription of that topic gets the copy. --dry-run says which of them skip it.";
-const UNLINKED: &str = "It has no link to a key, so it starts over unless its route has a business key. Steps \
-    repeat only if an earlier run had begun.";
 pub(crate) const FORWARDED: &str = "Messages that Pub/Sub has given up on wait in the subscription of its dead-letter topic: \
-    `pushonce receive SUBSCRIPTION` stores them, and `pushonce redrive` then runs them again.";
+    `pushonce receive SUBSCRIPTION` stores them, and `pushonce replay --all` then runs them again.";
 /// What to do about an event whose request isn't stored.
 const UNSTORED: &str = "its request isn't stored, so it runs only if it is delivered again. If Pub/Sub has given up on it, \
-    `pushonce receive SUBSCRIPTION` fetches it from the dead-letter topic. If you have done that, it is one of the dead letters \
-    without a key in `pushonce list`. If another sender has given up, resend it there";
+    `pushonce receive SUBSCRIPTION` fetches it from the dead-letter topic. If another sender has given up, resend it there";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
@@ -208,6 +205,10 @@ impl Case {
             (_, Action::ReplayFromStart) => {
                 effect("runs it again, and repeats any steps that it had finished", "", None)
             }
+            _ if is_held_back(event) => refuse(
+                "it is held back, because it may repeat work",
+                [Action::ReplayFromStart, Action::Discard],
+            ),
             _ if needs_from_start(event) => {
                 refuse("the record of its steps is gone", [Action::ReplayFromStart])
             }
@@ -310,7 +311,7 @@ fn discard(event: &Summary) -> Result<Effect, Refusal> {
         (EventStatus::Done | EventStatus::Cancelled, _) => {
             ("A copy is skipped as a duplicate.", Some(Resend::Skipped))
         }
-        (_, Some(Source::Attempts)) => ("It can't be redriven any more.", None),
+        (_, Some(Source::Attempts)) => ("It can't run any more.", None),
         (EventStatus::Failing | EventStatus::Stuck | EventStatus::Waiting, _) if event.is_final => (
             "No timer runs it, and a copy is skipped. Another event with its key would resume after its steps.",
             Some(Resend::Skipped),
@@ -341,8 +342,7 @@ fn redrive(event: &Summary) -> Result<Effect, Refusal> {
     match request.filter(|request| request.route().is_none() || request.subscription.is_some()) {
         Some(_) if is_overtaken(event) => refuse("a newer event has begun", [Action::Discard]),
         Some(_) if event.status <= EventStatus::Incomplete && event.status != EventStatus::Lost => {
-            let unlinked = if event.key.is_none() { format!(" {UNLINKED}") } else { String::new() };
-            effect("publishes it again", format!("{REDRIVE_REACH}{unlinked}"), None)
+            effect("publishes it again", REDRIVE_REACH, None)
         }
         _ => refuse("it is no dead letter of Pub/Sub", [Action::Replay]),
     }
@@ -350,6 +350,14 @@ fn redrive(event: &Summary) -> Result<Effect, Refusal> {
 
 fn source_of(event: &Summary) -> Option<Source> {
     Some(event.failure.as_ref()?.request.as_ref()?.source)
+}
+
+/// Whether a replay or a redrive has found that a message which Pub/Sub gave up on may have run.
+fn is_held_back(event: &Summary) -> bool {
+    let request = event.failure.as_ref().and_then(|failure| failure.request.as_ref());
+    request.is_some_and(|it| {
+        it.source == Source::Attempts && it.reason.as_ref().is_some_and(|why| why.starts_with("held back"))
+    })
 }
 
 fn is_other_event(event: &Summary) -> bool {

@@ -49,7 +49,7 @@ impl Case {
     /// Those to suggest, and those for a button. Each counts only if the case allows it.
     fn candidates(&self) -> (Vec<Action>, Vec<Action>) {
         let Some(event) = &self.event else { return (Vec::new(), vec![ERASE]) };
-        let rerun = match needs_from_start(event) {
+        let rerun = match needs_from_start(event) || super::is_held_back(event) {
             _ if !can_replay(event) => Action::Redrive,
             true => Action::ReplayFromStart,
             false => Action::Replay,

@@ -11,7 +11,7 @@ use pushonce::key::Key;
 
 use super::task::OpenTask;
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, print_all};
-use crate::actions::{Action, Case};
+use crate::actions::{Action, Case, quote};
 use crate::key_text::{display, first_recorded, full_readings};
 use crate::lookup::Reach;
 use crate::store::StoreArgs;
@@ -134,7 +134,7 @@ async fn cancel(
     (depth, selected): (Depth, Vec<Summary>),
     is_dry_run: bool,
 ) -> Result<Change, BoxError> {
-    let inbox = Inbox::new(store);
+    let (inbox, is_named) = (Inbox::new(store), selected.is_empty());
     let mut before = inbox.events_of(key, depth).await?;
     for event in selected.into_iter().filter(|event| event.id.is_some()) {
         if before.events.iter().all(|named| named.id != event.id) {
@@ -160,10 +160,12 @@ async fn cancel(
         }
         *(if is_closed { &mut deleted_requests } else { &mut left }) += 1;
     }
+    let unfinished_runs = if is_named { name_unfinished_runs(&inbox, key).await? } else { String::new() };
     let others = (left > 0)
         .then(|| format!(" It still has {} of earlier work: use `pushonce discard`.", count(left, "event")));
-    let (change, others) =
-        (Change { is_partial: left > 0, ..Change::of_key(key, &before) }, others.unwrap_or_default());
+    let others = others.unwrap_or_default() + &unfinished_runs;
+    let is_partial = left > 0 || !unfinished_runs.is_empty();
+    let change = Change { is_partial, ..Change::of_key(key, &before) };
     let was_cancelled = before.own.as_ref().is_some_and(|own| own.status == EventStatus::Cancelled);
     Ok(match case.plan(&Action::Cancel) {
         Err(_) if was_cancelled => {
@@ -176,4 +178,17 @@ async fn cancel(
             &(effect.consequence + &others),
         ),
     })
+}
+
+/// Another route's run of the same message may be healthy, so the operator decides about it.
+async fn name_unfinished_runs(inbox: &Inbox, key: &Key) -> Result<String, BoxError> {
+    let mut sentences = Vec::new();
+    for run in inbox.other_runs(key).await? {
+        let found = inbox.events_of(&run, Depth::Named).await?;
+        if found.summary().is_some_and(|event| event.status < EventStatus::Stale) {
+            let name = quote(&display(run.consumer().as_str(), run.text()));
+            sentences.push(format!(" Another route still runs this message: `pushonce cancel {name}`."));
+        }
+    }
+    Ok(sentences.concat())
 }

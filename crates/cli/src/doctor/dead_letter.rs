@@ -20,7 +20,7 @@ pub(super) fn check_policy(deployment: &Deployment<'_>) -> Checked {
         Ok(topic) => return Ok(Verdict::passed(format!("dead letters go to {topic}"))),
         Err(_) => "there is none, so a message that keeps failing is lost when its retention ends",
     };
-    let attempts = Sizing::default().advised_attempts();
+    let attempts = Sizing::default().max_delivery_attempts;
     let flags = format!("--dead-letter-topic=TOPIC --max-delivery-attempts={attempts}");
     Err(Verdict::failed(detail, update_command(subscription, &flags)))
 }

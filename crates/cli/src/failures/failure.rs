@@ -1,7 +1,5 @@
 //! An open failure as it is printed.
 
-use std::collections::BTreeMap;
-
 use chrono::{DateTime, Utc};
 use clap::ValueEnum;
 use pushonce::inbox::{
@@ -10,10 +8,8 @@ use pushonce::inbox::{
 use serde::Serialize;
 
 use super::pattern::pattern;
-use crate::actions::quote;
 use crate::key_text::display;
-use crate::output::{escape, format_time};
-use crate::pubsub::short_name;
+use crate::output::format_time;
 use crate::rows::Row;
 
 /// The `status` member in JSON, which is coarser than the event's.
@@ -59,7 +55,7 @@ pub(crate) struct Failure {
 pub(crate) struct LetterSummary {
     pub(crate) id: String,
     state: DeadLetterState,
-    pub(crate) source: Source,
+    source: Source,
     /// Whether `replay` can run it. If not, it needs a redrive.
     pub(crate) can_replay: bool,
     subscription: Option<String>,
@@ -81,31 +77,6 @@ impl LetterSummary {
             omitted: letter.omitted().to_vec(),
         }
     }
-}
-
-impl Failure {
-    /// The subscription of a message that Pub/Sub has given up on, if only a redrive can run it.
-    pub(crate) fn subscription_to_redrive(&self) -> Option<&str> {
-        let letter = self
-            .dead_letter
-            .as_ref()
-            .filter(|letter| letter.source == Source::Attempts && !letter.can_replay);
-        letter?.subscription.as_deref().map(short_name)
-    }
-}
-
-/// A line for each subscription that needs a redrive, with its command. The store doesn't know the topic.
-pub(crate) fn describe_redrives(failures: &[Failure]) -> String {
-    let mut counts = BTreeMap::<_, usize>::new();
-    failures
-        .iter()
-        .filter_map(Failure::subscription_to_redrive)
-        .for_each(|name| *counts.entry(name).or_default() += 1);
-    let describe = |(name, count)| {
-        let name = quote(&escape(name));
-        format!("To redrive {count}: pushonce redrive --all --subscription {name} --topic TOPIC --dry-run\n")
-    };
-    counts.into_iter().map(describe).collect()
 }
 
 impl From<OpenFailure> for Failure {

@@ -8,7 +8,7 @@ pub(crate) mod pattern;
 use clap::Args;
 use pushonce::inbox::{EventStatus, Inbox};
 
-use self::failure::{Failure, describe_redrives};
+use self::failure::Failure;
 use crate::actions::FORWARDED;
 use crate::filter::Filter;
 use crate::rows::print_rows;
@@ -54,16 +54,13 @@ impl Failures {
             event.status == EventStatus::Failing && !event.is_open && runs >= MIN_DELIVERY_ATTEMPTS
         });
         let failures = Failure::all(failures);
-        let (redrives, groups) = (describe_redrives(&failures), group::group(failures, findings));
+        let groups = group::group(failures, findings);
         if groups.is_empty()
             && let Some(refusal) = refuse_unknown_consumer(&store, &self.filter).await?
         {
             return Ok(refusal);
         }
         let mut output = print_rows(self.store.json, &groups, &self.filter.no_failure())?;
-        if !self.store.json && !redrives.is_empty() {
-            output.text += &format!("\n{redrives}");
-        }
         if !self.store.json && has_findings {
             output.text += &format!("\n{}\n", finding::ADVICE);
         }

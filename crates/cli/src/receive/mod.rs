@@ -2,16 +2,17 @@
 
 mod pull;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
+use std::sync::Arc;
 
 use chrono::Utc;
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _};
 use google_cloud_gax::error::rpc::Code;
 use http::HeaderMap;
-use pushonce::__private::letters;
+use pushonce::__private::letters::{self, Origins};
 use pushonce::pubsub::dead_letter::{CONSUMER, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
 use pushonce::{Delivery, Store};
 use pushonce_submit::Tasks;
@@ -21,21 +22,20 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::pull::{Puller, QUIET};
-use crate::actions::quote;
 use crate::key_text::display;
 use crate::output::{escape, line, refuse, unless_closed};
 use crate::pubsub::{EMULATOR_HOST, PubSub, describe_refusal, parse_subscription, short_name};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output, progress};
 
-const CONCURRENT_WRITES: usize = 16;
+const CONCURRENT_WRITES: usize = 32;
 /// Other messages are held until the end, because a nack would bring them back at once and use up their delivery attempts.
 const MAX_OTHERS: usize = 100;
 
-/// Stores the messages that Pub/Sub has given up on, for `redrive`
+/// Stores the messages that Pub/Sub has given up on, for `replay`
 ///
 /// It pulls each dead letter, stores it, and only then acks it, so it is safe to interrupt and to repeat. Afterwards `list`,
-/// `show`, `redrive` and `discard` work on them. It ends after 15 seconds without a new dead letter. Any other message stays
+/// `show`, `replay` and `discard` work on them. It ends after 15 seconds without a new dead letter. Any other message stays
 /// in the subscription.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
@@ -58,9 +58,6 @@ id, subscription (the one that gave up), consumer, key.
 
 Exit codes: 0 success; 1 the subscription pushes, or has a message that is no dead letter; 2 an error.";
 
-const UNLINKED_ADVICE: &str = "Usually such a message never reached its route. `redrive --all` holds back those that are \
-    known to have run, and its --dry-run says which start over.";
-
 /// Scripts depend on the names of these fields.
 #[derive(Debug, Default, Serialize)]
 struct Report {
@@ -78,10 +75,7 @@ struct Report {
 
 #[derive(Default)]
 struct Tally {
-    /// The number of dead letters of each subscription that gave up.
-    letters: BTreeMap<Option<String>, usize>,
-    /// How many of those have no link to a key.
-    unlinked: usize,
+    letters: usize,
     others: usize,
 }
 
@@ -103,7 +97,7 @@ impl Receive {
             )?;
             return Err(error);
         }
-        let mut text = self.summarize(&pubsub, &tally).await?;
+        let mut text = self.summarize(&tally)?;
         if self.store.json {
             write!(io::stderr(), "{}", std::mem::take(&mut text))?;
         }
@@ -139,11 +133,12 @@ impl Receive {
     async fn pull(&self, store: &Store, puller: &mut Puller<'_>, tally: &mut Tally) -> Result<(), BoxError> {
         let (bar, mut seen, mut deadline) =
             (progress::start(None, "received"), HashSet::new(), Instant::now() + QUIET);
+        let origins = &Origins::new(store);
         while tally.others < MAX_OTHERS
             && let Some(batch) = puller.next(deadline).await?
         {
-            let results =
-                stream::iter(batch).map(async |(ack_id, message)| (ack_id, self.keep(store, message).await));
+            let results = stream::iter(batch)
+                .map(async |(ack_id, message)| (ack_id, self.keep(store, origins, message).await));
             let (mut results, mut stored) = (results.buffer_unordered(CONCURRENT_WRITES), Vec::new());
             while let Some((ack_id, report)) = results.next().await {
                 let report = report?;
@@ -152,8 +147,7 @@ impl Receive {
                     continue;
                 }
                 if report.id.is_some() {
-                    *tally.letters.entry(report.subscription.clone()).or_default() += 1;
-                    tally.unlinked += usize::from(report.key.is_none());
+                    tally.letters += 1;
                     deadline = Instant::now() + QUIET;
                     bar.inc(1);
                 } else {
@@ -180,7 +174,7 @@ impl Receive {
         text(SUBSCRIPTION).map_or(text(CONSUMER).is_some(), |source| !is_own(source))
     }
 
-    async fn keep(&self, store: &Store, message: Value) -> Result<Report, BoxError> {
+    async fn keep(&self, store: &Store, origins: &Arc<Origins>, message: Value) -> Result<Report, BoxError> {
         let message_id = message["messageId"].as_str().unwrap_or_default().to_owned();
         if !self.is_dead_letter(&message) {
             return Ok(Report { outcome: "no-dead-letter", message_id, ..Report::default() });
@@ -189,9 +183,14 @@ impl Receive {
         let delivery = Delivery::decode(&HeaderMap::new(), pushed.to_string().into())?;
         let (outcome, key, entry) = if self.dry_run {
             let entry = letters::parse(&delivery, Utc::now())?;
-            ("would-store", letters::find_key(store, &entry).await?, entry)
+            ("would-store", letters::find_key(origins, &entry).await?, entry)
         } else {
-            match receiver(store).follow(Tasks::new(store)).keep(&delivery).await? {
+            match receiver(store)
+                .in_command(origins.clone())
+                .follow(Tasks::new(store))
+                .keep(&delivery)
+                .await?
+            {
                 Received::Kept(entry) => ("stored", entry.named_key(), entry),
                 Received::Copy(entry) => ("before", entry.named_key(), entry),
             }
@@ -206,14 +205,10 @@ impl Receive {
         })
     }
 
-    async fn summarize(
-        &self,
-        pubsub: &PubSub,
-        Tally { letters, unlinked, others }: &Tally,
-    ) -> Result<String, BoxError> {
-        let (count, mut text) = (letters.values().sum::<usize>(), String::new());
+    fn summarize(&self, Tally { letters: count, others }: &Tally) -> Result<String, BoxError> {
+        let mut text = String::new();
         let verb = if self.dry_run { "would be stored" } else { "stored" };
-        writeln!(text, "{count} dead letter{} {verb}.", if count == 1 { "" } else { "s" })?;
+        writeln!(text, "{count} dead letter{} {verb}.", if *count == 1 { "" } else { "s" })?;
         if *others > 0 {
             writeln!(
                 text,
@@ -231,22 +226,9 @@ impl Receive {
                 "No more came for {quiet} seconds. That doesn't prove that the subscription is empty, so run it again if {sign}."
             )?;
         }
-        if *unlinked > 0 {
-            writeln!(text, "Without a link to a key: {unlinked}. {UNLINKED_ADVICE}")?;
-        }
-        let subscriptions = pubsub.subscriptions().await?;
-        let flag = if self.store.uses_emulator() { " --emulator" } else { "" };
-        let check = if *unlinked > 0 { " --dry-run" } else { "" };
-        for source in letters.keys().flatten().filter(|_| !self.dry_run) {
-            // The operator may lack the permission to read it, and the command is still of use without the topic.
-            let found = pubsub.call(subscriptions.get_subscription().set_subscription(source).send()).await;
-            let topic =
-                found.ok().and_then(Result::ok).map_or_else(|| "TOPIC".to_owned(), |found| found.topic);
-            let (source, topic) = (quote(&escape(short_name(source))), quote(&escape(&topic)));
-            writeln!(
-                text,
-                "Once the handler is fixed: pushonce redrive --all --subscription {source} --topic {topic}{flag}{check}"
-            )?;
+        if *count > 0 && !self.dry_run {
+            let flag = if self.store.uses_emulator() { " --emulator" } else { "" };
+            writeln!(text, "Once the handler is fixed: pushonce replay --all{flag}")?;
         }
         Ok(text)
     }
@@ -264,9 +246,7 @@ impl Report {
         };
         match self.consumer.as_deref().zip(self.key.as_deref()) {
             Some((consumer, key)) => format!("{id}: {verb}, for the key {}\n", display(consumer, key)),
-            None => {
-                format!("{id}: {verb}, without a link to a key\n")
-            }
+            None => format!("{id}: {verb}\n"),
         }
     }
 }

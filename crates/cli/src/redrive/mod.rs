@@ -1,40 +1,39 @@
 //! `pushonce redrive`.
 
-mod queue;
 mod reach;
 mod report;
 mod run;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 
 use clap::Args;
-use pushonce::__private::letters::StoredMessages;
 use pushonce::Store;
 use pushonce::inbox::{DeadLetterEntry, DeadLetterState, Inbox, Source};
-use pushonce::publish::Publisher;
-use pushonce::store::{Page, StoreError};
+use pushonce::publish::{Message, PublishError, Publisher};
+use pushonce::store::{BoxFuture, Page, StoreError};
+use pushonce_submit::publish::CloudPubSub;
 
-use self::queue::Queued;
+use self::reach::Reach;
 use self::run::Run;
 use crate::actions::FORWARDED;
 use crate::change::discard::into_events;
 use crate::output::{escape, unless_closed};
 use crate::pubsub::{EMULATOR_HOST, PubSub, parse_name, parse_topic, short_name, trim_name};
+use crate::queue::Queued;
 use crate::store::{StoreArgs, retry};
 use crate::target::{Target, is_request_id};
 use crate::{BoxError, Output};
 
 /// Publishes received dead letters to their topic again
 ///
-/// It is for messages that came through a dead-letter topic, which `replay` can't run. Store them with `receive` first,
-/// unless a receiver does that. Each resumes under its original key, and those that were redriven before are skipped. It
-/// stops at an error that would affect the rest too, such as a missing topic. Messages of one ordering key are published
-/// oldest first.
+/// It is for what `replay` can't reach, such as a function. Store the dead letters with `receive` first, unless a receiver
+/// does that. Each resumes under its original key, and those that were redriven before are skipped. It stops at an error
+/// that would affect the rest too, such as a missing topic. Messages of one ordering key are published oldest first.
 ///
-/// --all also takes the dead letters that pushonce itself gave up on. It holds back a dead letter whose copy is likely to
-/// repeat work, and later ones of its ordering key. Name such a dead letter by its id to redrive it anyway.
+/// --all also takes the dead letters that pushonce itself gave up on. It holds back a dead letter whose copy may repeat
+/// work, and later ones of its ordering key. Name such a dead letter by its id to redrive it anyway.
 #[derive(Debug, Args)]
 #[command(after_long_help = REDRIVE_HELP)]
 pub(crate) struct Redrive {
@@ -45,11 +44,11 @@ pub(crate) struct Redrive {
 }
 
 const REDRIVE_HELP: &str = "\
-The pushonce routes of the topic's other subscriptions skip the copies, if you have roles/pubsub.viewer on the topic and on
-the dead letter's subscription.
+The pushonce routes of the topic's other subscriptions skip the copies. If they couldn't, as under a message transform,
+nothing is published. The check needs roles/pubsub.viewer on the topic and on its subscriptions.
 
 With --json it prints one object per line: id, outcome (published, before, would-publish, refused, failed), and if known
-message_id, topic, at, consumer, key, task, bytes, error. A dry run adds repeats_steps if the message starts over. The
+message_id, topic, at, consumer, key, task, bytes, error. A dry run adds repeats_steps if it may repeat finished steps. The
 other text goes to stderr.
 
 Exit codes: 0 success; 1 one was refused or held back; 2 an error.";
@@ -74,7 +73,7 @@ pub(crate) struct Options {
     /// Destination, as projects/PROJECT/topics/TOPIC, or only TOPIC if it is in the project of the dead letters' subscription
     #[arg(long, value_name = "TOPIC", value_parser = parse_topic_or_id)]
     topic: String,
-    /// Also redrives messages whose key's history is gone, so that all of their steps run, those that --all holds back, and those that were redriven to another topic
+    /// Also redrives what may repeat work: messages that are held back, whose steps are no longer recorded, that other routes can't skip, or that were redriven to another topic
     #[arg(long)]
     from_start: bool,
     /// Only prints what would happen
@@ -86,7 +85,6 @@ pub(crate) struct Options {
 #[derive(Default)]
 struct Selection {
     letters: Vec<Queued>,
-    stored: StoredMessages,
     /// The subscriptions of the kept dead letters that `--all` has left out.
     other_subscriptions: BTreeSet<String>,
     /// The error of a record that can't be read. The others are still redriven.
@@ -97,7 +95,7 @@ impl Options {
     pub(crate) async fn run(&self, args: &StoreArgs, store: Store) -> Result<Output, BoxError> {
         let emulator = args.emulator("Pub/Sub", EMULATOR_HOST)?;
         let (publisher, pubsub) = (publisher(emulator.clone())?, PubSub::new(emulator)?);
-        let Selection { mut letters, stored, other_subscriptions, unreadable } = match &self.subscription {
+        let Selection { mut letters, other_subscriptions, unreadable } = match &self.subscription {
             Some(subscription) => Box::pin(select_all(&store, subscription)).await?,
             None => Box::pin(select_named(args, &store, &self.ids)).await?,
         };
@@ -109,9 +107,16 @@ impl Options {
             false => unless_closed(writeln!(io::stdout(), "{text}")).map(drop),
         };
         let asked = Self { topic: complete_topic(&self.topic, &letters)?, ..self.clone() };
-        let (subscriptions, reach) = Box::pin(asked.find_reach(&pubsub, &letters)).await;
-        reach.iter().try_for_each(|sentence| say(&escape(sentence)))?;
-        let mut run = Run::new(&asked, store, publisher, subscriptions, stored, args.json);
+        let Reach { subscriptions, sentences, may_repeat } =
+            Box::pin(reach::find(&pubsub, &asked.topic, &letters)).await;
+        sentences.iter().try_for_each(|sentence| say(&escape(sentence)))?;
+        if may_repeat && !self.from_start {
+            say(
+                "Nothing is published. Use `pushonce replay`, which reaches only each message's own route, or accept the repeats with --from-start.",
+            )?;
+            return Ok(Output { text: String::new(), refused: true });
+        }
+        let mut run = Run::new(&asked, store, publisher, subscriptions, args.json);
         let ended = Box::pin(run.redrive(&letters)).await;
         match self.subscription.as_ref().filter(|_| letters.is_empty()) {
             Some(_) if unreadable.is_some() || args.json => {}
@@ -121,32 +126,6 @@ impl Options {
         ended?;
         unreadable
             .map_or(Ok(Output { text: String::new(), refused: run.has_refused }), |error| Err(error.into()))
-    }
-
-    /// Returns the topic's subscriptions for each source whose copies the others may skip, and what to tell the operator.
-    async fn find_reach<'a>(
-        &self,
-        pubsub: &PubSub,
-        letters: &'a [Queued],
-    ) -> (BTreeMap<&'a str, Arc<[String]>>, Vec<String>) {
-        let (mut subscriptions, mut sentences) = (BTreeMap::new(), Vec::new());
-        let sources: BTreeSet<_> =
-            letters.iter().filter_map(|letter| letter.subscription.as_deref()).collect();
-        if !letters.iter().any(|letter| letter.is_stored) {
-            return (subscriptions, sentences);
-        }
-        let of_topic = match reach::list_subscriptions(pubsub, &self.topic).await {
-            Ok(of_topic) => of_topic,
-            Err(why) => return (subscriptions, vec![why]),
-        };
-        for source in sources {
-            let described = reach::describe(pubsub, source, &self.topic, &of_topic).await;
-            subscriptions.extend(described.is_ok().then(|| (source, of_topic.clone())));
-            sentences.push(described.unwrap_or_else(|why| why));
-        }
-        let has_other = letters.iter().any(|letter| letter.subscription.is_none() && letter.is_stored);
-        sentences.extend(has_other.then(|| reach::EVERY_SUBSCRIPTION.to_owned()));
-        (subscriptions, sentences)
     }
 }
 
@@ -171,13 +150,12 @@ async fn select_all(store: &Store, subscription: &str) -> Result<Selection, BoxE
     let (letters, mut page, mut selection) = (Inbox::new(store), Page::default(), Selection::default());
     loop {
         let listed = retry(async || letters.letters(&page).await).await?;
-        listed.found.iter().flatten().for_each(|entry| selection.stored.note(entry));
         for entry in listed.found {
             match entry {
                 Err(error) => selection.unreadable = Some(error),
                 Ok(entry) if entry.state != DeadLetterState::Kept || entry.source == Source::Unfinished => {}
                 Ok(entry) if is_from_subscription(&entry, subscription) => {
-                    selection.letters.push(Queued::of(entry));
+                    selection.letters.push(Queued::of(&entry));
                 }
                 Ok(entry) => {
                     selection
@@ -197,7 +175,7 @@ async fn select_named(args: &StoreArgs, store: &Store, texts: &[String]) -> Resu
         let id = Box::pin(find_id(args, store, text)).await?;
         // The redrive reads it again, and reports any error as that dead letter's.
         let entry = Inbox::new(store).show(&id).await.ok().flatten();
-        selection.letters.push(entry.map_or_else(|| Queued::unknown(id), Queued::of));
+        selection.letters.push(entry.map_or_else(|| Queued::unknown(id), |entry| Queued::of(&entry)));
     }
     Ok(selection)
 }
@@ -233,9 +211,23 @@ pub(crate) fn is_from_subscription(entry: &DeadLetterEntry, name: &str) -> bool 
 }
 
 fn publisher(emulator: Option<String>) -> Result<Arc<dyn Publisher>, BoxError> {
-    let google = pushonce_submit::publish::CloudPubSub::builder();
-    Ok(Arc::new(match emulator {
+    let google = CloudPubSub::builder();
+    Ok(Arc::new(Retrying(match emulator {
         Some(host) => google.emulator(host).build()?,
         None => google.build()?,
-    }))
+    })))
+}
+
+/// All copies of a dead letter run under one key, so even a publish that may have succeeded can be repeated.
+#[derive(Debug)]
+struct Retrying(CloudPubSub);
+
+impl Publisher for Retrying {
+    fn publish<'a>(
+        &'a self,
+        topic: &'a str,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
+        Box::pin(pushonce_core::retry::retry(PublishError::is_transient, || self.0.publish(topic, message)))
+    }
 }

@@ -1,13 +1,11 @@
 //! The result of a redrive as it is printed.
 
-use chrono::{DateTime, Utc};
 use pushonce::__private::letters::{Hazard, Prediction};
 use pushonce::inbox::{RedriveError, Redriven, Republished};
 use pushonce::key::Key;
 use pushonce::publish::PublishError;
 use serde::Serialize;
 
-use crate::actions::quote;
 use crate::key_text::display;
 use crate::output::{chain, format_time};
 
@@ -42,18 +40,9 @@ fn show_key(key: &Key) -> String {
 
 fn describe_hazard(hazard: &Hazard) -> String {
     match hazard {
-        Hazard::ProbableKey(key) => format!(
-            "It is probably the message that has already arrived under {}, and would start over. Discard it if `pushonce show \
-             {}` finds that key done, cancelled or with another stored request to run instead",
-            show_key(key),
-            quote(&show_key(key))
-        ),
-        Hazard::OthersCopy => {
-            "It is a copy of another subscription's dead letter, which its route would have skipped. Discard it".to_owned()
-        }
-        Hazard::TooManyAttributes => "It has no room for the attributes of a redrive, so a route without a business key may \
-            repeat its steps"
-            .to_owned(),
+        Hazard::Done(key) | Hazard::Unmarked(key) => format!("{hazard} ({})", show_key(key)),
+        Hazard::Twin(id) => format!("{hazard} ({id})"),
+        _ => hazard.to_string(),
     }
 }
 
@@ -73,19 +62,15 @@ impl RedriveReport {
     }
 
     /// Says whether the message resumes after its steps. A real run mentions only what may go wrong.
-    pub(super) fn add_prediction(&mut self, prediction: &Prediction, published: DateTime<Utc>, is_dry: bool) {
+    pub(super) fn add_prediction(&mut self, prediction: &Prediction, is_dry: bool) {
         self.repeats_steps = is_dry && prediction.starts_over;
-        self.description += &match (&prediction.hazard, &prediction.key, prediction.starts_over) {
-            (Some(hazard), ..) if is_dry => format!(". {}", describe_hazard(hazard)),
-            (.., true) if !is_dry => ", and starts over".to_owned(),
-            (_, Some(_), true) => ". The record of its steps is gone, so they will repeat".to_owned(),
-            (_, None, true) => {
-                format!(
-                    ", and start over. It has no link to a key, and was first published at {}",
-                    format_time(Some(published))
-                )
+        self.description += &match (&prediction.hazard, &prediction.key) {
+            (Some(hazard), _) => format!(". It may repeat work: {}", describe_hazard(hazard)),
+            _ if prediction.starts_over => {
+                ". The record of its steps is gone, so they will repeat".to_owned()
             }
-            (_, Some(key), false) if is_dry => format!(", and resume under {}", show_key(key)),
+            (_, Some(key)) if is_dry => format!(", and resume under {}", show_key(key)),
+            (_, None) if is_dry => ", and run for the first time".to_owned(),
             _ => String::new(),
         };
     }
@@ -129,10 +114,7 @@ impl RedriveReport {
                 let outcome = if error.is_refusal() { "refused" } else { "failed" };
                 let text = match (error, &prediction.hazard) {
                     (RedriveError::HeldBack, Some(hazard)) => {
-                        format!(
-                            "held back. {}. To publish it anyway, redrive it by its id",
-                            describe_hazard(hazard)
-                        )
+                        format!("held back: {}. Discard it, or redrive it by its id", describe_hazard(hazard))
                     }
                     // Each source repeats what Pub/Sub has said.
                     (RedriveError::NotPublished(PublishError::Refused { what, .. }), _) => {
@@ -147,7 +129,7 @@ impl RedriveReport {
                     _ => text.clone(),
                 };
                 let key = match &prediction.hazard {
-                    Some(Hazard::ProbableKey(key)) => Some(key),
+                    Some(Hazard::Done(key) | Hazard::Unmarked(key)) => Some(key),
                     _ => None,
                 };
                 let (consumer, key) =

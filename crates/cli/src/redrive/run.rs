@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use pushonce::__private::letters::{Prediction, StoredMessages};
+use pushonce::__private::letters::{Origins, Prediction};
 use pushonce::Store;
 use pushonce::inbox::{Inbox, RedriveError, Redriven};
 use pushonce::key::Key;
@@ -14,18 +14,19 @@ use pushonce_submit::Tasks;
 use pushonce_submit::publish::CloudPubSub;
 
 use super::Options;
-use super::queue::{MAX_IN_FLIGHT, Queue, Queued};
 use super::report::RedriveReport;
 use crate::output::{escape, line, unless_closed};
+use crate::queue::{Queue, Queued};
 use crate::{BoxError, progress};
 
-const STARTING_OVER: &str = "Starting over is usually harmless after a plain outage, or if the route has a business key. If an \
-    instance crashed, `pushonce failures --scan` lists its runs as stuck, and their finished steps will repeat.\n";
+/// With about four writes for each dead letter, this keeps a run near the rate at which Datastore may start.
+const MAX_IN_FLIGHT: usize = 16;
 
 /// How a dead letter counts in the totals.
 #[derive(Clone, Copy, PartialEq)]
 enum Tally {
     Resumes,
+    NeverRan,
     StartsOver,
     /// It stays a dead letter, because it was held back or refused, or because its redrive failed.
     HeldBack,
@@ -38,7 +39,7 @@ pub(super) struct Run<'a> {
     publisher: Arc<dyn Publisher>,
     /// The topic's subscriptions, for each source whose copies the others may skip.
     subscriptions: BTreeMap<&'a str, Arc<[String]>>,
-    stored: Arc<StoredMessages>,
+    origins: Arc<Origins>,
     json: bool,
     /// The keys of the dead letters that this run has published.
     published: HashSet<Key>,
@@ -52,11 +53,10 @@ impl<'a> Run<'a> {
         store: Store,
         publisher: Arc<dyn Publisher>,
         subscriptions: BTreeMap<&'a str, Arc<[String]>>,
-        stored: StoredMessages,
         json: bool,
     ) -> Self {
-        let (stored, published, tallies) = (Arc::new(stored), HashSet::new(), Vec::new());
-        Self { asked, store, publisher, subscriptions, stored, json, published, tallies, has_refused: false }
+        let (origins, published, tallies) = (Origins::new(&store), HashSet::new(), Vec::new());
+        Self { asked, store, publisher, subscriptions, origins, json, published, tallies, has_refused: false }
     }
 
     /// After an error that affects all dead letters, or once stdout is closed, it only finishes those that are in flight.
@@ -81,7 +81,7 @@ impl<'a> Run<'a> {
                 Ok((prediction, done)) => self.note(letter, prediction, done),
                 Err(earlier) => (Tally::HeldBack, RedriveReport::stopped(&letter.id, &earlier.id)),
             };
-            is_proven |= matches!(tally, Tally::Resumes | Tally::StartsOver);
+            is_proven |= matches!(tally, Tally::Resumes | Tally::NeverRan | Tally::StartsOver);
             self.tallies.push(tally);
             queue.finish(position, tally == Tally::HeldBack);
             let text = format!("{}: {}\n", escape(&letter.id), escape(&report.description));
@@ -115,11 +115,8 @@ impl<'a> Run<'a> {
         let redrive = Inbox::new(&self.store).redrive(&letter.id).follow(Tasks::new(&self.store));
         let redrive = redrive.among(of_topic.cloned().unwrap_or_default());
         let redrive = if asked.dry_run { redrive.dry_run() } else { redrive };
-        let redrive = match (asked.from_start, asked.all) {
-            (true, _) => redrive.from_start(),
-            (false, true) => redrive.hold_back_hazards(self.stored.clone()),
-            (false, false) => redrive,
-        };
+        let redrive = if asked.from_start { redrive.from_start() } else { redrive };
+        let redrive = redrive.in_command(self.origins.clone(), asked.all && !asked.from_start);
         async move { Box::pin(redrive.predict_and_publish(&publisher, &asked.topic)).await }
     }
 
@@ -141,9 +138,13 @@ impl<'a> Run<'a> {
                 Tally::NothingToDo
             }
             Ok(_) => {
-                report.add_prediction(prediction, letter.age.0, self.asked.dry_run);
+                report.add_prediction(prediction, self.asked.dry_run);
                 self.published.extend(letter.key.clone().filter(|_| !self.asked.dry_run));
-                if prediction.starts_over { Tally::StartsOver } else { Tally::Resumes }
+                match prediction.key {
+                    _ if prediction.starts_over => Tally::StartsOver,
+                    Some(_) => Tally::Resumes,
+                    None => Tally::NeverRan,
+                }
             }
             Err(RedriveError::Done { .. } | RedriveError::Held { .. } | RedriveError::Unknown { .. })
                 if has_sibling =>
@@ -164,9 +165,10 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn totals(&self) -> String {
-        let [resume, start_over, held_back] = [Tally::Resumes, Tally::StartsOver, Tally::HeldBack]
-            .map(|wanted| self.tallies.iter().filter(|tally| **tally == wanted).count());
-        let caution = if self.asked.dry_run && start_over > 0 { STARTING_OVER } else { "" };
-        format!("{caution}Resumes: {resume}. Starts over: {start_over}. Held back: {held_back}.")
+        let [resume, never_ran, start_over, held_back] =
+            [Tally::Resumes, Tally::NeverRan, Tally::StartsOver, Tally::HeldBack]
+                .map(|wanted| self.tallies.iter().filter(|tally| **tally == wanted).count());
+        let forced = if start_over > 0 { format!(" May repeat work: {start_over}.") } else { String::new() };
+        format!("Resumes: {resume}. Never ran: {never_ran}. Held back: {held_back}.{forced}")
     }
 }

@@ -1,29 +1,33 @@
 //! `pushonce replay`: runs stored requests again through their routes.
 
+mod endpoint;
 mod id_token;
 mod report;
 mod select;
 pub(crate) mod service;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Write as _};
-use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::uri::PathAndQuery;
+use pushonce::__private::letters::Origins;
 use pushonce::Store;
-use pushonce::inbox::{Depth, EventStatus, Inbox, ReplayOutcome as Outcome, Source};
+use pushonce::inbox::{Depth, EventStatus, Inbox, ReplayOutcome as Outcome};
 use tokio::time::{Instant, sleep_until};
 
+use self::endpoint::Endpoint;
 use self::report::{Report, describe};
 use self::select::{Target, check_one_path, ids_that_share_a_key, prefer_newest};
 use self::service::{Client, ServiceArgs, SuppliedArgs};
 use crate::actions::{Action, Case, Effect, FORWARDED};
-use crate::failures::failure::{Failure, Kind, describe_redrives};
+use crate::failures::failure::{Failure, Kind, shorten};
 use crate::filter::Filter;
 use crate::output::{line, unless_closed};
+use crate::queue::{Queue, Queued};
 use crate::store::StoreArgs;
 use crate::target::{self, refuse_unknown_consumer};
 use crate::{BoxError, Output, progress};
@@ -32,6 +36,10 @@ use crate::{BoxError, Output, progress};
 ///
 /// The CLI needs write access to the store. It is safe to interrupt, to run twice,
 /// and to race with the sender's retry. A request stays stored until it is done.
+///
+/// What `receive` has stored runs on the route to which its subscription pushes, so
+/// the CLI needs roles/pubsub.viewer on that subscription. Messages of one ordering
+/// key run oldest first, and one that fails stops the later ones.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Replay {
@@ -46,18 +54,18 @@ pub(crate) struct Replay {
     filter: Filter,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Maximum replays per second
-    #[arg(long, value_name = "N", default_value = "10", value_parser = parse_rate)]
-    rate: f64,
-    /// Maximum replays in flight; 1 keeps the order of arrival
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Maximum replays per second; by default only --concurrency limits them
+    #[arg(long, value_name = "N", value_parser = parse_rate)]
+    rate: Option<f64>,
+    /// Maximum replays in flight, and fewer while the service returns 429 or 503; 1 runs them oldest first
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     concurrency: u16,
     /// The route's path, if it has moved; with --all, its waiting events move too
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     path: Option<String>,
     #[command(flatten)]
     supplied: SuppliedArgs,
-    /// Also replays events whose steps are no longer recorded, which repeats those steps, or whose key other work has used
+    /// Also replays events that are held back or whose steps are no longer recorded, which may repeat those steps, or whose key other work has used
     #[arg(long)]
     from_start: bool,
     /// Also replays events that are stale under `newest`, which can overwrite newer state
@@ -91,6 +99,22 @@ const CORRECTED: &str = "another event with its key has other data, and whicheve
 const DRY_RUN_LIMITS: &str = "A dry run doesn't call the service, so it can't know whether the handler succeeds, or whether \
     the route still exists and has the same rules.\n";
 
+/// What the replays of one command share.
+struct Shared {
+    store: Store,
+    inbox: Inbox,
+    origins: Arc<Origins>,
+    endpoints: HashMap<String, Endpoint>,
+    /// `None` in a dry run.
+    service: Option<Client>,
+}
+
+#[derive(Default)]
+struct Totals {
+    counts: BTreeMap<Outcome, usize>,
+    held_back: usize,
+}
+
 fn parse_rate(text: &str) -> Result<f64, &'static str> {
     text.trim()
         .parse()
@@ -118,7 +142,15 @@ impl Replay {
             (!self.dry_run).then(|| self.service.clone().or_local(&self.store).connect()).transpose()?;
         let inbox = if self.dry_run { Inbox::new(&store).without_sweeping() } else { Inbox::new(&store) };
         self.supplied.apply(inbox.replay("")).map(drop)?;
-        let (mut targets, skipped) = Box::pin(self.select(&store, &inbox)).await?;
+        let (origins, (mut targets, mut skipped)) =
+            (Origins::new(&store), Box::pin(self.select(&store, &inbox)).await?);
+        let has_letters = targets.iter().any(|target| target.source().is_some());
+        if self.all && has_letters && !self.dry_run && Box::pin(origins.join_requests()).await? {
+            (targets, skipped) = Box::pin(self.select(&store, &inbox)).await?;
+        }
+        if self.all || targets.iter().any(|target| target.queued().ordering_key.is_some()) {
+            targets.sort_by_cached_key(|target| target.queued().age);
+        }
         if self.prefer_newest {
             targets = prefer_newest(&inbox, targets).await?;
         }
@@ -135,53 +167,91 @@ impl Replay {
         {
             return Ok(refusal);
         }
-        let sharing_a_key = ids_that_share_a_key(&targets);
-        let pause = if self.dry_run { Duration::ZERO } else { Duration::from_secs_f64(1.0 / self.rate) };
-        let paced = stream::unfold((targets.iter(), Instant::now()), async |(mut rest, due)| {
-            let target = rest.next()?;
-            sleep_until(due).await;
-            Some((target, (rest, due.max(Instant::now() - pause / 2) + pause)))
-        });
-        let reports = paced.map(|target| self.replay((&store, &inbox), service.clone(), target));
-        let mut reports = pin!(reports.buffer_unordered(self.concurrency.into()));
-        let (bar, mut counts) = (progress::start(Some(targets.len()), "replayed"), BTreeMap::new());
-        while let Some(report) = reports.next().await.transpose()? {
-            let text = if self.store.json { line(&report)? } else { report.text(&sharing_a_key) };
-            *counts.entry(report.outcome).or_insert(0_usize) += 1;
-            bar.inc(1);
-            if bar.suspend(|| unless_closed(io::stdout().write_all(text.as_bytes())))?.is_break() {
-                break;
-            }
-        }
-        let refused = counts.contains_key(&Outcome::Failed) || counts.contains_key(&Outcome::Refused);
+        let known = service.clone().or_else(|| self.service.connect().ok());
+        let endpoints = Box::pin(self.find_endpoints(&targets, known.as_ref().map(Client::base))).await;
+        let totals =
+            Box::pin(self.replay_all(&Shared { store, inbox, origins, endpoints, service }, &targets))
+                .await?;
+        let refused = totals.held_back > 0
+            || [Outcome::Failed, Outcome::Refused].iter().any(|it| totals.counts.contains_key(it));
         if self.store.json {
-            write!(io::stderr(), "{}", describe_skipped(&skipped, counts.is_empty()))?;
+            write!(io::stderr(), "{}", describe_skipped(&skipped, targets.is_empty()))?;
         }
-        let text = if self.store.json { String::new() } else { self.summarize(&counts, &skipped) };
+        let text = if self.store.json { String::new() } else { self.summarize(&totals, &skipped) };
         Ok(Output { text, refused })
     }
 
-    /// `service` is `None` in a dry run.
+    /// Runs several at a time, and prints the result of each.
+    async fn replay_all(&self, shared: &Shared, targets: &[Target]) -> Result<Totals, BoxError> {
+        let (sharing_a_key, most) = (ids_that_share_a_key(targets), usize::from(self.concurrency));
+        let queued: Vec<_> = targets.iter().map(Target::queued).collect();
+        let (mut queue, mut in_flight, mut due) =
+            (Queue::new(&queued, most), FuturesUnordered::new(), Instant::now());
+        let pause = self
+            .rate
+            .filter(|_| !self.dry_run)
+            .map_or(Duration::ZERO, |rate| Duration::from_secs_f64(1.0 / rate));
+        let (bar, mut totals) = (progress::start(Some(targets.len()), "replayed"), Totals::default());
+        loop {
+            while in_flight.len() < shared.service.as_ref().map_or(most, |service| service.window(most))
+                && let Some((position, stopper)) = queue.start()
+            {
+                let start = due.max(Instant::now());
+                due = start + pause;
+                in_flight.push(async move {
+                    sleep_until(start).await;
+                    (position, Box::pin(self.replay(shared, &targets[position], stopper)).await)
+                });
+            }
+            let Some((position, report)) = in_flight.next().await else { return Ok(totals) };
+            let mut report = report?;
+            queue.finish(position, matches!(report.outcome, Outcome::Failed | Outcome::Refused));
+            if !report.is_held_back() {
+                *totals.counts.entry(report.outcome).or_default() += 1;
+            } else {
+                totals.held_back += 1;
+                let entry = if self.dry_run { shared.inbox.show(&targets[position].id).await? } else { None };
+                report.preview =
+                    entry.and_then(|entry| Some(shorten(&String::from_utf8_lossy(&entry.data?))));
+            }
+            let text = if self.store.json { line(&report)? } else { report.text(&sharing_a_key) };
+            bar.inc(1);
+            if bar.suspend(|| unless_closed(io::stdout().write_all(text.as_bytes())))?.is_break() {
+                return Ok(totals);
+            }
+        }
+    }
+
+    /// `stopper` is an earlier message of its ordering key that has not succeeded.
     async fn replay(
         &self,
-        (store, inbox): (&Store, &Inbox),
-        service: Option<Client>,
+        shared: &Shared,
         target: &Target,
+        stopper: Option<&Queued>,
     ) -> Result<Report, BoxError> {
+        let Shared { store, inbox, origins, endpoints, service } = shared;
         let (id, key) = (&target.id, target.key.as_ref());
-        if let Some(why) = &target.refusal {
-            return Ok(Report::new(id, key, Outcome::Refused, Some(why.clone())));
+        let endpoint = target.source().and_then(|source| endpoints.get(source)).cloned().transpose();
+        let behind =
+            stopper.map(|earlier| format!("held back behind {}, which has its ordering key", earlier.id));
+        if let Some(why) = target.refusal.clone().or(behind).or(endpoint.clone().err()) {
+            return Ok(Report::new(id, key, Outcome::Refused, Some(why)));
         }
         // Only the operator knows whether a rejected event or its correction should count.
-        if let Some(key) = key.filter(|_| !target.is_chosen)
+        if let Some(key) = key.filter(|_| !target.is_chosen && target.source().is_none())
             && inbox.has_correction(key).await?
         {
             return Ok(Report::new(id, Some(key), Outcome::Refused, Some(CORRECTED.to_owned())));
         }
-        if key.is_none() && target.is_done_unless_stored && inbox.event(id).await?.is_none() {
+        if key.is_none()
+            && target.source().is_none()
+            && target.is_done_unless_stored
+            && inbox.event(id).await?.is_none()
+        {
             return Ok(Report::new(id, None, Outcome::AlreadyDone, None));
         }
-        let mut replay = self.supplied.apply(inbox.replay(id))?;
+        let mut replay =
+            self.supplied.apply(inbox.replay(id))?.in_command(origins.clone(), endpoint.ok().flatten());
         if self.from_start {
             replay = replay.from_start();
         }
@@ -233,9 +303,10 @@ impl Replay {
         Ok(Report::new(id, Some(key), outcome, detail))
     }
 
-    fn summarize(&self, counts: &BTreeMap<Outcome, usize>, skipped: &[Failure]) -> String {
+    fn summarize(&self, Totals { counts, held_back }: &Totals, skipped: &[Failure]) -> String {
+        let counts = counts.iter().map(|(outcome, count)| format!("{count} {}", describe(*outcome)));
         let counts: Vec<_> =
-            counts.iter().map(|(outcome, count)| format!("{count} {}", describe(*outcome))).collect();
+            counts.chain((*held_back > 0).then(|| format!("{held_back} held back"))).collect();
         let total = match counts.is_empty() {
             true if skipped.is_empty() => return format!("{}{FORWARDED}\n", self.filter.no_failure()),
             true => String::new(),
@@ -251,23 +322,8 @@ fn describe_skipped(skipped: &[Failure], are_all: bool) -> String {
     let incomplete = skipped.iter().filter(|failure| failure.kind == Kind::Incomplete).count();
     let other_events = skipped.iter().filter(|failure| failure.is_other_event).count();
     let without_request = skipped.len() - incomplete - other_events;
-    let has_received = skipped
-        .iter()
-        .flat_map(|failure| &failure.dead_letter)
-        .any(|letter| letter.source == Source::Attempts);
-    let advice = match skipped.iter().filter_map(Failure::subscription_to_redrive).count() == without_request
-    {
-        true => "",
-        false => {
-            " `pushonce redrive` runs those that are dead-lettered, and the others must be delivered again."
-        }
-    };
     let skipped = (without_request > 0).then(|| {
-        let forwarded = if has_received { String::new() } else { format!(" {FORWARDED}") };
-        format!(
-            "{without_request}{more} can't be replayed.{advice}{forwarded}\n{}",
-            describe_redrives(skipped)
-        )
+        format!("{without_request}{more} can't be replayed, and must be delivered or redriven. {FORWARDED}\n")
     });
     let incomplete = (incomplete > 0).then(|| {
         format!("{incomplete}{more} left out as incomplete. Such an event runs only if you name its key.\n")

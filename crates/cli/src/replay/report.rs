@@ -20,6 +20,9 @@ pub(super) struct Report {
     pub(super) outcome: ReplayOutcome,
     detail: Option<String>,
     omitted: Vec<String>,
+    /// The beginning of the data of a dead letter that a dry run holds back.
+    #[serde(skip)]
+    pub(super) preview: Option<String>,
 }
 
 impl Report {
@@ -32,12 +35,19 @@ impl Report {
             outcome,
             detail,
             omitted: Vec::new(),
+            preview: None,
         }
     }
 
     pub(super) fn of(id: &str, key: Option<&Key>, replayed: Replayed) -> Self {
         let report = Self::new(id, replayed.key.as_ref().or(key), replayed.outcome, replayed.detail);
         Self { omitted: replayed.omitted, ..report }
+    }
+
+    /// Whether it was refused because it may repeat work, or because an earlier message must run first.
+    pub(super) fn is_held_back(&self) -> bool {
+        self.outcome == ReplayOutcome::Refused
+            && self.detail.as_ref().is_some_and(|why| why.starts_with("held back"))
     }
 
     /// The id tells the events of a key apart.
@@ -54,7 +64,11 @@ impl Report {
                 escape(&self.omitted.join(", "))
             ),
         };
-        format!("{}{id}: {}{detail}\n{omitted}", self.display, describe(self.outcome))
+        let preview = self.preview.as_ref().map(|data| format!("  {}\n", escape(data))).unwrap_or_default();
+        match self.is_held_back() {
+            true => format!("{}{id}{detail}\n{preview}", self.display),
+            false => format!("{}{id}: {}{detail}\n{omitted}", self.display, describe(self.outcome)),
+        }
     }
 }
 

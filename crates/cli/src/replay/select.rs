@@ -12,7 +12,11 @@ use crate::actions::needs_from_start;
 use crate::failures::failure::Failure;
 use crate::filter::Filter;
 use crate::lookup::Reach;
+use crate::queue::Queued;
 use crate::{BoxError, target};
+
+/// A key that names this many of its events may have more.
+const MAX_NAMED: usize = 8;
 
 /// A stored request, or a key that has none.
 #[derive(Default)]
@@ -27,10 +31,17 @@ pub(super) struct Target {
     pub(super) is_chosen: bool,
     /// The stored path, if the selection has read it.
     path: Option<String>,
+    /// Its place in the order of the replays, if the selection has read its request.
+    queued: Option<Box<Queued>>,
 }
 
 pub(super) fn check_one_path(targets: &[Target]) -> Result<(), &'static str> {
-    match targets.iter().filter_map(|target| target.path.as_ref()).collect::<BTreeSet<_>>().len() {
+    match targets
+        .iter()
+        .filter_map(|target| target.path.as_deref().or(target.source()))
+        .collect::<BTreeSet<_>>()
+        .len()
+    {
         0 | 1 => Ok(()),
         _ => Err(
             "these requests came on different paths, and --path would merge them: add --consumer or another filter, or name their ids",
@@ -59,7 +70,10 @@ pub(super) async fn prefer_newest(inbox: &Inbox, targets: Vec<Target>) -> Result
         match target.key.clone().filter(|_| may_yield) {
             Some(key) if decided.contains(&key) => {}
             Some(key) => {
-                let events = inbox.events_of(&key, Depth::Named).await?.events;
+                let mut events = inbox.events_of(&key, Depth::Named).await?.events;
+                if events.len() >= MAX_NAMED {
+                    events = inbox.events_of(&key, Depth::All).await?.events;
+                }
                 // The retry of a corrected event arrives after its correction, but is older.
                 let is_standing = |event: &Summary| !event.failure.as_ref().is_some_and(|it| it.is_corrected);
                 let newest =
@@ -86,7 +100,17 @@ impl Target {
             refusal: None,
             is_chosen: false,
             path: request.route().map(|(_, path)| path.to_owned()),
+            queued: Some(Queued::of(request).into()),
         }
+    }
+
+    /// The subscription that has given up on it, if it is a dead letter of a topic.
+    pub(super) fn source(&self) -> Option<&str> {
+        self.queued.as_ref().filter(|_| self.path.is_none())?.subscription.as_deref()
+    }
+
+    pub(super) fn queued(&self) -> Queued {
+        self.queued.as_deref().cloned().unwrap_or_else(|| Queued::unknown(self.id.clone()))
     }
 }
 
@@ -107,12 +131,11 @@ impl Replay {
                 || (self.from_start && !self.filter.details.is_empty());
             let (request, failure) = (failure.request.clone(), Failure::from(*failure));
             match request.filter(|_| failure.can_replay() && (is_wanted || !failure.is_other_event)) {
-                Some(request) => requests.push((request.received_at, Target::of(&request))),
+                Some(request) => requests.push(Target::of(&request)),
                 None => skipped.push(failure),
             }
         }
-        requests.sort_by_key(|(received_at, _)| *received_at);
-        Ok((requests.into_iter().map(|(_, target)| target).collect(), skipped))
+        Ok((requests, skipped))
     }
 
     async fn select_named(&self, store: &Store, inbox: &Inbox) -> Result<Vec<Target>, BoxError> {
@@ -139,13 +162,15 @@ impl Replay {
                 }
                 target::Target::Event(event) => {
                     // Without a request, it is the event that has completed its key.
+                    let request =
+                        event.failure.as_ref().and_then(|failure| failure.request.as_ref()).map(Target::of);
                     let (is_done, id) = (event.id.is_none(), event.id.or(event.event_id).unwrap_or_default());
                     targets.push(Target {
                         id,
                         key: event.key,
                         is_done_unless_stored: is_done,
                         is_chosen: !self.bulk || is_done,
-                        ..Target::default()
+                        ..request.filter(|request| request.path.is_none()).unwrap_or_default()
                     });
                 }
                 target::Target::Key(key) => {

@@ -1,13 +1,14 @@
 //! The service that replays are sent to, and the credentials that reach it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use clap::Args;
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, Request, Response, StatusCode};
 use pushonce::__private::setting::clean;
 use pushonce::inbox::{Replay, ReplayError};
 use pushonce::store::BoxFuture;
@@ -22,6 +23,9 @@ use crate::store::StoreArgs;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest request that Cloud Run allows.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+const FIRST_WINDOW: usize = 8;
+/// After a 429, which leaves the replay's grant unused, the request is sent again after each of these pauses.
+const PAUSES_MS: [u64; 4] = [100, 300, 900, 2700];
 
 #[derive(Clone, Default, Args)]
 pub(crate) struct ServiceArgs {
@@ -89,9 +93,20 @@ pub(super) struct Client {
     base: Url,
     client: reqwest::Client,
     token: Arc<IdToken>,
+    /// How many replays may be in flight. Each response adds one, and each 429 or 503 halves it.
+    window: Arc<AtomicUsize>,
 }
 
 impl Client {
+    pub(super) fn base(&self) -> &Url {
+        &self.base
+    }
+
+    /// How many replays the service takes at once, up to `most`.
+    pub(super) fn window(&self, most: usize) -> usize {
+        self.window.fetch_min(most, Ordering::Relaxed).min(most)
+    }
+
     /// Adds what the token says about a rejection.
     pub(super) fn explain(&self, error: ReplayError) -> BoxError {
         let advice = match &error {
@@ -117,8 +132,8 @@ impl ServiceArgs {
     pub(super) fn connect(&self) -> Result<Client, BoxError> {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let url = given(self.url.as_deref()).ok_or(
-            "no service: use --url, such as https://shop-abc123.a.run.app, or set PUSHONCE_SERVICE_URL. A function \
-             has no replay: its platform retries a failure, and `pushonce redrive` publishes a dead letter again",
+            "no service: use --url, such as https://shop-abc123.a.run.app, or set PUSHONCE_SERVICE_URL. A local \
+             service is found only while it runs. A function has no replay: its platform retries a failure, and `pushonce redrive` publishes a dead letter again",
         )?;
         let base = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let base = base
@@ -132,6 +147,7 @@ impl ServiceArgs {
         Ok(Client {
             base,
             token,
+            window: Arc::new(FIRST_WINDOW.into()),
             client: client.connect_timeout(CONNECT_TIMEOUT).timeout(RESPONSE_TIMEOUT).build()?,
         })
     }
@@ -167,18 +183,25 @@ impl tower_service::Service<Request<Body>> for Client {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (mut url, prefix) = (self.base.clone(), self.base.path().trim_end_matches('/'));
-        let ((mut head, body), client, token) =
-            (request.into_parts(), self.client.clone(), self.token.clone());
+        let ((mut head, body), Self { client, token, window, .. }) = (request.into_parts(), self.clone());
         let path = head.uri.path();
         // People paste the route's own URL.
         url.set_path(&format!("{}{path}", prefix.strip_suffix(path.trim_end_matches('/')).unwrap_or(prefix)));
         Box::pin(async move {
             head.headers.extend(token.header().await?.map(|value| (AUTHORIZATION, value)));
-            let request = client
-                .request(head.method, url)
-                .headers(head.headers)
-                .body(to_bytes(body, usize::MAX).await?);
-            Ok(request.send().await.map_err(reqwest::Error::without_url)?.into())
+            let (body, mut pauses) = (to_bytes(body, usize::MAX).await?, PAUSES_MS.into_iter());
+            loop {
+                let request = client.request(head.method.clone(), url.clone()).headers(head.headers.clone());
+                let response =
+                    request.body(body.clone()).send().await.map_err(reqwest::Error::without_url)?;
+                let is_refused = matches!(response.status().as_u16(), 429 | 503);
+                let resize = |size: usize| Some(if is_refused { size.div_ceil(2) } else { size + 1 });
+                let _ = window.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resize);
+                match pauses.next().filter(|_| response.status() == StatusCode::TOO_MANY_REQUESTS) {
+                    Some(pause) => tokio::time::sleep(Duration::from_millis(pause)).await,
+                    None => return Ok(response.into()),
+                }
+            }
         })
     }
 }

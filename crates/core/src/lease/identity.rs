@@ -40,6 +40,14 @@ pub struct Origin {
     pub data: u32,
 }
 
+impl Origin {
+    /// A hash of what a message keeps when Pub/Sub forwards it. Stores index it, so it must never change.
+    pub fn tag(self) -> Option<i64> {
+        let kept = Id::from(Self { path: 0, ..self }).bits().to_be_bytes();
+        (self.subscription != 0 && self.time != 0).then(|| stable_hash(&kept).cast_signed())
+    }
+}
+
 /// What an event says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Id", into = "Id")]
@@ -107,6 +115,10 @@ impl From<Content> for Id {
 pub struct Identity {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+    /// A hash of the push's attributes, if it has any. It tells the equal messages of one batch apart, and never decides
+    /// what a duplicate is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attributes: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content: Option<Content>,
     /// Whether the key is the id of the message or of its event, which nobody addresses by name.
@@ -199,6 +211,12 @@ impl Identity {
         let earlier = claimed.members.remove(|it| &mut it.origin);
         let corrected = claimed.members.remove(|it| &mut it.contents);
         claimed.members.remove(|it| &mut it.payload_hint);
+        if earlier.is_none() || !self.is_default_key || self.is_message_id {
+            claimed.members.remove(|it| &mut it.attributes);
+            if self.attributes.is_some() {
+                claimed.members.attributes = self.attributes;
+            }
+        }
         let origin = match (self.origin, earlier) {
             // A copy has a new publish time, and its original may still be delivered again.
             (Some(own), Some(Origin { time, data, .. })) if self.is_default_key && !self.is_message_id => {
@@ -239,6 +257,21 @@ impl Record {
 
     fn contents(&self) -> &[Content] {
         self.members.contents.as_deref().unwrap_or_default()
+    }
+}
+
+#[doc(hidden)]
+impl Record {
+    /// Where the push of the last claim has come from, and the hash of its attributes.
+    pub fn origin(&self) -> Option<(Origin, Option<u32>)> {
+        Some((self.members.origin?, self.members.attributes))
+    }
+
+    /// The id of the message that has last claimed the key.
+    pub fn last_message(&self) -> Option<&str> {
+        let retained = self.members.retained.as_ref().and_then(Option::as_deref);
+        let received = self.receipt.as_ref().and_then(|receipt| receipt.message.as_deref());
+        if self.state == State::Done { received } else { retained.or(received) }
     }
 }
 

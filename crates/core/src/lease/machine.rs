@@ -383,17 +383,18 @@ pub fn higher(record: Record, stamp: Stamp) -> Record {
 
 impl Record {
     /// Sets what each write changes: the token, the time of the write, and when the store may delete the record.
-    pub fn stamped(self, stamp: Stamp) -> Self {
+    pub fn stamped(mut self, stamp: Stamp) -> Self {
+        self.stamp(stamp);
+        self
+    }
+
+    pub(crate) fn stamp(&mut self, stamp: Stamp) {
         let kept = match self.state {
             State::Claimed => self.lease.saturating_add(self.lifetime()),
             State::Released | State::Done => self.lifetime(),
         };
-        Self {
-            token: stamp.token,
-            written: stamp.now,
-            expires: stamp.now.saturating_add(duration_micros(kept.saturating_add(RETENTION_MARGIN))),
-            ..self
-        }
+        (self.token, self.written) = (stamp.token, stamp.now);
+        self.expires = stamp.now.saturating_add(duration_micros(kept.saturating_add(RETENTION_MARGIN)));
     }
 }
 

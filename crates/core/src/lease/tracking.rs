@@ -27,8 +27,6 @@ pub struct Tracking {
     pub stores_errors: bool,
     pub is_replay: bool,
     pub retain: Retain,
-    /// After so many earlier runs, the claim itself retains the key, because Pub/Sub may forward the message next.
-    pub retain_after_runs: Option<u32>,
     /// Needed only if the key may have stored requests.
     pub event: Option<Arc<TrackedEvent>>,
     pub identity: Identity,
@@ -40,8 +38,8 @@ pub struct Tracking {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retain {
     OnRejection,
-    /// A failure that leaves steps counts too, because Pub/Sub may forward the message to a dead-letter topic.
-    OnFailure,
+    /// From its claim until its success, because Pub/Sub may forward the message to a dead-letter topic, even after a crash.
+    UntilDone,
     OnClaim,
 }
 
@@ -94,8 +92,11 @@ impl Tracking {
         next.members.remove(|it| &mut it.lacks_ttl);
         let is_stored = self.retain == Retain::OnClaim || self.is_replay;
         let message = ask.note.message.as_deref();
-        let is_late = |next: &Record| self.retain_after_runs.is_some_and(|runs| next.runs >= runs);
-        if previous.is_none() && !is_stored && !is_late(next) {
+        if previous.is_none() && !is_stored {
+            if self.retain == Retain::UntilDone {
+                next.retain_for(message);
+                next.stamp(stamp);
+            }
             return;
         }
         let arrival = self.event.as_ref().map_or(stamp.now, |event| event.arrival);
@@ -124,7 +125,7 @@ impl Tracking {
         if is_stored || previous.is_some_and(|stored| stored.record.may_have_requests()) {
             history.note_claim(next, self.event.as_deref(), arrival);
         }
-        if self.retain == Retain::OnClaim || is_late(next) {
+        if self.retain != Retain::OnRejection {
             next.retain_for(message);
         }
         *next = next.clone().stamped(stamp);
@@ -190,21 +191,23 @@ impl OpenAttempt {
         let is_success = outcome == AttemptOutcome::Succeeded;
         let failure = failure.filter(|_| !is_success);
         match failure.and_then(|failure| failure.marker.as_ref()) {
-            // If a retained key has no `marker`, its marker may also lead to a stored request.
-            Some(version) if claimed.members.marker.is_some() || claimed.members.retained.is_none() => {
+            // If an earlier run has retained the key and left no `marker`, its marker may also lead to a stored request.
+            Some(version)
+                if claimed.members.marker.is_some()
+                    || claimed.members.retained.is_none()
+                    || claimed.runs == 0 =>
+            {
                 next.members.marker = Some(version.clone());
             }
             _ => _ = next.members.remove(|it| &mut it.marker),
         }
-        let may_be_forwarded = self.tracking.retain == Retain::OnFailure && !next.data.is_empty();
         match next.receipt.as_ref().filter(|_| outcome == AttemptOutcome::Incomplete) {
             Some(receipt) => next.members.incomplete_us = Some(receipt.at),
             None => _ = next.members.remove(|it| &mut it.incomplete_us),
         }
         if matches!(op, Op::Complete(_)) {
             next.end_retention();
-        } else if matches!(outcome, AttemptOutcome::Rejected | AttemptOutcome::Incomplete) || may_be_forwarded
-        {
+        } else if matches!(outcome, AttemptOutcome::Rejected | AttemptOutcome::Incomplete) {
             next.retain_for(failure.and_then(|failure| failure.message.as_deref()));
         }
         if matches!(op, Op::Release(_) | Op::Reject(_))

@@ -34,6 +34,8 @@ macro_rules! fields {
 fields! {
     /// The last runs.
     attempts: AttemptLog,
+    /// A hash of the attributes of the push that `origin` describes.
+    attributes: u32,
     /// The time of the receipt, if an operator has made the key done.
     cancelled_us: u64,
     /// Identifies the payload in any spelling.

@@ -137,6 +137,15 @@ pub trait Backend: Any + fmt::Debug + Send + Sync {
         self.inner().map_or_else(|| Box::pin(std::future::ready(Ok(()))) as _, Backend::index_timers)
     }
 
+    /// The records whose origin has this tag, if the store indexes it. The index may be turned off, and then finds nothing.
+    #[doc(hidden)]
+    fn find_by_origin(&self, tag: i64) -> BoxFuture<'_, Result<Vec<Found>, StoreError>> {
+        self.inner().map_or_else(
+            || Box::pin(std::future::ready(Ok(Vec::new()))) as _,
+            |inner| inner.find_by_origin(tag),
+        )
+    }
+
     /// Whether another process can open this store. If so, a service writes its consumers' names into it, for the CLI.
     #[doc(hidden)]
     fn outlives_process(&self) -> bool {

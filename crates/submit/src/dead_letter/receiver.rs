@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use chrono::{DateTime, Utc};
-
 use crate::document;
-use pushonce::__private::letters::{self, with_lock};
+use pushonce::__private::letters::{self, Origins, with_lock};
 use pushonce::Delivery;
 use pushonce::inbox::{DeadLetterEntry, DeadLetterState, NotKept};
 use pushonce::layer::{End, Follow};
@@ -19,6 +17,7 @@ use pushonce_core::time::micros;
 pub struct Receiver {
     pub(crate) store: Store,
     follow: Option<Arc<dyn Follow>>,
+    origins: Arc<Origins>,
 }
 
 /// The result for a dead letter that may now be acked.
@@ -32,7 +31,8 @@ pub enum Received {
 
 /// Keeps dead letters in this store.
 pub fn receiver(store: impl Into<Store>) -> Receiver {
-    Receiver { store: store.into(), follow: None }
+    let store = store.into();
+    Receiver { origins: Origins::without_scan(&store), store, follow: None }
 }
 
 impl Receiver {
@@ -43,6 +43,12 @@ impl Receiver {
         self
     }
 
+    /// For a command, which may scan the store for the keys of its dead letters.
+    #[doc(hidden)]
+    pub fn in_command(self, origins: Arc<Origins>) -> Self {
+        Self { origins, ..self }
+    }
+
     /// Stores a dead letter and marks its task as failed. A copy changes nothing, not even a task that was
     /// redriven since.
     ///
@@ -50,15 +56,13 @@ impl Receiver {
     /// [`NotKept`]. Don't ack the dead letter.
     pub async fn keep(&self, delivery: &Delivery) -> Result<Received, NotKept> {
         let entry = letters::parse(delivery, document::time(micros(self.store.clock().wall())))?;
-        let store = self.store.clone();
-        let id = entry.id.clone();
-        let published = delivery.publish_time();
+        let (origins, id) = (self.origins.clone(), entry.id.clone());
         match self.task(delivery) {
-            None => keep(&store, entry, published).await,
+            None => keep(&origins, entry).await,
             Some((follow, task)) => {
                 let data = delivery.data().map_err(NotKept::Data)?;
                 let work = async move {
-                    let received = keep(&store, entry, published).await?;
+                    let received = keep(&origins, entry).await?;
                     // Do this for a copy too, because an earlier call may have stored the dead letter and
                     // then failed.
                     if received.entry().state == DeadLetterState::Kept
@@ -90,11 +94,7 @@ impl Received {
     }
 }
 
-async fn keep(
-    store: &Store,
-    entry: DeadLetterEntry,
-    published: Option<DateTime<Utc>>,
-) -> Result<Received, NotKept> {
-    let (entry, is_new) = letters::receive(store, entry, published).await?;
+async fn keep(origins: &Origins, entry: DeadLetterEntry) -> Result<Received, NotKept> {
+    let (entry, is_new) = Box::pin(letters::receive(origins, entry)).await?;
     Ok(if is_new { Received::Kept(entry) } else { Received::Copy(entry) })
 }

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use super::{Pay, app, charge};
 
-const TERRAFORM: &str = include_str!("../../../../crates/cli/src/new/service/terraform/main.tf");
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -33,11 +32,6 @@ struct Ending {
     dead_letters: usize,
     /// The orders that were not charged exactly once.
     miscounted: usize,
-}
-
-fn attempts_of_scaffold() -> u32 {
-    let (_, rest) = TERRAFORM.split_once("max_delivery_attempts = ").unwrap();
-    rest.split_whitespace().next().unwrap().parse().unwrap()
 }
 
 /// The outage begins during the charge of the first order, and the second order is published at that moment.
@@ -87,7 +81,10 @@ async fn play(down: Down, spacing: u64, attempts: u32, build: fn(Store, Pay) -> 
 #[tokio::test(start_paused = true)]
 async fn each_order_is_charged_once_without_a_dead_letter() {
     for (down, spacing) in OUTAGES {
-        let ending = play(down, spacing, attempts_of_scaffold(), |store, pay| app(store, pay).unwrap()).await;
+        let ending = play(down, spacing, Sizing::default().max_delivery_attempts, |store, pay| {
+            app(store, pay).unwrap()
+        })
+        .await;
         assert_eq!(ending, Ending { dead_letters: 0, miscounted: 0 }, "{down:?}, every {spacing} s");
     }
 }

@@ -77,7 +77,7 @@ impl World {
         let id = format!("d{}", self.book().lines.len());
         let entry = letters::parse(&forwarded_push(&event, id), self.clock.wall().into()).unwrap();
         let published_at = entry.published_at;
-        let (letter, _) = letters::receive(&cli.store(), entry, None).await.unwrap();
+        let (letter, _) = letters::receive(&letters::Origins::new(&cli.store()), entry).await.unwrap();
         let listed = Inbox::new(cli.store()).failures().await.unwrap().found;
 
         let mut book = self.book();

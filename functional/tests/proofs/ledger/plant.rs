@@ -70,9 +70,6 @@ impl Plant {
             Self::LaterWorkDeletes if is_success => {
                 forget(process, |request| request.key.as_deref() == Some(key.text())).await;
             }
-            Self::ForwardIsNotLinked if key.consumer().as_str() == "pushonce-last-attempts" => {
-                process.memory.forget(key);
-            }
             Self::KeylessIsNotStored => forget(process, |request| request.key.is_none()).await,
             Self::OneRequestPerKey if entry["key"].is_string() => {
                 forget(process, |request| {
@@ -92,6 +89,9 @@ impl Plant {
     }
 
     pub(super) async fn after_list(self, process: &Process, listing: &mut Listing) {
+        if self == Self::ForwardIsNotLinked {
+            listing.found.retain(|found| !found.key.starts_with("shop:"));
+        }
         if self != Self::CrashIsNotListed {
             return;
         }

@@ -12,7 +12,7 @@ mod world;
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use self::judge::{Verdict, Violation};
+use self::judge::{Place, Verdict, Violation};
 use self::world::{Health, LEASE, World};
 use crate::simulation::number;
 
@@ -45,6 +45,7 @@ struct Played {
     seed: u64,
     verdict: Verdict,
     is_over: bool,
+    held_back: Vec<String>,
     lines: Vec<String>,
 }
 
@@ -74,50 +75,74 @@ async fn play_incident(world: &World) {
     }
 }
 
-/// Returns whether Pub/Sub and the operator have nothing left to do.
-async fn play_recovery(world: &World) -> bool {
+/// Returns the messages that are held back with their reasons, once Pub/Sub and the operator have nothing else to do.
+async fn play_recovery(world: &World) -> Option<Vec<(Place, String)>> {
+    let mut last_count = 0;
     world.log("the fix is deployed".to_owned());
     world.state().routes.iter_mut().for_each(|route| route.health = Health::Well);
     for _ in 0..MAX_ROUNDS {
         world.recover().await;
         while world.deliver_one().await {}
         tokio::time::sleep(LEASE * 2).await;
-        if world.state().topic.dead_letters.is_empty() && !world.has_open_letters().await {
-            return true;
+        if world.state().topic.dead_letters.is_empty()
+            && let Some(held_back) = world.only_held_back().await
+        {
+            // A twin is released by the success of the other, if their key is a business key.
+            if std::mem::replace(&mut last_count, held_back.len()) == held_back.len() {
+                return Some(held_back);
+            }
         }
         world.state().faults /= 2.0;
     }
-    false
+    None
+}
+
+/// A replay runs the CLI's side and the route's on one stack, which the default size doesn't hold in a debug build.
+fn play(seed: u64, plant: Option<Plant>) -> Played {
+    let thread = std::thread::Builder::new().stack_size(16 << 20);
+    thread.spawn(move || play_on_this_thread(seed, plant)).unwrap().join().unwrap()
 }
 
 /// Each history has its own runtime, which drops the tasks of crashed processes at the end.
-fn play(seed: u64, plant: Option<Plant>) -> Played {
+fn play_on_this_thread(seed: u64, plant: Option<Plant>) -> Played {
     pushonce_core::random::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
         let world = World::draw(seed, plant);
         play_incident(&world).await;
-        let is_over = play_recovery(&world).await;
-        let state = &mut *world.state();
-        Played { seed, is_over, verdict: take(&mut state.judge).verdict(), lines: take(&mut state.lines) }
+        let left = play_recovery(&world).await;
+        let (state, is_over) = (&mut *world.state(), left.is_some());
+        let (places, held_back): (Vec<_>, _) = left.into_iter().flatten().unzip();
+        places.into_iter().for_each(|place| state.judge.is_held_back(place));
+        Played {
+            seed,
+            is_over,
+            held_back,
+            verdict: take(&mut state.judge).verdict(),
+            lines: take(&mut state.lines),
+        }
     })
 }
 
 #[test]
-fn every_order_ends_once_unless_the_dry_run_said_otherwise() {
+fn every_order_ends_once_or_is_held_back() {
     let (first, count) =
         number("PUSHONCE_SEED").map_or((0, functional::by_suite(300, 20_000)), |seed| (seed, 1));
     let seeds = first..first + number("PUSHONCE_HISTORIES").unwrap_or(count);
-    let (mut orders, mut started_over, mut broken) = (0, BTreeMap::<_, usize>::new(), Vec::new());
+    let (mut orders, mut unfinished, mut held_back, mut broken) =
+        (0, 0, BTreeMap::<_, usize>::new(), Vec::new());
+    let mut shared = 0;
     for played in seeds.clone().map(|seed| play(seed, None)) {
         orders += played.verdict.orders;
-        played.verdict.started_over.iter().for_each(|why| *started_over.entry(*why).or_default() += 1);
+        shared += played.verdict.shared_runs;
+        unfinished += played.verdict.left_to_a_person;
+        played.held_back.iter().for_each(|why| *held_back.entry(why.clone()).or_default() += 1);
         if !(played.is_over && played.verdict.violations.is_empty()) {
             broken.push(played);
         }
     }
     println!(
-        "{} histories with {orders} orders, of which these started over: {started_over:?}",
+        "{} histories with {orders} orders, of which {shared} share a run with a twin and {unfinished} wait for a person, and these messages: {held_back:#?}",
         seeds.count()
     );
     broken.sort_by_key(|played| played.lines.len());

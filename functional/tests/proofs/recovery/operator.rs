@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use pushonce::__private::letters::{self, Hazard, Prediction, StoredMessages};
+use pushonce::__private::letters::{self, Origins, PushFormat};
 use pushonce::Store;
-use pushonce::inbox::{DeadLetterEntry, DeadLetterState, EventStatus, Inbox, Source};
+use pushonce::inbox::{DeadLetterEntry, DeadLetterState, Inbox, ReplayOutcome, Source};
 use pushonce::publish::{self, PublishError, Publisher};
 use pushonce::pubsub::dead_letter::REDRIVEN_TO;
 use pushonce::store::{BoxError, BoxFuture, Page};
 
 use super::Plant;
+use super::judge::Place;
 use super::process::Process;
 use super::topic::{Message, TOPIC, order_in, subscription};
-use super::world::{Health, LEASE, World};
+use super::world::{Health, LEASE, World, path_of};
 
 #[derive(Debug)]
 struct TopicClient(World, Arc<Process>);
@@ -43,7 +44,8 @@ impl World {
     pub(super) async fn recover(&self) {
         self.command("receive", async |process| self.receive(&process.store()).await).await;
         self.command("replay --all", async |process| self.replay(&process.store()).await).await;
-        let routes = self.state().routes.len();
+        let redrives = self.state().redrives;
+        let routes = if redrives { self.state().routes.len() } else { 0 };
         for route in 0..routes {
             self.command("redrive --all", async |process| self.redrive(process, route).await).await;
         }
@@ -55,6 +57,7 @@ impl World {
             let faults = self.state().faults;
             let process = self.start_process(faults);
             self.log(format!("$ {name}"));
+            self.note_unacked();
             let result = process.run(work(&process)).await;
             self.log(format!("  ended with {result:?}"));
             while self.chance(0.6) && self.deliver_one().await {}
@@ -66,11 +69,12 @@ impl World {
     }
 
     async fn receive(&self, store: &Store) -> Result<(), BoxError> {
+        let origins = if self.chance(0.3) { Origins::without_scan(store) } else { Origins::new(store) };
         loop {
             let Some(message) = self.state().topic.dead_letters.first().cloned() else { return Ok(()) };
             if self.plant != Some(Plant::LostLetter) || !self.chance(0.3) {
                 let entry = letters::parse(&message.as_dead_letter(), self.now())?;
-                let (entry, _) = letters::receive(store, entry, Some(message.published)).await?;
+                let (entry, _) = letters::receive(&origins, entry).await?;
                 self.log(format!("  received #{} as {}, key {:?}", message.id, entry.id, entry.key));
             }
             self.state().topic.dead_letters.remove(0);
@@ -78,11 +82,15 @@ impl World {
     }
 
     async fn replay(&self, store: &Store) -> Result<(), BoxError> {
-        let inbox = Inbox::new(store);
+        let (inbox, origins) = (Inbox::new(store), Origins::new(store));
+        origins.join_requests().await?;
         for failure in inbox.failures().await?.found {
             let Some(request) = failure.request else { continue };
-            let Some((_, path)) = request.route() else { continue };
-            let route = self.state().routes[path[path.len() - 1..].parse::<usize>()?];
+            let (number, redrives) = (route_of(&request), self.state().redrives);
+            let route = self.state().routes[number];
+            if redrives && request.route().is_none() {
+                continue;
+            }
             if route.health == Health::Down {
                 continue;
             }
@@ -93,13 +101,23 @@ impl World {
                 continue;
             }
             self.state().has_keys_per_route |= failure.is_of_other_route;
-            let is_other_work = failure.is_of_other_route || failure.is_other_event;
+            if failure.is_of_other_route || failure.is_other_event {
+                self.state().other_work.insert(request.id.clone());
+            }
+            let is_other_work = self.state().other_work.contains(&request.id);
             let replay = inbox.replay(&request.id).in_bulk();
+            let replay = replay.in_command(
+                origins.clone(),
+                Some((path_of(number, route.has_moved).parse()?, PushFormat::Wrapped)),
+            );
             let replay = if is_other_work { replay.from_start() } else { replay };
             let faults = self.state().faults;
             let instance = self.start_process(faults);
             let replayed = instance.run(replay.send(self.service(&instance))).await;
             let replayed = replayed.ok_or("the service doesn't respond")??;
+            if replayed.outcome != ReplayOutcome::Refused {
+                self.state().other_work.remove(&request.id);
+            }
             self.log(format!(
                 "  replayed {}, as other work: {is_other_work}: {:?} {:?}",
                 request.id, replayed.outcome, replayed.detail
@@ -108,75 +126,39 @@ impl World {
         Ok(())
     }
 
-    /// The dry run, the real run, and a decision about each letter that is held back.
     async fn redrive(&self, process: &Arc<Process>, route: usize) -> Result<(), BoxError> {
-        let (store, mut held_back) = (process.store(), Vec::new());
-        let (letters, stored) = open_letters(&store, route).await?;
-        for is_dry in [true, false] {
-            for letter in &letters {
-                let told = self.redrive_one(process, route, letter, is_dry, Some(stored.clone())).await?;
-                held_back.extend(told.hazard.filter(|_| !is_dry).map(|hazard| (letter, hazard)));
-            }
-        }
-        for (letter, hazard) in held_back {
-            let is_needless = match hazard {
-                // An operator who takes it for a twin of the done message redrives it anyway.
-                Hazard::ProbableKey(key) => {
-                    let inbox = Inbox::new(&store);
-                    !inbox.requests_of(std::slice::from_ref(&key)).await?.is_empty()
-                        || (self.chance(0.7) && inbox.key_status(&key).await? == Some(EventStatus::Done))
-                }
-                hazard => hazard == Hazard::OthersCopy,
-            };
-            if is_needless {
-                self.log(format!("  discards {}", letter.id));
-                let _ = Inbox::new(&store).discard(&letter.id).await?;
-            } else if self.chance(0.5) {
-                self.redrive_one(process, route, letter, true, None).await?;
-                self.redrive_one(process, route, letter, false, None).await?;
-            }
+        let (store, subscriptions) =
+            (process.store(), (0..self.state().routes.len()).map(subscription).collect::<Arc<[_]>>());
+        let client: Arc<dyn Publisher> = Arc::new(TopicClient(self.clone(), process.clone()));
+        let origins = Origins::new(&store);
+        for letter in open_letters(&store, route).await? {
+            let redrive = Inbox::new(&store).redrive(&letter.id).among(subscriptions.clone());
+            let (told, result) =
+                redrive.in_command(origins.clone(), true).predict_and_publish(&client, TOPIC).await;
+            self.log(format!("  {}: {told:?}, {result:?}", letter.id));
+            result.err().filter(|error| !error.is_refusal()).map_or(Ok(()), Err)?;
         }
         Ok(())
     }
 
-    async fn redrive_one(
-        &self,
-        process: &Arc<Process>,
-        route: usize,
-        letter: &DeadLetterEntry,
-        is_dry: bool,
-        of_all: Option<Arc<StoredMessages>>,
-    ) -> Result<Prediction, BoxError> {
-        let subscriptions = (0..self.state().routes.len()).map(subscription).collect();
-        let mut redrive = Inbox::new(process.store()).redrive(&letter.id).among(subscriptions);
-        redrive = if is_dry { redrive.dry_run() } else { redrive };
-        let is_of_all = of_all.is_some();
-        redrive = of_all.into_iter().fold(redrive, |redrive, stored| redrive.hold_back_hazards(stored));
-        let client: Arc<dyn Publisher> = Arc::new(TopicClient(self.clone(), process.clone()));
-        let (told, result) = redrive.predict_and_publish(&client, TOPIC).await;
-        self.log(format!("  {}, dry: {is_dry}, all: {is_of_all}: {told:?}, {result:?}", letter.id));
-        match result {
-            Ok(_) if is_dry && told.starts_over => {
-                let order = order_in(letter.data.as_ref().unwrap());
-                self.state().judge.dry_run_said_it_starts_over((route, order), &letter.id);
-            }
-            Err(error) if !error.is_refusal() => return Err(error.into()),
-            _ => {}
+    /// The order and the reason of each message that `pushonce failures` lists. `None` unless all of them are held back.
+    pub(super) async fn only_held_back(&self) -> Option<Vec<(Place, String)>> {
+        let (inbox, mut held_back) = (Inbox::new(self.start_process(0.0).store()), Vec::new());
+        for request in inbox.failures().await.unwrap().found.into_iter().filter_map(|failure| failure.request)
+        {
+            let reason = request.reason.as_ref()?.strip_prefix("held back: ")?;
+            let data = inbox.show(&request.id).await.unwrap()?.data?;
+            held_back.push(((route_of(&request), order_in(&data)), reason.to_owned()));
         }
-        Ok(told)
-    }
-
-    /// Whether `pushonce failures` lists a stored request or a dead letter.
-    pub(super) async fn has_open_letters(&self) -> bool {
-        let failures = Inbox::new(self.start_process(0.0).store()).failures().await.unwrap();
-        failures.found.iter().any(|failure| failure.request.is_some())
+        Some(held_back)
     }
 }
 
-async fn open_letters(
-    store: &Store,
-    route: usize,
-) -> Result<(Vec<DeadLetterEntry>, Arc<StoredMessages>), BoxError> {
+fn route_of(request: &DeadLetterEntry) -> usize {
+    request.subscription.as_ref().and_then(|name| name.rsplit('-').next()?.parse().ok()).unwrap()
+}
+
+async fn open_letters(store: &Store, route: usize) -> Result<Vec<DeadLetterEntry>, BoxError> {
     let (mut page, mut letters) = (Page::default(), Vec::new());
     loop {
         let listed = Inbox::new(store).letters(&page).await?;
@@ -186,11 +168,9 @@ async fn open_letters(
             break;
         }
     }
-    let mut stored = StoredMessages::default();
-    letters.iter().for_each(|letter| stored.note(letter));
     letters.retain(|letter| {
         (letter.state, letter.subscription.as_ref()) == (DeadLetterState::Kept, Some(&subscription(route)))
             && !matches!(letter.source, Source::Unfinished | Source::Duplicate)
     });
-    Ok((letters, Arc::new(stored)))
+    Ok(letters)
 }

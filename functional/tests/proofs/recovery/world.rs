@@ -1,6 +1,6 @@
 //! The service and Pub/Sub during an incident.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::simulation::rng::Rng;
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 
 /// It ends with the route's number.
-fn path_of(route: usize, has_moved: bool) -> String {
+pub(super) fn path_of(route: usize, has_moved: bool) -> String {
     format!("/{}/{route}", if has_moved { "new" } else { "old" })
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Route {
     /// Whether the handler continues after a step's error, and returns a success.
     ignores_errors: bool,
     /// Whether its subscription pushes to a new path.
-    has_moved: bool,
+    pub(super) has_moved: bool,
     pub(super) health: Health,
 }
 
@@ -61,6 +61,10 @@ pub(super) struct State {
     has_one_layer: bool,
     /// Set once the operator has followed that remedy.
     pub(super) has_keys_per_route: bool,
+    /// The requests that the operator has decided to run as other work. An interrupted command is repeated as it was.
+    pub(super) other_work: BTreeSet<String>,
+    /// Whether the operator redrives what `receive` has stored, instead of replaying it.
+    pub(super) redrives: bool,
     /// The share of deliveries and commands that meet a fault, even on a route that is well.
     pub(super) faults: f64,
     pub(super) lines: Vec<String>,
@@ -97,9 +101,20 @@ impl World {
         };
         let (lines, faults) =
             (vec![format!("one layer: {has_one_layer}, {routes:?}")], rng.pick(&[0.0, 0.1, 0.3]));
-        let (judge, topic) = Default::default();
-        let state =
-            State { rng, judge, topic, routes, has_one_layer, has_keys_per_route: false, faults, lines };
+        let ((judge, topic), redrives) =
+            (Default::default(), rng.chance(0.2) || plant == Some(Plant::UnaddressedCopy));
+        let state = State {
+            rng,
+            judge,
+            topic,
+            routes,
+            has_one_layer,
+            has_keys_per_route: false,
+            other_work: BTreeSet::new(),
+            redrives,
+            faults,
+            lines,
+        };
         let memory = Arc::new(Memory::with_clock(clock.clone()));
         Self { state: Arc::new(Mutex::new(state)), memory, clock, plant }
     }
@@ -150,6 +165,15 @@ impl World {
         }
     }
 
+    pub(super) fn note_unacked(&self) {
+        let State { topic, judge, .. } = &mut *self.state();
+        for Unacked { route, message, .. } in
+            topic.unacked.iter().filter(|it| it.message.attributes.is_empty())
+        {
+            judge.is_delivered_during_a_command((*route, order_in(&message.data)));
+        }
+    }
+
     /// Makes the next attempt of one unacked message, sometimes twice at once. Returns false if there is none.
     pub(super) async fn deliver_one(&self) -> bool {
         let unacked = {
@@ -174,7 +198,7 @@ impl World {
         }
         let times = if state.rng.chance(0.08) { 2 } else { 1 };
         (0..times).for_each(|_| state.topic.forward(&unacked, self.now()));
-        state.judge.forwarded((unacked.route, order_in(&unacked.message.data)), times);
+        state.judge.forwarded((unacked.route, order_in(&unacked.message.data)));
         state.lines.push(format!("  forwarded {times} times"));
         true
     }
@@ -240,7 +264,6 @@ impl World {
             }
             let call_provider = async |id: String| {
                 process.moment().await;
-                self.state().judge.step_began(place);
                 if health == Health::FailsIn(step) {
                     return Err("the provider is down");
                 }

@@ -100,3 +100,15 @@ async fn a_route_has_several_paths_a_fallback_key_and_a_handshake() {
     let ping = pair.send(super::request("POST", "/hooks", &form, "webhook_id=7")).await;
     assert_eq!((ping.status().as_u16(), &ping.body()[..], pair.seen().len()), (200, &b"7"[..], 1));
 }
+
+#[tokio::test]
+async fn each_path_of_a_route_can_have_its_own_business_keys() {
+    let routes = "[[route]]\npath = ['/a', '/b']\nconsumer = 'c'\nkey = '/id'\nkeys-per-route = true";
+    let pair = Pair::responding(200, &[("PUSHONCE_ROUTES", routes)]).await;
+    let push = r#"{"message":{"messageId":"1","data":"eyJpZCI6InBvLTEifQ=="},"subscription":"projects/p/subscriptions/s"}"#;
+    for (path, expected) in [("/a", "ran"), ("/b", "ran"), ("/a", "duplicate"), ("/b", "duplicate")] {
+        let response =
+            pair.send(super::request("POST", path, &[("content-type", "application/json")], push)).await;
+        assert_eq!(outcome(&response).1, expected, "{path}");
+    }
+}

@@ -8,9 +8,12 @@ use crate::command::program::run;
 fn the_program_agrees_with_every_case_of_the_table() {
     let cases: Vec<Value> =
         serde_json::from_str(include_str!("../../../../tests/it/sizing/cases.json")).unwrap();
+    let first = cases[0]["sizing"].as_object().unwrap().clone();
     for case in cases {
         let flag = |name: &str| name.trim_end_matches("_seconds").replace('_', "-");
-        let flags = case["sizing"].as_object().unwrap().iter();
+        let mut sizing = first.clone();
+        sizing.extend(case["sizing"].as_object().unwrap().clone());
+        let flags = sizing.iter();
         let flags: Vec<_> = flags.map(|(name, value)| format!("--{}={value}", flag(name))).collect();
         let arguments: Vec<_> =
             ["check", "--json"].into_iter().chain(flags.iter().map(String::as_str)).collect();
@@ -27,25 +30,29 @@ fn the_program_agrees_with_every_case_of_the_table() {
 }
 
 #[test]
-fn settings_that_fit_are_code_0() {
-    let ran = run(&["check", "--max-delivery-attempts=26", "--strict"], b"");
+fn the_defaults_pass_the_strict_check() {
+    let ran = run(&["check", "--strict"], b"");
     assert_eq!((ran.code, &*ran.err), (0, ""));
-    let page = "A key can be held for 930 s. That takes at least 17 delivery attempts, and 26 are set.\n\
-        Pub/Sub retries a failing message for 77 to 127 minutes.\n\nIt fits.\n";
+    let page = "A key can be held for 570 s. That takes at least 15 delivery attempts, and 100 are set.\n\
+        Pub/Sub retries a failing message for 523 to 867 minutes.\n\nIt fits.\n";
     assert_eq!(ran.out, page);
 }
 
 #[test]
 fn the_manual_shows_the_warning_about_the_backoff() {
-    let ran = run(&["check", "--time-limit", "540"], b"");
+    let ran = run(&["check", "--max-delivery-attempts", "12"], b"");
     let page = include_str!("../../../../docs/cloud-run.md");
-    assert!(page.contains(&format!("$ pushonce check --time-limit 540\n{}```", ran.out)), "{}", ran.out);
+    assert!(
+        page.contains(&format!("$ pushonce check --max-delivery-attempts 12\n{}```", ran.out)),
+        "{}",
+        ran.out
+    );
     assert_eq!(ran.code, 0);
 }
 
 #[test]
 fn refused_settings_are_explained_with_code_1() {
-    let ran = run(&["check", "--retention", "2h", "--ttl", "1h"], b"");
+    let ran = run(&["check", "--retention", "2h", "--ttl", "1h", "--max-delivery-attempts=12"], b"");
     assert_eq!((ran.code, &*ran.err), (1, ""));
     let first = ran.out.find("\nrefused  retention: retention is 7200s: expected more than 7808");
     let second = ran.out.find("\nwarned   ttl: ttl is 3600s: expected at least the retention, 7200s");
@@ -108,7 +115,7 @@ fn help_and_version_are_on_stdout() {
         assert!(ran.code == 0 && ran.out.contains(word) && ran.err.is_empty(), "{}", ran.out);
     }
     let help = run(&["check", "--help"], b"").out;
-    for flag in ["--strict", "[default: 12]", "Exit codes: 0"] {
+    for flag in ["--strict", "[default: 540]", "Exit codes: 0"] {
         assert!(help.contains(flag), "{flag} is not in\n{help}");
     }
 }

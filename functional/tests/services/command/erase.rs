@@ -120,7 +120,7 @@ async fn receive_dead_letter(store: &Store, order: &str) {
     let (head, body) = push.into_parts();
     let delivery = Delivery::decode(&head.headers, body).unwrap();
     let letter = pushonce::__private::letters::parse(&delivery, chrono::Utc::now()).unwrap();
-    let (letter, _) = receive(store, letter, None).await.unwrap();
+    let (letter, _) = receive(&pushonce::__private::letters::Origins::new(store), letter).await.unwrap();
     // Its attributes stay, and it has no marker any more.
     drop(pushonce::inbox::Inbox::new(store).discard(&letter.id).await.unwrap());
 }

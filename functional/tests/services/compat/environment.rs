@@ -43,7 +43,11 @@ async fn store_lease_ttl_and_supplier_are_used() {
 #[tokio::test]
 async fn only_a_retention_that_the_attempts_outlast_fails_startup() {
     let short = ("PUSHONCE_RETENTION_SECONDS", "7200");
-    assert_eq!(run("orders", &[], &[("PORT", "0"), short]).await.code, 1);
+    assert_eq!(
+        run("orders", &[], &[("PORT", "0"), short, ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "12")]).await.code,
+        1
+    );
+    start(&[short]).await;
     start(&[short, ("PUSHONCE_ACK_DEADLINE_SECONDS", "10")]).await;
     start(&[("PUSHONCE_TIME_LIMIT_SECONDS", "3600"), ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "5")]).await;
 }

@@ -49,7 +49,9 @@ fn variable<'a>(spec: &'a Value, name: &str) -> &'a str {
 impl Plan {
     async fn with(inputs: &[&str]) -> Self {
         let mut planned = Command::new(root().join("functional/terraform/planned"));
-        let state = stdout(planned.args(inputs.iter().flat_map(|input| ["-var", input]))).await;
+        let state =
+            stdout(planned.arg("-var=alerts=false").args(inputs.iter().flat_map(|input| ["-var", input])))
+                .await;
         let state: Value = serde_json::from_str(&state).unwrap();
         let resources = state["values"]["root_module"]["resources"].as_array().unwrap();
         let values = |address| &resources.iter().find(|found| found["address"] == address).unwrap()["values"];

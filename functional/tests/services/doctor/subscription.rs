@@ -35,7 +35,7 @@ async fn each_broken_setting_is_reported() {
         ("/expirationPolicy", json!(null), "subscription.expiration", "warning", "31 idle days"),
         ("/ackDeadlineSeconds", json!(0), "subscription.ack-deadline", "warning", "after 10s"),
         ("/retryPolicy", json!(null), "subscription.retry-policy", "failed", "--min-retry-delay"),
-        ("/deadLetterPolicy/maxDeliveryAttempts", json!(5), "subscription.attempts", "warning", "least 17"),
+        ("/deadLetterPolicy/maxDeliveryAttempts", json!(5), "subscription.attempts", "warning", "least 15"),
         ("/messageRetentionDuration", json!("600s"), "subscription.retention", "failed", "raise it"),
         ("/deadLetterPolicy", json!(null), "dead-letter.policy", "failed", "--dead-letter-topic"),
         ("/deadLetterPolicy/deadLetterTopic", sound["topic"].clone(), "dead-letter.policy", "failed", "own"),

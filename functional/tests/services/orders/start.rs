@@ -46,7 +46,10 @@ async fn a_wrong_setting_ends_the_start_with_one_line() {
         (&[("PUSHONCE_DISABLED", "maybe")], "`PUSHONCE_DISABLED` is \"maybe\""),
         (&[("PUSHONCE_LEASE_SECONDS", "15m")], "`PUSHONCE_LEASE_SECONDS` is \"15m\""),
         (&[("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "0")], "`PUSHONCE_MAX_DELIVERY_ATTEMPTS` is \"0\""),
-        (&[("PUSHONCE_RETENTION_SECONDS", "3600")], "retention is 3600s: expected more than"),
+        (
+            &[("PUSHONCE_RETENTION_SECONDS", "3600"), ("PUSHONCE_MAX_DELIVERY_ATTEMPTS", "12")],
+            "retention is 3600s: expected more than",
+        ),
         (&[("PUSHONCE_BIND", "here")], "`PUSHONCE_BIND` is \"here\""),
         (&[("PORT", "http")], "`PORT` is \"http\""),
         (&[("SUPPLIER_URL", "supplier")], "`SUPPLIER_URL` is not a URL"),

@@ -13,7 +13,7 @@ use functional::pubsub::{Message, PubSub, Push};
 use functional::site::Site;
 use functional::{report, wait};
 use pushonce::inbox::Inbox;
-use pushonce::pubsub::dead_letter::{DELIVERY_COUNT, PUBLISH_TIME, SUBSCRIPTION};
+use pushonce::pubsub::dead_letter::{DELIVERY_COUNT, PUBLISH_TIME, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
 use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease};
 use pushonce_testing::support::fake_topic::FakeTopic;
 
@@ -55,7 +55,7 @@ async fn a_kill_or_a_failing_store_loses_no_dead_letter() {
     };
     assert!(wait::until(4 * SOON, POLL, is_complete).await);
     let redrive = "pushonce redrive --all --topic projects/p/topics/t --dry-run --emulator --subscription";
-    terminal.expect(&format!("{redrive} orders-push"), 0, &format!("Starts over: {LETTERS}.")).await;
+    terminal.expect(&format!("{redrive} orders-push"), 0, &format!("Never ran: {LETTERS}.")).await;
     terminal.expect(&format!("{redrive} orders"), 0, "It has some of orders-push").await;
     report::test("pubsub-emulator", "a_kill_or_a_failing_store_loses_no_dead_letter");
 }
@@ -115,7 +115,8 @@ async fn a_dead_letter_resumes_after_another_message_has_rejected_its_key() {
     let order = |id| pushonce_testing::Push::bytes(ORDER).id(id).subscription("projects/p/subscriptions/s");
     assert_eq!(order("first").publish_time(PUBLISHED).attempt(5).send(&app).await.status, 500);
 
-    let source = [(SUBSCRIPTION, "s"), (DELIVERY_COUNT, "5"), (PUBLISH_TIME, PUBLISHED)];
+    let source =
+        [(SUBSCRIPTION, "s"), (SUBSCRIPTION_PROJECT, "p"), (DELIVERY_COUNT, "5"), (PUBLISH_TIME, PUBLISHED)];
     let forwarded = source.iter().fold(Message::new(ORDER), |all, (name, value)| all.attribute(name, value));
     let receive =
         format!("pushonce receive {} --emulator", subscription_with(&pubsub, vec![forwarded]).await);

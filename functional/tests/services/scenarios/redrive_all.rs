@@ -1,19 +1,25 @@
-//! `pushonce redrive --all` on both emulators: whom the copies reach, their order, and what it tells the operator.
+//! `redrive --all` and `replay --all` on both emulators: whom the dead letters reach, their order, and what it tells the operator.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use axum::Router;
 use axum::routing::post;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use chrono::{TimeDelta, Utc};
 use functional::local_server::LocalServer;
 use functional::pubsub::{PubSub, Push};
 use functional::site::Site;
 use functional::{report, wait};
+use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
+use pushonce::__private::letters::{self, Origins};
+use pushonce::key::Key;
 use pushonce::pubsub::dead_letter::{DELIVERY_COUNT, PUBLISH_TIME, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
-use pushonce::{Ack, Delivery, IdempotentLayer, Lease};
+use pushonce::store::{Backend, BoxFuture, Filter, Listing, Page, Record, StoreError, Stored, Swap, Version};
+use pushonce::{Ack, Delivery, IdempotentLayer, Lease, Store};
 use pushonce_submit::dead_letter::receiver;
 use serde_json::json;
 
@@ -26,7 +32,7 @@ struct Incident {
     site: Site,
     pubsub: PubSub,
     terminal: Terminal,
-    /// The routes `a` and `b`, with the default key. Their second step fails for any message but a copy.
+    /// The routes `a` and `b`, with the default key. Their second step fails for any message but a copy or a replay.
     app: Router,
     server: LocalServer,
     /// How often each route has run each step of each order.
@@ -34,7 +40,9 @@ struct Incident {
 }
 
 fn published_at(second: usize) -> String {
-    format!("2026-01-02T11:22:{second:02}.250+00:00")
+    static MINUTE: LazyLock<String> =
+        LazyLock::new(|| (Utc::now() - TimeDelta::hours(1)).format("%FT%R").to_string());
+    format!("{}:{second:02}.250+00:00", *MINUTE)
 }
 
 fn routes(effects: &Effects, layer: impl Fn(&str) -> IdempotentLayer) -> Router {
@@ -45,6 +53,7 @@ fn routes(effects: &Effects, layer: impl Fn(&str) -> IdempotentLayer) -> Router 
             for step in ["charge", "mail"] {
                 let work = async |_| match step == "mail"
                     && delivery.attribute("pushonce-redriven-from").is_none()
+                    && !delivery.is_replay()
                 {
                     true => Err("no such template"),
                     false => {
@@ -132,14 +141,6 @@ async fn two_subscriptions_run_each_order_once() {
     }
     it.forward("a", "failed", 1, 103, "").await;
 
-    let next = |route, count| {
-        let name = it.pubsub.name(route);
-        format!("To redrive {count}: pushonce redrive --all --subscription {name} --topic TOPIC --dry-run\n")
-    };
-    for command in ["failures", &format!("replay --all --url http://{}", it.server.address)] {
-        let printed = it.terminal.run(&format!("pushonce {command} --emulator")).await.1;
-        assert!(printed.contains(&(next("a", 3) + &next("b", 2))), "{printed}");
-    }
     for command in ["failures", "list"] {
         let command = format!("pushonce {command} --consumer a --emulator");
         it.terminal.expect(&command, 0, "--consumer leaves out dead letters").await;
@@ -147,7 +148,7 @@ async fn two_subscriptions_run_each_order_once() {
     it.terminal.expect("pushonce show 2 --scan --emulator", 1, "its dead letter has a new id").await;
 
     for (route, other, code, held_back) in [("a", "b", 1, 1), ("b", "a", 0, 0)] {
-        let totals = format!("Resumes: 1. Starts over: 1. Held back: {held_back}.\n");
+        let totals = format!("Resumes: 1. Never ran: 1. Held back: {held_back}.\n");
         let reach = format!(
             "The copies are for {}. They also reach {}",
             it.pubsub.name(route),
@@ -157,14 +158,14 @@ async fn two_subscriptions_run_each_order_once() {
             let command = format!("{} {option} 2>/dev/null", it.redrive(route));
             let printed = it.terminal.expect(&command, code, "").await;
             assert!(printed.starts_with(&reach) && printed.ends_with(&totals), "{printed}");
-            assert_eq!(printed.matches("held back. It is probably").count(), held_back, "{printed}");
+            assert_eq!(printed.matches("held back: it equals another").count(), held_back, "{printed}");
         }
     }
     assert!(wait::until(SOON, POLL, async || it.effects.lock().unwrap().len() == 8).await);
     // The held-back letter stays listed, and `show` has what matches it to its key.
     let held_back = format!("id=$({} --json 2>/dev/null | cut -d'\"' -f4)", it.redrive("a"));
     let show = format!("{held_back}; pushonce show $id --emulator; pushonce discard $id --emulator");
-    it.terminal.expect(&show, 0, "2026-01-02T11:22:01.250Z").await;
+    it.terminal.expect(&show, 0, ":01.250Z").await;
     let is_over = async || it.terminal.run("pushonce failures --emulator").await.1.contains("Nothing needs");
     assert!(wait::until(SOON, POLL, is_over).await);
     it.terminal.expect("pushonce list --status discarded --emulator", 0, " 5 discarded.").await;
@@ -174,6 +175,104 @@ async fn two_subscriptions_run_each_order_once() {
     let effects = it.effects.lock().unwrap();
     assert!(effects.values().all(|count| *count == 1), "{effects:?}");
     report::test("pubsub-emulator", "two_subscriptions_run_each_order_once");
+}
+
+#[tokio::test]
+async fn one_replay_serves_two_subscriptions_and_publishes_nothing() {
+    let it = Incident::start("replay-all").await;
+    it.pubsub.topic("orders").await;
+    it.pubsub.pull_from("tap", "orders").await;
+    for route in ["a", "b"] {
+        it.subscribe(route).await;
+        it.fail_once(route, "failed", 1).await;
+        it.forward(route, "failed", 1, 101, "").await;
+        it.forward(route, "unseen", 2, 102, "").await;
+    }
+    it.forward("a", "failed", 1, 103, "customer").await;
+    it.forward("a", "later", 3, 104, "customer").await;
+    let replay = |url: &str| format!("pushonce replay --all --url http://{url} --emulator");
+    it.terminal.expect(&replay("127.0.0.1:1"), 1, "pushes to another service").await;
+    let replay = replay(&it.server.address.to_string());
+    let printed =
+        it.terminal.expect(&format!("{replay} --dry-run"), 1, "4 would be replayed, 2 held back.").await;
+    assert!(
+        printed.contains("\n  failed\n") && printed.contains("which has its ordering key\n  later\n"),
+        "{printed}"
+    );
+    it.terminal.expect(&replay, 1, "4 succeeded, 2 held back.").await;
+    it.terminal.expect("pushonce discard --all --error 'held back' --emulator", 0, "").await;
+    it.terminal.expect(&replay, 0, "1 succeeded.").await;
+    it.terminal.expect("pushonce failures --scan --emulator", 0, "Nothing needs").await;
+    assert_eq!(it.pubsub.left("tap").await.len(), 0);
+    for route in ["a", "b"] {
+        it.pubsub.delete(route).await;
+    }
+    let effects = it.effects.lock().unwrap();
+    assert!(effects.len() == 10 && effects.values().all(|count| *count == 1), "{effects:?}");
+    report::test("pubsub-emulator", "one_replay_serves_two_subscriptions_and_publishes_nothing");
+}
+
+#[tokio::test]
+async fn a_large_store_is_asked_by_its_index_and_scanned_without_one() {
+    let it = Incident::start("origin-index").await;
+    it.fail_once("a", "failed", 1).await;
+    let other = Router::new()
+        .route("/", post(async || Ack).layer(IdempotentLayer::without_env("other", it.site.store())));
+    let fill = stream::iter(0..1700)
+        .map(async |id| pushonce_testing::Push::empty().id(format!("{id}")).send(&other).await);
+    fill.buffer_unordered(16).count().await;
+    let source = [
+        (SUBSCRIPTION, it.pubsub.name("a")),
+        (SUBSCRIPTION_PROJECT, "pushonce".to_owned()),
+        (PUBLISH_TIME, published_at(1)),
+    ];
+    let push = source
+        .into_iter()
+        .fold(pushonce_testing::Push::bytes("failed"), |push, (name, value)| push.attribute(name, value));
+    let (head, body) = push.request::<bytes::Bytes>().into_parts();
+    let letter = letters::parse(&Delivery::decode(&head.headers, body).unwrap(), Utc::now()).unwrap();
+    for has_index in [true, false] {
+        let counting = Arc::new(Counting { store: it.site.store(), has_index, listed: AtomicUsize::new(0) });
+        let key = letters::find_key(&Origins::new(&counting.clone().into()), &letter).await.unwrap();
+        let listed = counting.listed.load(Ordering::Relaxed);
+        assert_eq!((key.unwrap().to_string().as_str(), listed < 1700), ("a:1", has_index), "{listed}");
+    }
+    report::test("datastore-emulator", "a_large_store_is_asked_by_its_index_and_scanned_without_one");
+}
+
+/// Counts the records that are listed. Without its index, it finds nothing by origin, as a database with an exemption may.
+#[derive(Debug)]
+struct Counting {
+    store: Store,
+    has_index: bool,
+    listed: AtomicUsize,
+}
+
+impl Backend for Counting {
+    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
+        self.store.read(key)
+    }
+
+    fn swap<'a>(
+        &'a self,
+        key: &'a Key,
+        seen: Option<&'a Version>,
+        next: &'a Record,
+    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
+        self.store.swap(key, seen, next)
+    }
+
+    fn list<'a>(&'a self, filter: &'a Filter, page: &'a Page) -> BoxFuture<'a, Result<Listing, StoreError>> {
+        Box::pin(async {
+            let listing = self.store.list(filter, page).await?;
+            self.listed.fetch_add(listing.found.len(), Ordering::Relaxed);
+            Ok(listing)
+        })
+    }
+
+    fn inner(&self) -> Option<&dyn Backend> {
+        self.has_index.then_some(&*self.store)
+    }
 }
 
 #[tokio::test]
@@ -190,7 +289,7 @@ async fn a_copy_that_was_stored_without_a_key_runs_once_by_replay_and_retry() {
         it.pubsub.push(route, "orders", &format!("http://{}/{route}", down.address), Push::new()).await;
     }
     it.forward("a", "po-1", 1, 101, "").await;
-    it.terminal.expect(&it.redrive("a"), 0, "Starts over: 1.").await;
+    it.terminal.expect(&it.redrive("a"), 0, "Never ran: 1.").await;
     let copy = wait::poll(SOON, POLL, async || it.pubsub.left("tap").await.pop()).await.unwrap();
     for route in ["a", "b"] {
         it.pubsub.delete(route).await;
@@ -240,8 +339,7 @@ async fn an_ordering_key_keeps_its_order_and_stops_at_a_rejected_message() {
         )
         .await;
     }
-    let printed =
-        it.terminal.expect(&it.redrive("a"), 2, "Resumes: 0. Starts over: 14. Held back: 10.").await;
+    let printed = it.terminal.expect(&it.redrive("a"), 2, "Resumes: 0. Never ran: 14. Held back: 10.").await;
     assert_eq!(printed.matches("which has its ordering key").count(), 9, "{printed}");
     let published = it.published("a", 14).await;
     for (name, count) in [("x", 12), ("y", 2)] {
@@ -259,10 +357,9 @@ async fn a_redrive_says_first_what_is_wrong_with_its_topic() {
     }
     let (redrive, topic) = (it.redrive("a"), it.pubsub.resource("topics", "orders"));
     let first_line = async |prefix: &str| {
-        let printed = it
-            .terminal
-            .expect(&format!("{prefix} {redrive} --dry-run 2>/dev/null"), 0, "Starts over: 20")
-            .await;
+        let (code, printed) = it.terminal.run(&format!("{prefix} {redrive} --dry-run 2>/dev/null")).await;
+        let is_refused = printed.contains("Every subscription of the topic runs");
+        assert_eq!((code == 1, printed.contains("Never ran: 20")), (is_refused, !is_refused), "{printed}");
         printed.lines().next().unwrap().to_owned()
     };
     assert_eq!(first_line("").await, format!("The topic {topic} doesn't exist."));
@@ -291,8 +388,9 @@ async fn a_redrive_says_first_what_is_wrong_with_its_topic() {
         .expect(&format!("{denied} pushonce receive projects/p/subscriptions/dead --emulator"), 2, reason)
         .await;
 
-    let stdout = it.terminal.expect(&format!("{redrive} --dry-run --json 2>/dev/null"), 0, "").await;
-    assert!(stdout.lines().all(|line| line.contains(r#""repeats_steps":true"#)), "{stdout}");
+    let stdout =
+        it.terminal.expect(&format!("{redrive} --dry-run --from-start --json 2>/dev/null"), 0, "").await;
+    assert_eq!(stdout.matches("would-publish").count(), 20, "{stdout}");
     let outage = format!("DATASTORE_EMULATOR_HOST=127.0.0.1:{} {redrive}", functional::process::free_port());
     let printed = it.terminal.expect(&outage, 2, "the store is unavailable").await;
     assert!(!printed.contains("tonic::"), "{printed}");

@@ -21,7 +21,6 @@ use serde_json::Value;
 use super::stage::POLL;
 use super::terminal::Terminal;
 
-const MODULE: &str = include_str!("../../../../terraform/variables.tf");
 const ATTEMPTS: usize = 12;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -112,7 +111,8 @@ async fn play(service: Service) {
     let (front, topic) = (Front::of([&first.0]).await, pubsub.resource("topics", "orders"));
     let mut terminal = Terminal { variables: site.variables() };
     terminal.variables.push(("PROJECT", "pushonce".to_owned()));
-    // The module's backoff is left out, because it would take minutes.
+    terminal.variables.push(("PUSHONCE_SERVICE_URL", front.url("")));
+    // The module's backoff is left out, because it would take hours.
     tokio::join!(pubsub.topic("orders"), pubsub.topic("orders-dead-letter"));
     pubsub.pull_from("orders-dead-letter", "orders-dead-letter").await;
     let options =
@@ -143,8 +143,8 @@ async fn play(service: Service) {
     publish("po-3").await;
     publish("po-4").await;
     broken.await_effects(TIMEOUT, |effects| effects.len() == 2 * ATTEMPTS).await;
-    let [receive, redrive] = ["pushonce receive", "pushonce redrive"].map(|name| commands(&pubsub, name));
-    terminal.expect(&redrive, 0, "pushonce receive SUBSCRIPTION").await;
+    let [receive, replay] = ["pushonce receive", "pushonce replay"].map(|name| commands(&pubsub, name));
+    terminal.expect(&replay, 0, "pushonce receive SUBSCRIPTION").await;
     terminal.expect("pushonce failures --emulator", 0, "pushonce receive SUBSCRIPTION").await;
     terminal.expect(&receive, 0, "2 dead letters stored").await;
     let listed = terminal.expect("pushonce list --json --emulator 2>/dev/null", 0, "").await;
@@ -153,14 +153,12 @@ async fn play(service: Service) {
     assert!(rows.len() == 2 && rows.iter().all(is_linked), "{listed}");
 
     front.turn_to([&second.0]);
-    terminal.expect(&redrive, 0, "and resume under messages:").await;
-    await_runs(4).await;
-    assert_eq!(front.repeat_last().await, 204);
+    terminal.expect(&replay, 0, "2 succeeded").await;
     let is_over = async || {
         terminal.run("pushonce failures --scan --emulator").await.1.contains("Nothing needs attention")
     };
     assert!(wait::until(TIMEOUT, POLL, is_over).await);
-    terminal.expect(&redrive, 0, "Nothing to redrive").await;
+    terminal.expect(&replay, 0, "Nothing needs attention").await;
 
     // Only the kill repeats a request that has had its effect.
     let counts = |ids: BTreeMap<_, Vec<_>>| ids.values().map(Vec::len).collect::<Vec<_>>();
@@ -178,7 +176,6 @@ async fn play(service: Service) {
 
 #[tokio::test]
 async fn each_order_ends_once_after_pub_sub_gives_up() {
-    assert!(MODULE.contains(&format!("max_delivery_attempts = optional(number, {ATTEMPTS})")));
     tokio::join!(Box::pin(play(Service::Orders)), Box::pin(play(Service::Proxied)));
     for server in ["datastore-emulator", "pubsub-emulator"] {
         report::test(server, "each_order_ends_once_after_pub_sub_gives_up");

@@ -59,7 +59,10 @@ async fn an_ignored_step_prevents_the_commit() {
     let app = committing(pool.clone(), IdempotentLayer::new("orders", &store), true);
     assert_eq!((Push::empty().send(&app).await.status.as_u16(), count(&pool).await), (500, 0));
     let listed = Inbox::new(&store).failures().await.unwrap().found;
-    assert!(listed[0].state == EventState::Failing && listed[0].error.contains("mail"), "{listed:?}");
+    assert!(
+        listed[0].state == EventState::Failing && listed[0].error.contains("a step has not finished"),
+        "{listed:?}"
+    );
 }
 
 #[tokio::test]

@@ -218,7 +218,7 @@ impl<'a> Gate<'a> {
                     self.set_aside(current).await?;
                     // The claim normally compares payloads. A done event makes no claim, so compare them here. A replay
                     // skips the comparison, because its response tells the operator which delivery did the work.
-                    let by = by.filter(|key| !self.event.delivery.is_replay() && key.has_succeeded());
+                    let by = by.filter(|key| !self.event.delivery.is_stored_replay() && key.has_succeeded());
                     by.iter().zip(self.event.key()).for_each(|(by, key)| by.record.warn_if_cancelled(key));
                     if let Some(receipt) = by.as_ref().and_then(|key| key.record.receipt.as_ref()) {
                         consumer_collision::log_second_tick(self.config, receipt, self.event);

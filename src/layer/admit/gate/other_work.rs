@@ -38,7 +38,8 @@ impl Gate<'_> {
             return Err(retry().into());
         }
         // An operator has decided about a replay.
-        let Some(other) = identity.conflict_with(&stored).filter(|_| !self.event.delivery.is_replay()) else {
+        let Some(other) = identity.conflict_with(&stored).filter(|_| !self.event.delivery.is_stored_replay())
+        else {
             return Ok(stored);
         };
         if !self.writer.is_restored() {

@@ -89,8 +89,9 @@ impl Route {
         layer = set_if_some(layer, concurrency, IdempotentLayer::concurrency);
         layer = set_if_some(layer, self.max_failures, IdempotentLayer::max_failures);
         layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields).compare(&self.compare);
-        let switches: [(bool, fn(_) -> _); 11] = [
+        let switches: [(bool, fn(_) -> _); 12] = [
             (self.supersede, IdempotentLayer::supersede),
+            (self.keys_per_route, IdempotentLayer::keys_per_route),
             (self.shared_consumer, IdempotentLayer::shared_consumer),
             (!self.is_strict(), IdempotentLayer::lenient),
             (self.at_most_once, IdempotentLayer::at_most_once),

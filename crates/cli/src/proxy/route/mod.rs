@@ -76,6 +76,9 @@ pub(super) struct Route {
     /// Lets a newer event replace an unfinished older one, without a dead letter; needs --newest
     #[arg(long)]
     supersede: bool,
+    /// Makes the request's path the first part of each key, so that each path runs a business key once
+    #[arg(long)]
+    keys_per_route: bool,
     /// Says that requests to several paths share their keys on purpose, so that a skipped one is not listed
     #[arg(long)]
     shared_consumer: bool,

@@ -81,6 +81,7 @@ impl Route {
             ("newest", self.newest.is_some()),
             ("newest-fallback", self.newest_fallback.is_some()),
             ("supersede", self.supersede),
+            ("keys-per-route", self.keys_per_route),
             ("shared-consumer", self.shared_consumer),
             ("at-most-once", self.at_most_once),
             ("allow-unguarded", self.allow_unguarded),

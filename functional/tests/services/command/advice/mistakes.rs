@@ -129,7 +129,7 @@ async fn a_rejected_message_resumes_by_its_redelivery_where_replays_are_denied()
 }
 
 #[tokio::test]
-async fn the_newest_of_several_failing_events_can_be_preferred() {
+async fn the_last_of_many_events_under_a_key_can_be_preferred() {
     let shop = Shop::start("keep_requests").await;
     for (id, selection) in [("po-1", "orders:po-1"), ("po-2", "--all")] {
         for amount in 1..=12 {
@@ -138,12 +138,11 @@ async fn the_newest_of_several_failing_events_can_be_preferred() {
         }
         shop.fix(id);
         let key = format!("orders:{id}");
-        let older = shop.show(&key).await["id"].as_str().unwrap().to_owned();
         shop.asked.run(&["replay", selection, "--prefer-newest"]).await.assert_out(0, "succeeded");
         assert_eq!(shop.show(&key).await["event_id"], format!("{id} 12"));
-        assert!(shop.asked.lines(&["failures"]).await.is_empty());
-        // As the console's next batch does.
-        shop.asked.run(&["replay", "--bulk", &older]).await.assert_out(0, "already done");
+        // Its success closes the event that it has corrected, and the ten between them stay listed.
+        assert_eq!(shop.asked.lines(&["list"]).await.len(), 10);
+        assert_eq!(shop.asked.run(&["discard", "--all", "--consumer", "orders"]).await.code, 0);
     }
 }
 
@@ -212,4 +211,23 @@ async fn a_key_without_its_route_is_refused() {
     asked.run(&["show", "shop:po-1"]).await.assert_out(1, "Did you mean 'shop:/charge | po-1' or");
     asked.run(&["cancel", "po-2"]).await.assert_out(1, "CONSUMER:KEY");
     asked.run(&["cancel", "shop:/charge | po-2", "--force"]).await.assert_out(0, "cancelled");
+}
+
+#[tokio::test]
+async fn a_cancel_names_the_unfinished_run_of_another_route() {
+    let asked = crate::command::fixture::Asked::sqlite().await;
+    let once = pushonce::IdempotentLayer::without_env("shop", &asked.store);
+    let route = || axum::routing::post(async || http::StatusCode::INTERNAL_SERVER_ERROR);
+    let app = axum::Router::new().route("/a", route()).route("/b", route()).route_layer(once);
+    for name in ["a", "b"] {
+        let push = pushonce_testing::Push::json(&serde_json::json!({})).id("7");
+        push.subscription(format!("projects/p/subscriptions/{name}"))
+            .path(format!("/{name}"))
+            .send(&app)
+            .await;
+    }
+    let other = "shop:7 | projects/p/subscriptions/b";
+    asked.run(&["cancel", "shop:7"]).await.assert_out(1, &format!("`pushonce cancel '{other}'`"));
+    asked.run(&["cancel", other]).await.assert_out(0, "cancelled");
+    asked.run(&["cancel", "shop:7"]).await.assert_out(0, "cancelled already");
 }

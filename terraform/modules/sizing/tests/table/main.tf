@@ -16,8 +16,8 @@ output "differences" {
 
 output "backoff_differences" {
   value = [
-    for i, case in local.cases : "${case.name}: ${module.sizing[i].advised_attempts} ${jsonencode(module.sizing[i].backoff_warning)}"
-    if case.advised != module.sizing[i].advised_attempts || case.backoff_warns != (module.sizing[i].backoff_warning != null)
+    for i, case in local.cases : "${case.name}: ${jsonencode(module.sizing[i].backoff_warning)}"
+    if case.backoff_warns != (module.sizing[i].backoff_warning != null)
   ]
 }
 

@@ -60,11 +60,6 @@ module "%name%" {
 
   startup_probe_path = "/healthz/startup"
 
-  sizing = {
-    time_limit_seconds    = 540 # below the request timeout
-    max_delivery_attempts = 26  # outlasts an outage of an hour, and is above max_failures in src/main.rs
-  }
-
 %store_inputs%  create_service_agents = true
   redeploy              = var.redeploy
   deletion_protection   = var.deletion_protection

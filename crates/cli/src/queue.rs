@@ -1,4 +1,4 @@
-//! Decides which dead letter to redrive next, while others are in flight.
+//! Decides which stored message to replay or redrive next, while others are in flight.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
@@ -8,51 +8,53 @@ use pushonce::__private::letters::first_published;
 use pushonce::inbox::DeadLetterEntry;
 use pushonce::key::Key;
 
-/// With about four writes for each dead letter, this keeps a run near the rate at which Datastore may start.
-pub(super) const MAX_IN_FLIGHT: usize = 16;
 /// Each message is in memory several times while it is read and published. A larger message goes alone.
 const MAX_BYTES_IN_FLIGHT: u64 = 8 * 1024 * 1024;
 
 /// A dead letter without its data and attributes.
-#[derive(Debug, Default)]
-pub(super) struct Queued {
-    pub(super) id: String,
-    pub(super) is_stored: bool,
-    pub(super) key: Option<Key>,
-    pub(super) subscription: Option<String>,
-    pub(super) ordering_key: Option<String>,
-    /// The messages of one batch share their publish time. Pub/Sub gives up on them in order, and its ids rise with time.
-    pub(super) age: (DateTime<Utc>, Option<u128>),
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Queued {
+    pub(crate) id: String,
+    pub(crate) is_stored: bool,
+    pub(crate) key: Option<Key>,
+    pub(crate) subscription: Option<String>,
+    pub(crate) ordering_key: Option<String>,
+    /// The messages of one batch share their publish time. Pub/Sub gives up on them in order, and only its emulator's ids rise.
+    pub(crate) age: (DateTime<Utc>, Option<DateTime<Utc>>, Option<u128>),
     bytes: u64,
 }
 
 impl Queued {
-    pub(super) fn of(entry: DeadLetterEntry) -> Self {
+    pub(crate) fn of(entry: &DeadLetterEntry) -> Self {
         let number = entry.message_id.as_ref().or(entry.source_message_id.as_ref());
         Self {
-            age: (first_published(&entry), number.and_then(|id| id.parse().ok())),
+            age: (
+                first_published(entry),
+                entry.forwarded_at.or(entry.route().map(|_| entry.received_at)),
+                number.and_then(|id| id.parse().ok()),
+            ),
             is_stored: true,
             key: entry.named_key(),
             bytes: entry.data_len,
-            id: entry.id,
-            subscription: entry.subscription,
-            ordering_key: entry.ordering_key,
+            id: entry.id.clone(),
+            subscription: entry.subscription.clone(),
+            ordering_key: entry.ordering_key.clone(),
         }
     }
 
-    pub(super) fn unknown(id: String) -> Self {
+    pub(crate) fn unknown(id: String) -> Self {
         Self { id, ..Self::default() }
     }
 }
 
 /// Hands out the positions of dead letters in order. Each waits for the one before it with its key or its ordering key.
-pub(super) struct Queue<'a> {
+pub(crate) struct Queue<'a> {
     letters: &'a [Queued],
     next_of_key: Vec<Option<usize>>,
     next_of_ordering_key: Vec<Option<usize>>,
     /// For how many others each letter waits.
     waits: Vec<u8>,
-    /// For each letter that must not be published, the earlier letter of its ordering key that wasn't.
+    /// For each letter that must not run, the earlier letter of its ordering key that is left.
     stopped_by: HashMap<usize, usize>,
     ready: BTreeSet<usize>,
     free_slots: usize,
@@ -60,9 +62,11 @@ pub(super) struct Queue<'a> {
 }
 
 impl<'a> Queue<'a> {
-    pub(super) fn new(letters: &'a [Queued], max_in_flight: usize) -> Self {
+    pub(crate) fn new(letters: &'a [Queued], max_in_flight: usize) -> Self {
         let next_of_key = successors(letters.iter().map(|letter| letter.key.as_ref()));
-        let next_of_ordering_key = successors(letters.iter().map(|letter| letter.ordering_key.as_ref()));
+        let next_of_ordering_key = successors(
+            letters.iter().map(|letter| Some((&letter.subscription, letter.ordering_key.as_ref()?))),
+        );
         let mut waits = vec![0; letters.len()];
         next_of_key.iter().chain(&next_of_ordering_key).flatten().for_each(|next| waits[*next] += 1);
         Self {
@@ -78,7 +82,7 @@ impl<'a> Queue<'a> {
     }
 
     /// Returns the next position, and the letter that stops it, if any. `None` if another letter must finish first.
-    pub(super) fn start(&mut self) -> Option<(usize, Option<&'a Queued>)> {
+    pub(crate) fn start(&mut self) -> Option<(usize, Option<&'a Queued>)> {
         let position = *self.ready.first().filter(|_| self.free_slots > 0)?;
         let bytes = self.bytes_in_flight + self.letters[position].bytes;
         if self.bytes_in_flight > 0 && bytes > MAX_BYTES_IN_FLIGHT {
@@ -89,8 +93,8 @@ impl<'a> Queue<'a> {
         Some((position, self.stopped_by.get(&position).map(|earlier| &self.letters[*earlier])))
     }
 
-    /// `is_left` means that its message is still to be published, so that later ones of its ordering key must not be.
-    pub(super) fn finish(&mut self, position: usize, is_left: bool) {
+    /// `is_left` means that its message is still to run, so that later ones of its ordering key must not.
+    pub(crate) fn finish(&mut self, position: usize, is_left: bool) {
         self.free_slots += 1;
         self.bytes_in_flight -= self.letters[position].bytes;
         let first_left = self.stopped_by.remove(&position).unwrap_or(position);
