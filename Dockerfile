@@ -17,7 +17,7 @@
 #
 # There is no HEALTHCHECK, because Cloud Run has its own probes and ignores it.
 
-ARG RUST_IMAGE=rust:1.95-trixie
+ARG RUST_IMAGE=rust:1.100-trixie
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian13:nonroot
 ARG PACKAGE=orders
 

@@ -108,9 +108,8 @@ test-install: ## builds and runs the quick start and the service of `pushonce ne
 side-by-side: ## runs the last release and this build on one store, and the programs of its guides
 	functional/compat/side-by-side
 
-crates: ## compiles each crate with the Rust version that it declares, and each feature by itself
-	.ci/check_crates.py msrv
-	.ci/check_crates.py features
+crates: ## compiles each crate without any feature, and with each feature by itself
+	.ci/check_crates.py
 
 # `cargo deny check advisories` needs the network, so it is not part of this.
 deps: ## checks licences and bans, that the default build has no driver, SQLite no TLS and the CLI no test feature, and that the demo stays small

@@ -133,7 +133,7 @@ substitutions:
   # The image's stores: features of examples/orders/Cargo.toml.
   _FEATURES: datastore
   # To keep the same bases, put the digests here that a build prints.
-  _RUST_IMAGE: rust:1.95-trixie
+  _RUST_IMAGE: rust:1.100-trixie
   _RUNTIME_IMAGE: gcr.io/distroless/cc-debian13:nonroot
   _BUILDX_IMAGE: docker/buildx-bin:0.17.1
   _GCLOUD_IMAGE: gcr.io/google.com/cloudsdktool/google-cloud-cli:slim

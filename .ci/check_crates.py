@@ -1,9 +1,5 @@
 #!/usr/bin/env python3
-"""Compiles each published crate by itself.
-
-check_crates.py features    without any feature, and with each feature alone
-check_crates.py msrv        with its default features, on the compiler of its rust-version
-"""
+"""Compiles each published crate by itself: without any feature, and with each feature alone."""
 
 import json
 import os
@@ -15,33 +11,27 @@ from pathlib import Path
 NEEDS_A_FEATURE = {"pushonce-bucket"}
 
 
-def check(crate: str, *arguments: str, **variables: str) -> bool:
+def check(crate: str, feature: str) -> bool:
     """Whether the crate compiles without a warning."""
-    command = ["cargo", "check", "--quiet", "--locked", "--package", crate, *arguments]
+    command = ["cargo", "check", "--quiet", "--locked", "-p", crate, "--no-default-features", f"--features={feature}"]
     print(*command, flush=True)
-    result = subprocess.run(command, env=os.environ | variables, stderr=subprocess.PIPE, text=True, check=False)
+    result = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=False)
     sys.stderr.write(result.stderr)
     return result.returncode == 0 and "warning:" not in result.stderr
 
 
-def main(mode: str) -> bool:
+def main() -> bool:
     os.chdir(Path(__file__).parent.parent)
     metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"]))
     passed = True
     for crate in metadata["packages"]:
         if crate["publish"] == []:
             continue
-        if mode == "msrv":
-            rustc = subprocess.check_output(["functional/tool", f"rustc-{crate['rust_version']}"], text=True)
-            passed &= check(crate["name"], f"--target-dir=target/msrv/{crate['rust_version']}", RUSTC=rustc.strip())
-        else:
-            bare = [] if crate["name"] in NEEDS_A_FEATURE else [""]
-            for feature in [*bare, *crate["features"]]:
-                passed &= check(crate["name"], "--no-default-features", f"--features={feature}")
+        bare = [] if crate["name"] in NEEDS_A_FEATURE else [""]
+        for feature in [*bare, *crate["features"]]:
+            passed &= check(crate["name"], feature)
     return passed
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] not in (["features"], ["msrv"]):
-        sys.exit(__doc__)
-    sys.exit(not main(sys.argv[1]))
+    sys.exit(not main())

@@ -118,7 +118,7 @@ services:
 
   tests:
     <<: *service
-    image: rust:1.95-trixie
+    image: rust:1.100-trixie
     depends_on:
       datastore: { condition: service_healthy }
       firestore: { condition: service_healthy }

@@ -49,7 +49,7 @@ impl Buffered {
 
     /// Takes `more` bytes of the budget if they are free.
     fn fits(&self, more: usize, budget: usize) -> bool {
-        let taken = BUFFERED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
+        let taken = BUFFERED.try_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
             used.checked_add(more).filter(|sum| *sum <= budget)
         });
         if taken.is_ok() {

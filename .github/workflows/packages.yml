@@ -25,7 +25,7 @@ jobs:
       - uses: PyO3/maturin-action@v1
         with:
           maturin-version: ${{ steps.maturin.outputs.version }}
-          rust-toolchain: "1.95"
+          rust-toolchain: "1.100"
           manylinux: "2_28"
           working-directory: packages/python
           args: --release --out ../../target/packages
@@ -67,6 +67,9 @@ jobs:
       - uses: actions/download-artifact@v7
         with:
           name: packages
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - name: Install both packages, and start their binary
         run: |
           python3 -m venv venv

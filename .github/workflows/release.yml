@@ -92,7 +92,7 @@ jobs:
       # Trusted publishing needs npm 11.5.1, which this version of Node.js includes.
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
           package-manager-cache: false
       - uses: actions/download-artifact@v7
         with:

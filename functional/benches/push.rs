@@ -199,7 +199,7 @@ async fn load_over(port: u16, data: &str, count: u64, connections: usize) {
             let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
             stream.set_nodelay(true).unwrap();
             let mut answer = [0; 4096];
-            while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
+            while left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
                 let id = IDS.fetch_add(1, Ordering::Relaxed);
                 // 21 bytes need no padding in base64.
                 let start = STANDARD.encode(format!(r#"{{"id":"{id:012}","#));

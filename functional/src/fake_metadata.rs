@@ -10,6 +10,9 @@ use axum::http::StatusCode;
 
 use crate::local_server::LocalServer;
 
+/// Google's library rejects a response without this header.
+pub const FLAVOR: [(&str, &str); 1] = [("metadata-flavor", "Google")];
+
 const TOKEN: &str = r#"{"access_token":"t","expires_in":3599,"token_type":"Bearer"}"#;
 
 /// What happens instead of the normal answer.
@@ -28,7 +31,9 @@ pub struct FakeMetadata(LocalServer);
 impl FakeMetadata {
     pub async fn start(first: impl IntoIterator<Item = Fault>) -> Self {
         let first: VecDeque<_> = first.into_iter().collect();
-        let app = Router::new().fallback(token).with_state(Arc::new(Mutex::new(first)));
+        let app = Router::new()
+            .fallback(async |first| (FLAVOR, token(first).await))
+            .with_state(Arc::new(Mutex::new(first)));
         Self(LocalServer::start(app).await)
     }
 

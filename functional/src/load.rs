@@ -56,7 +56,7 @@ impl Load {
     async fn over_one_connection(self, left: Arc<AtomicU64>, began: Instant) -> Loaded {
         let mut loaded = Loaded::default();
         let mut connection = Connection::open(self.port).await;
-        let next = || left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let next = || left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         while began.elapsed() < self.time && next().is_ok() {
             let sent = Instant::now();
             match connection.push(new_id()).await {

@@ -17,9 +17,9 @@ fn build(selection: &[&str]) -> PathBuf {
         cargo.arg("--release");
     }
     assert!(cargo.status().expect("cargo runs").success(), "the programs do not build");
-    // This test is target/PROFILE/deps/NAME-HASH.
+    // This test is target/PROFILE/build/PACKAGE/HASH/out/NAME.
     let test = std::env::current_exe().expect("a path");
-    test.ancestors().nth(2).expect("target/PROFILE").to_owned()
+    test.ancestors().nth(5).expect("target/PROFILE").to_owned()
 }
 
 /// The path of the CLI, for a benchmark that needs no other program.

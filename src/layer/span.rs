@@ -83,7 +83,7 @@ pub(super) fn record_delivery(span: &Span, headers: &HeaderMap, delivery: &Deliv
         tracing::record_all!(span, message_id = id, key = key);
         return;
     };
-    let joined = Some(published).filter(|_| Trace::of(headers).is_none());
+    let joined = Trace::of(headers).is_none().then_some(published);
     tracing::record_all!(
         span,
         message_id = id,

@@ -125,7 +125,7 @@ impl Firing {
         self.claimed.notified().await;
         loop {
             let Claim::Held(timer, lease) = lock(&self.claim).clone() else {
-                return std::future::pending().await;
+                match std::future::pending::<Infallible>().await {}
             };
             sleep(heartbeat_period(lease)).await;
             if let Ok(Some(renewed)) = timer.renew(lease).await {

@@ -15,5 +15,5 @@ runs:
     - name: Install Rust
       shell: bash
       run: |
-        rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt --no-self-update
-        rustup default 1.95
+        rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt --no-self-update
+        rustup default 1.100

@@ -102,10 +102,9 @@ impl CredentialsProvider for Healing {
         Err(error)
     }
 
-    /// Only the environment counts. The metadata server isn't asked, because the library would cache a wrong value
-    /// permanently.
-    async fn universe_domain(&self) -> Option<String> {
-        crate::env::Env::read().universe_domain
+    /// Only the environment counts, so that building a client doesn't depend on the metadata server.
+    async fn try_universe_domain(&self) -> Result<Option<String>, CredentialsError> {
+        Ok(crate::env::Env::read().universe_domain)
     }
 }
 

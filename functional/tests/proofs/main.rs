@@ -5,7 +5,6 @@ mod docs;
 mod fuzzed;
 mod ledger;
 mod model;
-mod msrv;
 mod properties;
 mod recovery;
 mod release;

@@ -1,6 +1,7 @@
 //! What the compiler tells a user about common mistakes.
 
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
@@ -17,17 +18,18 @@ static LIBRARIES: LazyLock<Vec<String>> = LazyLock::new(|| {
     let output = cargo.current_dir(functional::root()).stderr(Stdio::inherit()).output().unwrap();
     let artifacts: Vec<Value> =
         serde_json::Deserializer::from_slice(&output.stdout).into_iter().flatten().collect();
-    let arguments = CRATES.iter().flat_map(|name| {
-        let versions = artifacts.iter().filter(|artifact| artifact["target"]["name"] == *name);
-        let libraries = versions.filter(|artifact| artifact["target"]["kind"][0] == "lib");
-        let newest = libraries.max_by_key(|artifact| artifact["package_id"].as_str()).unwrap();
-        let file = std::path::Path::new(newest["filenames"][0].as_str().unwrap());
-        [
-            format!("--extern={name}={}", file.display()),
-            format!("-Ldependency={}", file.parent().unwrap().display()),
-        ]
+    let libraries = artifacts.iter().filter(|artifact| artifact["reason"] == "compiler-artifact");
+    let file = |artifact: &Value| PathBuf::from(artifact["filenames"][0].as_str().unwrap());
+    let externs = CRATES.iter().flat_map(|name| {
+        let versions = libraries.clone().filter(|artifact| artifact["target"]["name"] == *name);
+        let versions = versions.filter(|artifact| artifact["target"]["kind"][0] == "lib");
+        let newest = versions.max_by_key(|artifact| artifact["package_id"].as_str()).unwrap();
+        let files = newest["filenames"].as_array().unwrap().iter();
+        files.map(move |file| format!("--extern={name}={}", file.as_str().unwrap()))
     });
-    arguments.collect()
+    let folders =
+        libraries.clone().map(|it| format!("-Ldependency={}", file(it).parent().unwrap().display()));
+    externs.chain(folders).collect()
 });
 
 /// The compiler's errors and warnings for this code.

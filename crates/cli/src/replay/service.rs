@@ -196,7 +196,7 @@ impl tower_service::Service<Request<Body>> for Client {
                     request.body(body.clone()).send().await.map_err(reqwest::Error::without_url)?;
                 let is_refused = matches!(response.status().as_u16(), 429 | 503);
                 let resize = |size: usize| Some(if is_refused { size.div_ceil(2) } else { size + 1 });
-                let _ = window.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resize);
+                let _ = window.try_update(Ordering::Relaxed, Ordering::Relaxed, resize);
                 match pauses.next().filter(|_| response.status() == StatusCode::TOO_MANY_REQUESTS) {
                     Some(pause) => tokio::time::sleep(Duration::from_millis(pause)).await,
                     None => return Ok(response.into()),

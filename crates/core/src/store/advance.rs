@@ -12,7 +12,7 @@ pub(super) struct Advance(AtomicU64);
 
 impl Advance {
     pub(super) fn add(&self, by: Duration) {
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |now| {
+        let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |now| {
             Some(now.saturating_add(duration_micros(by)))
         });
     }
@@ -44,7 +44,7 @@ impl Clock for AdvancedClock {
     fn wall(&self) -> SystemTime {
         // Each reading of a paused clock takes a microsecond, because arrivals and timers are ordered by their times.
         let tick = |us| (us > 0).then_some(us + 1);
-        match self.paused_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, tick) {
+        match self.paused_us.try_update(Ordering::Relaxed, Ordering::Relaxed, tick) {
             Ok(us) => SystemTime::UNIX_EPOCH + Duration::from_micros(us) + self.by.get(),
             Err(_) => self.inner.wall() + self.by.get(),
         }

@@ -206,7 +206,7 @@ async fn only_the_newest_deferred_version_acts_unless_it_is_cancelled() {
             if rng.chance(0.4) {
                 timer.advance(Duration::from_secs(1)).await;
             }
-            expected = Some(id.clone()).filter(|_| rng.chance(0.6));
+            expected = rng.chance(0.6).then(|| id.clone());
             if expected.is_none() {
                 inbox.cancel(&("shop", &*id).into_key().unwrap()).await.unwrap();
             }

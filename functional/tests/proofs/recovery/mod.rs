@@ -55,7 +55,8 @@ async fn play_incident(world: &World) {
     for phase in 0..phases {
         {
             let state = &mut *world.state();
-            let shared = Some(state.rng.pick(&HEALTHS)).filter(|_| state.rng.chance(0.5));
+            let health = state.rng.pick(&HEALTHS);
+            let shared = state.rng.chance(0.5).then_some(health);
             for route in &mut state.routes {
                 route.health = shared.unwrap_or_else(|| state.rng.pick(&HEALTHS));
             }

@@ -130,10 +130,7 @@ async fn await_absence(store: &Store, text: &str) {
     if tokio::time::timeout(Duration::from_secs(60), is_gone).await.is_err() {
         let all = dump(store).await;
         let at = all.find(text).unwrap();
-        panic!(
-            "the store has {:?}",
-            &all.as_bytes()[at.saturating_sub(300)..at + 50].escape_ascii().to_string()
-        );
+        panic!("the store has {:?}", all.as_bytes()[at.saturating_sub(300)..at + 50].escape_ascii());
     }
 }
 

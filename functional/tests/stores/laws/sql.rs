@@ -42,11 +42,11 @@ impl<DB: Server> InTable<DB> {
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let key = ("others", other.to_string()).into_key().unwrap();
                 let mut seen = None;
-                for token in 1.. {
+                for token in 1..=u32::MAX.into() {
                     // A law may break the connection.
                     if let Ok(Swap::Written(version)) = store.swap(&key, seen.as_ref(), &record(token)).await
                     {
-                        seen = Some(version).filter(|_| token % 3 > 0);
+                        seen = (token % 3 > 0).then_some(version);
                     }
                 }
             }))

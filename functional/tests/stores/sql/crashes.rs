@@ -106,7 +106,7 @@ async fn killed_writers_do_not_damage_the_file() {
         let (url, name) = value.split_once('#').unwrap();
         let store = store::connect(url).unwrap();
         let mut out = std::io::stdout();
-        for at in 0.. {
+        for at in 0..u64::MAX {
             lock(("orders", format!("{name}-{at}")), &store).run(async { Ok(()) }).await.unwrap();
             // One write per line, so that no line is cut.
             out.write_all(format!("done:{name}-{at}\n").as_bytes()).unwrap();

@@ -90,7 +90,7 @@ async fn a_dead_connection_costs_no_message<DB: Server>(db: TestDb<DB>) {
         // The first delivery runs, and the second is its duplicate.
         for is_first in [true, false] {
             sleep(PAUSE).await;
-            proxy.cut_next(cut, [b'e']);
+            proxy.cut_next(cut, *b"e");
             let runs = runs.clone();
             let work = async move { Ok(runs.fetch_add(1, std::sync::atomic::Ordering::SeqCst)) };
             match pushonce::lock(&*key, &store).run(work).await {

@@ -1,4 +1,4 @@
-FROM rust:1.95-trixie AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /services/%name%
 %copy_clone%COPY . .
 RUN cargo build --release --no-default-features --features cloud && cp target/release/%name% /app

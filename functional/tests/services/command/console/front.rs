@@ -58,7 +58,10 @@ impl Google {
         let identity = async move |uri: http::Uri| {
             let audience = uri.query().unwrap().split('&').find_map(|pair| pair.strip_prefix("audience="));
             asked.lock().unwrap().extend(audience.map(str::to_owned));
-            sign(&signer, &json!({ "aud": audience, "exp": now() + 3600 }))
+            (
+                functional::fake_metadata::FLAVOR,
+                sign(&signer, &json!({ "aud": audience, "exp": now() + 3600 })),
+            )
         };
         let router = Router::new()
             .route("/keys", get(Json(json!({ "keys": [jwk] }))))
