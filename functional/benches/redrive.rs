@@ -1,5 +1,6 @@
-//! `pushonce replay --all` and `redrive --all` beside the last release's redrive, on the Datastore emulator 20 ms away.
+//! `pushonce replay --all` and `redrive --all` beside the last release's redrive, on PostgreSQL 20 ms away.
 //!
+//! Datastore's emulator would only measure itself: it uses a whole core, and its queries slow down as it fills.
 //! `make bench-redrive` builds that release, and passes its CLI in `PUSHONCE_BASELINE`.
 
 #[path = "overload/relay.rs"]
@@ -12,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::routing::post;
-use functional::datastore_meter::{Billed, DatastoreMeter};
 use functional::local_server::LocalServer;
 use functional::process::plain;
 use functional::programs;
@@ -28,10 +28,12 @@ use self::relay::Relay;
 
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 const LETTERS: usize = 1000;
+/// So many must be replayed within ten minutes.
+const LARGE_INCIDENT: usize = 10_000;
 const MAX_PEAK_MEBIBYTES: u64 = 150;
 
-/// Stores dead letters of a subscription. Every second one has failed in its route, and so has a key.
-async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize) {
+/// Stores dead letters of a subscription. With `have_failed`, every second one has failed in its route, and so has a key.
+async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize, have_failed: bool) {
     let handler = async |lease: Lease| -> pushonce::Result {
         lease.run_step("charge", async |id| Ok::<_, String>(id)).await?;
         Err("no such template".into())
@@ -42,7 +44,7 @@ async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize) {
     let store = async |number: usize| {
         let data = format!("{number:08}{}", "x".repeat(bytes - 8));
         let time = &chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Millis, true);
-        if number.is_multiple_of(2) {
+        if have_failed && number.is_multiple_of(2) {
             let last = Push::bytes(data.clone())
                 .id(number.to_string())
                 .subscription(subscription)
@@ -57,10 +59,12 @@ async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize) {
 }
 
 /// Returns the time, the peak memory in MiB, and the output.
-async fn run(cli: &Path, site: &Site, datastore: Option<&str>, arguments: &str) -> (Duration, u64, String) {
+async fn run(cli: &Path, site: &Site, relay: Option<&Relay>, arguments: &str) -> (Duration, u64, String) {
     let mut command = plain(cli);
-    command.args(arguments.split(' ')).args(["--emulator", "--json"]).envs(site.variables());
-    command.envs(datastore.map(|host| ("DATASTORE_EMULATOR_HOST", host)));
+    command.args(arguments.split(' ')).args(["--emulator", "--json"]);
+    for (name, value) in site.variables() {
+        command.env(name, relay.map_or(value.clone(), |relay| value.replacen(&site.host(), &relay.host, 1)));
+    }
     let (began, mut peak) = (Instant::now(), 0);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let status = format!("/proc/{}/status", child.id().unwrap());
@@ -77,14 +81,6 @@ async fn run(cli: &Path, site: &Site, datastore: Option<&str>, arguments: &str) 
     (began.elapsed(), peak, String::from_utf8(output.stdout).unwrap())
 }
 
-/// Runs a command through a meter and a delay, and returns its time and its billed reads.
-async fn run_at_a_distance(cli: &Path, site: &Site, arguments: &str) -> (Duration, usize, String) {
-    let meter = DatastoreMeter::start(&site.emulator().host).await;
-    let relay = Relay::start(meter.host.clone(), ROUND_TRIP, None).await;
-    let (time, _, output) = run(cli, site, Some(&relay.host), arguments).await;
-    (time, meter.take().iter().filter(|(billed, _)| *billed == Billed::Read).count(), output)
-}
-
 #[tokio::main]
 async fn main() {
     let baseline = PathBuf::from(std::env::var_os("PUSHONCE_BASELINE").expect("run `make bench-redrive`"));
@@ -98,26 +94,30 @@ async fn main() {
     let assert_published = |output: &str, count| assert_eq!(output.matches(r#""published""#).count(), count);
     pubsub.pull_from("s", "orders").await;
 
-    println!("| | dead letters a second | billed reads of the CLI for each |\n|---|---|---|");
+    println!("| | dead letters | a second |\n|---|---|---|");
     let mut rates = Vec::new();
-    for (name, cli) in
-        [("redrive of the last release", &baseline), ("redrive", &current), ("replay", &current)]
-    {
-        let site = Site::datastore_emulator().await;
-        fill(&site, &subscription, LETTERS, 1024).await;
+    for (name, cli, count) in [
+        ("redrive of the last release", &baseline, LETTERS),
+        ("redrive", &current, LETTERS),
+        ("replay", &current, LETTERS),
+        ("replay", &current, LARGE_INCIDENT),
+    ] {
+        let site = Site::postgres().await;
+        // The last release can't find the keys that this build writes, so it gets its fastest case: none has a key.
+        fill(&site, &subscription, count, 1024, *cli == current).await;
         // A replay's time includes the handler's run, which a redrive leaves to the subscription.
-        let relay = Relay::start(site.emulator().host.clone(), ROUND_TRIP, None).await;
+        let relay = Relay::start(site.host(), ROUND_TRIP, None).await;
         let layer = IdempotentLayer::without_env("orders", site.store_at(&relay.host));
         let service = LocalServer::start(Router::new().route("/", post(async || ()).layer(layer))).await;
         let replay = format!("replay --all --path / --url {}", service.url(""));
-        let (time, reads, output) =
-            run_at_a_distance(cli, &site, if name == "replay" { &replay } else { &redrive }).await;
+        let (time, _, output) =
+            run(cli, &site, Some(&relay), if name == "replay" { &replay } else { &redrive }).await;
         assert_eq!(
             output.matches(if name == "replay" { r#""succeeded""# } else { r#""published""# }).count(),
-            LETTERS
+            count
         );
-        let rate = LETTERS as f64 / time.as_secs_f64();
-        println!("| {name} | {rate:.1} | {:.1} |", reads as f64 / LETTERS as f64);
+        let rate = count as f64 / time.as_secs_f64();
+        println!("| {name} | {count} | {rate:.0} |");
         rates.push(rate);
     }
 
@@ -125,13 +125,17 @@ async fn main() {
     for (site, count, bytes) in
         [(Site::postgres().await, 30_000, 1024), (Site::datastore_emulator().await, 8, 9_000_000)]
     {
-        fill(&site, &subscription, count, bytes).await;
+        fill(&site, &subscription, count, bytes, true).await;
         let (_, peak, output) = run(&current, &site, None, &redrive).await;
         assert_published(&output, count);
         println!("{count} dead letters of {bytes} bytes on {} need {peak} MiB.", site.name);
         peaks.push(peak);
     }
     assert!(rates[2] >= rates[0], "expected a replay as fast as the last release's redrive");
+    assert!(
+        rates[3] * 600.0 >= LARGE_INCIDENT as f64,
+        "expected a large incident to take at most ten minutes"
+    );
     assert!(
         peaks.iter().all(|peak| *peak < MAX_PEAK_MEBIBYTES),
         "expected less than {MAX_PEAK_MEBIBYTES} MiB"

@@ -192,7 +192,7 @@ impl Site {
     }
 
     /// The server's `host:port`.
-    fn host(&self) -> String {
+    pub fn host(&self) -> String {
         match &self.at {
             At::Datastore(emulator) => emulator.host.clone(),
             At::Firestore(native) => native.host.clone(),

@@ -176,7 +176,7 @@ pub(crate) fn rerun(key: Option<&Stored>, request: &StoredRequest) -> Rerun {
         return Rerun::Superseded;
     }
     // Pub/Sub doesn't deliver a message again after forwarding it, and a replay deletes it. So this may be a twin's success.
-    if stored.has_succeeded() && !record.is_cancelled() && request.may_have_twins_key() {
+    if request.may_be_twins_success(stored) {
         return Rerun::Superseded;
     }
     let (history, name) = (KeyHistory::of(record), request.name());

@@ -1,8 +1,10 @@
 //! Cloud Scheduler.
 
+use std::time::Duration;
+
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::{Content, NotAccepted, Request, Sender, Signing};
+use super::{Content, NotAccepted, Patience, Request, Sender, Signing};
 use crate::delivery::{Delivery, Origin};
 use pushonce_core::key::{join, split};
 
@@ -67,6 +69,11 @@ impl Sender for CloudScheduler {
             Delivery::new(tick, request.body.clone())
         };
         Ok(event.with_headers(&request.head.headers)?.into())
+    }
+
+    /// A job has no retries unless it asks for them.
+    fn patience(&self) -> Patience {
+        Patience { answer: Duration::MAX, retries: Duration::ZERO }
     }
 
     fn id_headers(&self) -> &'static [&'static str] {

@@ -19,9 +19,8 @@ const ATTRIBUTES: [&str; 4] = [
 
 /// GitHub's webhooks. The key is `X-GitHub-Delivery`, and `attribute("x-github-event")` is the event's name.
 ///
-/// **GitHub never tries again.** If the handler fails, the event is lost unless you redeliver it by hand. Store each
-/// request with [`keep_requests`](crate::IdempotentLayer::keep_requests), or put the events into a queue of your own with
-/// [`enqueue`](super::enqueue).
+/// GitHub never tries again, so the layer [stores each request](crate::IdempotentLayer::keep_requests), and a failed event
+/// waits for `pushonce replay`. To retry it automatically, use [`deferred`](crate::IdempotentLayer::deferred).
 #[derive(Debug, Clone)]
 pub struct GitHub(Keys<Key>);
 

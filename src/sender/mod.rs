@@ -376,7 +376,8 @@ impl NotAccepted {
 pub struct Patience {
     /// How long it waits for one response.
     pub answer: Duration,
-    /// The time between its first attempt and its last. Zero if it never tries again.
+    /// The time between its first attempt and its last. Zero if it never tries again, and the layer then
+    /// [keeps its requests](crate::IdempotentLayer::keep_requests).
     pub retries: Duration,
 }
 

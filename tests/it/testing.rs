@@ -249,8 +249,8 @@ async fn a_crashed_process_calls_no_hook() {
     let before = chaos.trips().swaps;
     crash_window(&app, &chaos, order()).await;
     assert_eq!(*calls.lock().unwrap(), [(Outcome::Ran, Some(2))]);
-    // The first claim, then a create that fails, a takeover and a completion.
-    assert_eq!(chaos.trips().swaps - before, 4);
+    // The first claim, then a create that fails, a takeover, the request, a completion, and the request's deletion.
+    assert_eq!(chaos.trips().swaps - before, 6);
 }
 
 #[tokio::test]

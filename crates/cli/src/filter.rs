@@ -12,8 +12,8 @@ use crate::output::{print_error, warn};
 use crate::scan::Scan;
 use crate::{BoxError, duration};
 
-const ALL_CLEAR: &str = "Nothing needs attention.\nA message that never reached a handler may be only in the logs or the \
-    dead-letter topic, as after a 422 for a missing key.";
+const ALL_CLEAR: &str = "Nothing needs attention.\nA message that never reached the service may still be in its \
+    subscription or its dead-letter topic.";
 const WITHOUT_CONSUMER: &str =
     "--consumer leaves out dead letters whose consumer is unknown. Omit it to see them";
 const SCAN_HINT: &str =

@@ -30,9 +30,28 @@ def test_a_retry_resumes_and_copies_run_once(function, target):
     assert len(function.children()) == 1
     assert "done" in function.cli("show", "mails:po-1")
     # Only Firebase says whether it retries.
-    assert function.log().count("is lost unless") == (target == "awaited")
+    assert function.log().count("has failed and is stored") == (target == "awaited")
     assert "doesn't retry" not in function.log()
     assert target == "awaited" or function.seen() == ["po-1", "köln"]
+
+
+@pytest.mark.parametrize(("target", "event"), [("unretried", published), ("upload", uploaded)])
+def test_a_failed_event_is_kept(function, target, event):
+    function.start(target)
+    function.switch("fail")
+    assert not function.send(event())
+    failure = json.loads(function.cli("list", "--json"))
+    assert "po-1" in function.cli("show", failure["id"], "--data", "-")
+
+
+def test_without_retries_an_event_is_kept_before_its_run(function):
+    function.start("unretried", key="/id")
+    function.switch("hang")
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(function.send, published())
+        wait_until(lambda: function.read() == DONE)
+        function.stop()
+    assert "po-1" in function.cli("show", "mails:po-1", "--data", "-")
 
 
 @pytest.mark.parametrize("function", ["python"], indirect=True)
@@ -123,7 +142,8 @@ asyncio.run(main())
 def test_a_document_is_json_for_the_key_and_the_handler_and_a_rejection_fails(function):
     function.start("created", key="/id", max_failures=1)
     function.switch("reject")
-    assert [function.send(document()) for _ in range(3)] == [False] * 3
+    rejected = document()
+    assert [function.send(rejected) for _ in range(3)] == [False] * 3
     failures = json.loads(function.cli("list", "--json"))
     assert failures["event_status"] == "failing" and "no such article" in failures["detail"]
     function.switch("reject", False)

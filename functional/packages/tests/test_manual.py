@@ -27,7 +27,7 @@ def folder(request):
     # Below the project, so that Node.js finds its packages.
     folder = PROJECT / re.sub(r"\W", "_", request.node.name)
     folder.mkdir()
-    (folder / "routes.toml").write_text(find_sample("any-language.md", "toml") + "keep-requests = true\n")
+    (folder / "routes.toml").write_text(find_sample("any-language.md", "toml"))
     return folder
 
 

@@ -18,6 +18,7 @@ interface Start {
   event_type: string;
   route: object;
   timeout_seconds?: number;
+  is_retried: boolean;
 }
 
 interface Child {

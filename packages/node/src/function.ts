@@ -55,7 +55,7 @@ export function guardFunction<Arguments extends unknown[]>(options: RouteOptions
     if (why === null) return;
     if (retries === "unknown") {
       retries = "warned";
-      console.warn("pushonce: an event has failed, and is lost unless this function was deployed with retries, as by `retry: true` or `--retry`");
+      console.warn("pushonce: an event has failed and is stored. It runs again only if this function has retries, as by `retry: true` or `--retry`");
     }
     throw errors.length ? errors[0] : new StepFailed(`the event must be retried: ${why}`);
   }
@@ -65,14 +65,15 @@ export function guardFunction<Arguments extends unknown[]>(options: RouteOptions
     if (!isEvent(event)) throw new TypeError(NO_EVENT);
     const { endpoint, hasTestKit } = (found ??= searchModules(guarded));
     if (!retries && (retries = endpoint?.eventTrigger ? (endpoint.eventTrigger.retry ? "on" : "off") : "unknown") === "off") {
-      console.warn(`pushonce: Firebase doesn't retry the function of \`${options.consumer}\`, so one failure or crash loses its event: add \`retry: true\` to its trigger's options`);
+      console.warn(`pushonce: Firebase doesn't retry the function of \`${options.consumer}\`, so a failed event waits for you: add \`retry: true\` to its trigger's options`);
     }
     const body = writeEvent(event, hasTestKit ? completeMock(event) : {});
     if (rehearsal.current) {
       const headers = rehearsal.current(body, route);
       return void (headers && (await run(headers, rest)));
     }
-    const first = { event_type: event.type, route, timeout_seconds: Number.isInteger(endpoint?.timeoutSeconds) ? endpoint?.timeoutSeconds : undefined };
+    const timeout = Number.isInteger(endpoint?.timeoutSeconds) ? endpoint?.timeoutSeconds : undefined;
+    const first = { event_type: event.type, route, timeout_seconds: timeout, is_retried: retries === "on" };
     // A file would make the next test run skip its handlers.
     const [child, reply] = await handOver(first, body, hasTestKit ? { PUSHONCE_STORE: "memory:", RUST_LOG: "warn" } : {});
     if (reply.status !== 201) return throwUnlessSettled(reply, []);

@@ -128,7 +128,7 @@ class Function:
             self._read_trigger()
             self._has_begun = True
         start = {"event_type": str(read_attributes(event)["type"]), "route": rename_pointers(self._route, event)}
-        return start | {"timeout_seconds": self._timeout}, write_event(event)
+        return start | {"timeout_seconds": self._timeout, "is_retried": bool(self._has_retries)}, write_event(event)
 
     def _read_trigger(self) -> None:
         """Firebase's decorator is above `once`, and has put its options on a function of the handler's module."""
@@ -141,7 +141,7 @@ class Function:
             self._has_retries = bool(trigger.get("retry"))
         if self._has_retries is False:
             _log.warning(
-                "Firebase doesn't retry `%s`, so one failure or crash loses its event. Pass `retry=True` to its decorator. "
+                "Firebase doesn't retry `%s`, so a failed event waits for you. Pass `retry=True` to its decorator. "
                 'If it has no such option, write `%s.__firebase_endpoint__.eventTrigger["retry"] = True` below it',
                 *[handler.__name__] * 2,
             )
@@ -168,7 +168,7 @@ class Function:
             return
         if self._has_retries is None and not self._has_warned:
             self._has_warned = True
-            _log.warning("an event has failed, and is lost unless this function was deployed with retries, as by `--retry`")
+            _log.warning("an event has failed and is stored. Only a function with retries (`--retry`) runs it again")
         raise error or StepFailed(f"the event must be retried: {why}")
 
 

@@ -30,6 +30,17 @@ impl Replay {
         is_dry: bool,
     ) -> Result<Result<(RequestRecord, Option<Stored>), Replayed>, StoreError> {
         let found = match self.read().await? {
+            Some((request, Some(key)))
+                if request.is_from_route()
+                    && request.may_be_twins_success(&key)
+                    && !self.overrides.from_start =>
+            {
+                let Some(hazard) = request.named_key().map(Hazard::Done) else {
+                    return Ok(Ok((request, Some(key))));
+                };
+                let refusal = refuse_as_held_back(&request, &hazard, is_dry).await?;
+                return Ok(Err(self.report(Some(&request), refusal)));
+            }
             Some(found) if found.0.is_from_route() || !found.0.is_open() => return Ok(Ok(found)),
             Some((letter, _)) => letter.with_payload().await?,
             None => None,
@@ -64,12 +75,7 @@ impl Replay {
         let mut push = Push { format, query, message_id: letter.id.clone(), key: None };
         match hazard {
             Some(_) if self.overrides.from_start => {}
-            Some(hazard) => {
-                if !is_dry {
-                    hold_back(letter, &hazard).await?;
-                }
-                return Ok(Err(refused(describe(&hazard, &letter.id))));
-            }
+            Some(hazard) => return Ok(Err(refuse_as_held_back(letter, &hazard, is_dry).await?)),
             None => {
                 let mut redrive = Redrive::new(self.store.clone(), letter.id.clone());
                 redrive = if is_dry { redrive.dry_run() } else { redrive };
@@ -105,13 +111,21 @@ impl Replay {
     }
 }
 
-fn describe(hazard: &Hazard, id: &str) -> String {
+async fn refuse_as_held_back(
+    letter: &RequestRecord,
+    hazard: &Hazard,
+    is_dry: bool,
+) -> Result<Conclusion, StoreError> {
+    if !is_dry {
+        hold_back(letter, hazard).await?;
+    }
     let other = match hazard {
         Hazard::Done(key) | Hazard::Unmarked(key) => format!(" ({key})"),
         Hazard::Twin(id) => format!(" ({id})"),
         _ => String::new(),
     };
-    format!(
-        "held back: {hazard}{other}. Discard it, or run all of its steps with `pushonce replay --from-start {id}`"
-    )
+    Ok(refused(format!(
+        "held back: {hazard}{other}. Discard it, or run all of its steps with `pushonce replay --from-start {}`",
+        letter.id
+    )))
 }

@@ -11,7 +11,7 @@ use crate::canonical;
 use crate::document::{self, Document};
 use pushonce_core::__private::{Blob, Identity, UrlTag, Waiter, event_name};
 use pushonce_core::key::{Key, hex, join, split};
-use pushonce_core::store::{Record, StoreError};
+use pushonce_core::store::{Record, StoreError, Stored};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredRequest {
@@ -314,15 +314,16 @@ impl StoredRequest {
         self.key.is_none() && self.meta.key_tag.is_none() && !self.has_run() && self.meta.error.is_some()
     }
 
-    /// Whether it is a forwarded message that has found its key by its content, and that key is a message id. An equal
-    /// message of the same batch, its twin, would have found that key too.
-    pub(crate) fn may_have_twins_key(&self) -> bool {
+    /// Whether the success under its key may be that of its twin, an equal message of the same batch. A forwarded message finds
+    /// its key by its content, so if that key is a message id, it may be the twin's.
+    pub(crate) fn may_be_twins_success(&self, key: &Stored) -> bool {
         let id = self.source_message_id.as_ref().filter(|id| **id != self.id);
-        (self.http.is_none()
-            && self.source == Source::Attempts
-            && self.is_open()
-            && self.meta.since_us.is_some())
+        // Only this request's own replay can have run under a message id.
+        let is_own =
+            || self.http.is_some() && key.record.attempts().last().is_some_and(|last| last.is_replay);
+        (self.source == Source::Attempts && self.is_open() && self.meta.since_us.is_some())
             && self.named_key().zip(id).is_some_and(|(key, id)| has_part(&key, id))
+            && (key.has_succeeded() && !key.record.is_cancelled() && !is_own())
     }
 
     pub(crate) fn is_discarded(&self) -> bool {

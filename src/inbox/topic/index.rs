@@ -1,9 +1,10 @@
 //! Finds the keys and the stored messages that share an origin, for one command.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
 use tokio::sync::OnceCell;
 
 use super::origin::{hash_time, short};
@@ -45,9 +46,14 @@ struct Keys {
 /// Stored messages without their data, by the hashes of their subscription and publish time, and their length.
 type Messages = HashMap<(u32, u32, u64), Vec<Listed>>;
 
+/// Only what tells twins apart, because a command keeps one for every stored message.
 #[derive(Debug)]
 pub(super) struct Listed {
-    pub(super) entry: DeadLetterEntry,
+    pub(super) id: String,
+    pub(super) received_at: DateTime<Utc>,
+    pub(super) attributes: BTreeMap<String, String>,
+    pub(super) has_key: bool,
+    pub(super) is_redriven: bool,
     /// A hash of its data, unless that is in chunks.
     pub(super) data: Option<u32>,
 }
@@ -84,7 +90,7 @@ impl Origins {
 
     /// A key without an origin that has crashed or succeeded while Pub/Sub was delivering this message.
     pub(super) async fn find_unmarked(&self, letter: &DeadLetterEntry) -> Result<Option<Key>, StoreError> {
-        let micros = |time: chrono::DateTime<chrono::Utc>| time.timestamp_micros().cast_unsigned();
+        let micros = |time: DateTime<Utc>| time.timestamp_micros().cast_unsigned();
         let (from, until) = (
             letter.published_at.map_or(0, micros),
             micros(letter.forwarded_at.unwrap_or(letter.received_at)),
@@ -138,10 +144,10 @@ async fn list_messages(store: &Store, space: Space) -> Result<Messages, StoreErr
             let data =
                 request.data.as_deref().map(short).or(request.identity.origin.map(|origin| origin.data));
             if let Some(likeness) = likeness(&request) {
-                messages
-                    .entry(likeness)
-                    .or_default()
-                    .push(Listed { entry: request.letter.without_data(), data });
+                let DeadLetterEntry { id, received_at, attributes, key, state, .. } = request.letter;
+                let (has_key, is_redriven) = (key.is_some(), state == DeadLetterState::Redriven);
+                let alike = messages.entry(likeness).or_insert_with(|| Vec::with_capacity(1));
+                alike.push(Listed { id, received_at, attributes, has_key, is_redriven, data });
             }
         }
         page.after = next;

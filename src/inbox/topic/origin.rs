@@ -7,16 +7,18 @@ use std::fmt;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::address::{self, Role};
-use super::index::Origins;
+use super::index::{Listed, Origins};
 use super::receive::{find_published_request, mark_received};
 use crate::document::{read_key, time};
 use crate::inbox::close::{delete_done, read_work_key};
 use crate::inbox::reopen::name_in_idle_key;
+use crate::inbox::sources::CONCURRENT_READS;
 use crate::inbox::state::{Rerun, rerun};
 use crate::inbox::storage::last_attempt::{LastAttempt, Original};
-use crate::inbox::storage::letter::{DeadLetterEntry, DeadLetterState, Source};
+use crate::inbox::storage::letter::{DeadLetterEntry, Source};
 use crate::inbox::storage::records::{self, ID_PREFIX, RequestRecord, Space};
 use crate::inbox::storage::request::{StoredRequest, has_part};
 use crate::inbox::storage::upsert::renew;
@@ -72,7 +74,7 @@ pub enum Hazard {
 impl fmt::Display for Hazard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Done(_) => "an equal message is done, so probably only its ack was lost",
+            Self::Done(_) => "an equal message is done, so probably a replay has run it, or its ack was lost",
             Self::Twin(_) => "it equals another stored message, so Pub/Sub has probably forwarded it twice",
             Self::PastTtl => "it is older than the TTL, so the record of an earlier run may have expired",
             Self::Unmarked(_) => "a run from before the upgrade may have been its own",
@@ -112,7 +114,7 @@ impl Origins {
             .await?
             .iter()
             .filter(|it| it.data.is_none_or(|data| data == origin.data));
-        let mut ids: Vec<_> = listed.map(|it| it.entry.id.clone()).collect();
+        let mut ids: Vec<_> = listed.map(|it| it.id.clone()).collect();
         let mut doubt = None;
         if let Some(LastAttempt { request, original, taken_by }) = link {
             ids.push(request);
@@ -238,8 +240,8 @@ impl Origins {
         is_dry: bool,
     ) -> Result<(RequestRecord, Option<Hazard>), StoreError> {
         if letter.is_from_route() || letter.key.is_some() {
-            let is_done = letter.may_have_twins_key()
-                && read_work_key(&letter).await?.is_some_and(|key| key.has_succeeded());
+            let is_done = letter.source == Source::Attempts
+                && read_work_key(&letter).await?.is_some_and(|key| letter.may_be_twins_success(&key));
             let hazard = letter.named_key().filter(|_| is_done).map(Hazard::Done);
             return Ok((letter, hazard));
         }
@@ -281,15 +283,14 @@ impl Origins {
 
     async fn find_earlier_twin(&self, letter: &StoredRequest) -> Result<Option<String>, StoreError> {
         let data = letter.data.as_deref().map(short);
-        for listed in self.alike(Space::Letters, letter).await? {
-            let other = &listed.entry;
-            let is_earlier = other.state == DeadLetterState::Redriven
-                || (other.received_at, &other.id) < (letter.received_at, &letter.id);
+        for other in self.alike(Space::Letters, letter).await? {
+            let is_earlier =
+                other.is_redriven || (other.received_at, &other.id) < (letter.received_at, &letter.id);
             if is_earlier
                 && other.id != letter.id
                 && other.attributes == letter.attributes
-                && (listed.data == data
-                    || (listed.data.is_none()
+                && (other.data == data
+                    || (other.data.is_none()
                         && self.read_if_equal(Space::Letters, &other.id, letter).await?.is_some()))
             {
                 return Ok(Some(other.id.clone()));
@@ -303,22 +304,25 @@ impl Origins {
     /// # Errors
     /// [`StoreError`]. Call it again.
     pub async fn join_requests(&self) -> Result<bool, StoreError> {
-        let (requests, mut has_joined) = (self.messages(Space::Requests).await?, false);
-        for (_, letters) in self
-            .messages(Space::Letters)
-            .await?
-            .iter()
-            .filter(|(likeness, _)| requests.contains_key(likeness))
-        {
-            for listed in letters.iter().filter(|listed| listed.entry.key.is_none()) {
-                let letter = Space::Letters
-                    .read(&self.store, &listed.entry.id)
-                    .await?
-                    .filter(|letter| letter.is_open());
-                let Some(letter) = letter else { continue };
-                let Some(letter) = letter.with_payload().await? else { continue };
-                has_joined |= Box::pin(self.resolve(letter, false)).await?.0.is_from_route();
-            }
+        let (requests, letters) =
+            (self.messages(Space::Requests).await?, self.messages(Space::Letters).await?);
+        let alike = letters.iter().filter(|(likeness, _)| requests.contains_key(likeness));
+        let joins: Vec<_> = alike.map(|(_, letters)| Box::pin(self.join_alike(letters))).collect();
+        stream::iter(joins)
+            .buffer_unordered(CONCURRENT_READS)
+            .try_fold(false, async |any, one| Ok(any | one))
+            .await
+    }
+
+    /// One at a time, because twins compete for the same request.
+    async fn join_alike(&self, letters: &[Listed]) -> Result<bool, StoreError> {
+        let mut has_joined = false;
+        for listed in letters.iter().filter(|listed| !listed.has_key) {
+            let letter =
+                Space::Letters.read(&self.store, &listed.id).await?.filter(|letter| letter.is_open());
+            let Some(letter) = letter else { continue };
+            let Some(letter) = letter.with_payload().await? else { continue };
+            has_joined |= Box::pin(self.resolve(letter, false)).await?.0.is_from_route();
         }
         Ok(has_joined)
     }

@@ -101,18 +101,9 @@ impl Config {
         self.check != PayloadCheck::Off || self.mode == Mode::Api
     }
 
-    /// Whether a dead letter is saved in the store and can be replayed.
+    /// Whether an event that fails, is rejected or becomes a dead letter is stored, and can be replayed.
     pub(super) fn stores_dead_letters(&self) -> bool {
         self.allows_replay && self.mode == Mode::Events && !self.is_disabled
-    }
-
-    /// Whether a message that its handler rejects is stored. By default, a topic takes it instead.
-    pub(super) fn stores_rejections(&self) -> bool {
-        let is_wanted = self.explicit.replay
-            || self.keeps_requests
-            || self.max_failures.is_some()
-            || self.newest.is_some();
-        self.stores_dead_letters() && (self.dead_letters.is_none() || is_wanted)
     }
 
     /// Whether each request is stored before its run.
@@ -204,11 +195,9 @@ impl Config {
         }
         if !retries.is_zero() {
             self.options.settings.lease = lease.min(retries / 3 * 2);
-        } else if !self.keeps_requests {
-            self.warn_once(
-                "this sender never tries again, so an event is lost if its handler fails: use `.keep_requests()` or \
-                 `sender::enqueue`, which are `keep-requests` and `enqueue` in the proxy",
-            );
+        } else if self.stores_dead_letters() {
+            // After a crash, nothing else would have the event.
+            self.options.keeps_requests = true;
         }
         if self.settings.lease < lease && (self.explicit.lease || lease != DEFAULT_LEASE) {
             self.warn_once(&format!(

@@ -33,8 +33,10 @@ pub(in crate::layer) enum Ending {
     StaleReplay,
     /// No run, because another run holds the key, or an at-most-once run has claimed it and never finished.
     Blocked,
-    /// No run, because of an error such as a missing key or a store outage.
+    /// No run, because of the event itself, as for a missing key or a conflict. Its retries will fare no better.
     Rejected,
+    /// No run, because of an outage or overload.
+    Unavailable,
 }
 
 impl Ending {
@@ -85,12 +87,13 @@ impl Ending {
                     Some(Progress::Finished) | None => Self::Duplicate,
                 },
             },
+            _ if why.verdict().outcome == Outcome::Unavailable => Self::Unavailable,
             _ => Self::Rejected,
         }
     }
 
     /// Whether the delivery's error is worth showing to an operator.
     pub(in crate::layer) fn has_error(self) -> bool {
-        matches!(self, Self::Failed | Self::Rejected | Self::StaleReplay)
+        matches!(self, Self::Failed | Self::Rejected | Self::Unavailable | Self::StaleReplay)
     }
 }

@@ -82,16 +82,22 @@ pub(in crate::layer) fn plan(ending: Ending, found: &Snapshot) -> Plan {
 /// Whether the inbox may need a write. A plain first success or duplicate needs none, which saves a round trip.
 fn needs_inbox(ending: Ending, found: &Snapshot) -> bool {
     let has_lease = matches!(found.key, KeyState::FirstRun | KeyState::Retried);
-    let may_be_listed = found.key == KeyState::None && found.has_max_failures;
+    let may_be_stored = found.key == KeyState::None && found.stores_failures;
     let is_needed = match ending {
         _ if found.request != Request::NotStored => true,
         Ending::Succeeded => {
-            found.key == KeyState::Retried || found.has_siblings || found.has_alias || may_be_listed
+            found.key == KeyState::Retried || found.has_siblings || found.has_alias || may_be_stored
         }
-        Ending::Failed => (has_lease && found.marker != MarkerState::Written) || may_be_listed,
+        Ending::Failed => (has_lease && found.marker != MarkerState::Written) || may_be_stored,
         Ending::Incomplete | Ending::DeadLettered => has_lease,
-        Ending::Stale | Ending::StaleReplay | Ending::Blocked | Ending::Rejected => may_be_listed,
-        Ending::Continued | Ending::Settled | Ending::Duplicate | Ending::AlreadyDone => false,
+        Ending::Rejected | Ending::Stale => found.stores_failures,
+        Ending::Continued
+        | Ending::StaleReplay
+        | Ending::Settled
+        | Ending::Duplicate
+        | Ending::AlreadyDone
+        | Ending::Blocked
+        | Ending::Unavailable => false,
     };
     is_needed && !found.is_disabled
 }
@@ -99,19 +105,27 @@ fn needs_inbox(ending: Ending, found: &Snapshot) -> bool {
 fn plan_inbox(ending: Ending, found: &Snapshot) -> Vec<Write> {
     let is_open = matches!(found.request, Request::Open { .. });
     let has_key = found.key != KeyState::None;
-    let can_note = is_open || !has_key;
+    let can_note = is_open || !has_key || (found.stores_failures && found.request == Request::NotStored);
     match ending {
         Ending::Succeeded | Ending::Incomplete => plan_success(ending, found),
         Ending::Stale => plan_stale(found),
         Ending::Duplicate | Ending::AlreadyDone => plan_duplicate(ending, found),
         Ending::Continued if is_open => vec![Write::NoteSlice],
+        Ending::Failed | Ending::Blocked | Ending::Unavailable
+            if is_open && has_key && found.is_failure_noted =>
+        {
+            Vec::new()
+        }
         Ending::Failed if can_note => vec![Write::NoteFailure { has_run: found.key != KeyState::NotRun }],
         Ending::Failed | Ending::DeadLettered if found.request == Request::NotStored => {
             vec![Write::Mark]
         }
         Ending::StaleReplay if can_note => vec![Write::NoteFailure { has_run: false }],
         // A sender's delivery notes why it could not run. A replay or a wake doesn't, to keep the last run's error visible.
-        Ending::Blocked | Ending::Rejected if can_note && found.trigger == Trigger::Sender => {
+        Ending::Rejected if can_note && found.trigger == Trigger::Sender => {
+            vec![Write::NoteFailure { has_run: false }]
+        }
+        Ending::Blocked | Ending::Unavailable if is_open && found.trigger == Trigger::Sender => {
             vec![Write::NoteFailure { has_run: false }]
         }
         _ => Vec::new(),
@@ -124,6 +138,10 @@ fn plan_success(ending: Ending, found: &Snapshot) -> Vec<Write> {
     writes.extend((found.has_signals && has_key).then_some(Write::SweepSignals));
     writes.extend(match found.request {
         Request::NotStored if !has_key => return [writes, vec![Write::FindRequest]].concat(),
+        // Pub/Sub doesn't retry what it has forwarded, so the dead letter that has joined this request may be a twin's.
+        Request::Open { is_dead_letter: true, .. } if has_key && found.trigger == Trigger::Sender => {
+            Some(Write::DeleteRequestIfDone)
+        }
         Request::Open { .. } => Some(Write::DeleteRequest),
         // A listing deletes a request once the key named in it is done. This one names a different key, so delete it now.
         Request::Changed { is_open: true, names_key: false, .. } => Some(Write::TryDeleteRequest),

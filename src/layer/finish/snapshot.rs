@@ -21,8 +21,10 @@ pub(in crate::layer) struct Snapshot {
     pub(super) has_task: bool,
     pub(super) replaces: Replaces,
     pub(super) supersedes: bool,
-    /// Whether the route sets `max_failures`. Such a route also lists the failures of events that have no key.
-    pub(super) has_max_failures: bool,
+    /// Whether the route stores the request of an event that fails. If not, a failed key gets a marker.
+    pub(super) stores_failures: bool,
+    /// Whether a recent failure has stored the request. The key has each attempt, so a retry needn't write the payload again.
+    pub(super) is_failure_noted: bool,
     /// Whether `PUSHONCE_DISABLED` has turned the layer off.
     pub(super) is_disabled: bool,
 }
@@ -112,7 +114,8 @@ impl Snapshot {
                 Some(_) => Replaces::Older,
             },
             supersedes: config.supersedes,
-            has_max_failures: config.max_failures.is_some(),
+            stores_failures: writer.stores_failure(event),
+            is_failure_noted: writer.is_failure_noted(event),
             is_disabled: config.is_disabled,
         }
     }

@@ -7,7 +7,7 @@ use super::plan::{Write, plan};
 use super::snapshot::{KeyState, MarkerState, Replaces, Request, Snapshot, Trigger};
 
 const PAGE: &str = include_str!("endings.md");
-const ENDINGS: [(&str, Ending); 12] = [
+const ENDINGS: [(&str, Ending); 13] = [
     ("succeeded", Succeeded),
     ("incomplete", Incomplete),
     ("failed", Failed),
@@ -20,6 +20,7 @@ const ENDINGS: [(&str, Ending); 12] = [
     ("stale replay", StaleReplay),
     ("blocked", Blocked),
     ("rejected", Rejected),
+    ("unavailable", Unavailable),
 ];
 
 /// A sender's first delivery, on a route without options.
@@ -34,7 +35,8 @@ const PLAIN: Snapshot = Snapshot {
     has_task: false,
     replaces: Replaces::Nothing,
     supersedes: false,
-    has_max_failures: false,
+    stores_failures: true,
+    is_failure_noted: false,
     is_disabled: false,
 };
 const KEPT: Snapshot = Snapshot { request: open(false, true, false), ..PLAIN };
@@ -96,7 +98,7 @@ fn describe(ending: Ending, mut found: Snapshot) -> String {
     if !has_run && found.key != KeyState::None {
         found = Snapshot { key: KeyState::NotRun, replaces: Replaces::Nothing, ..found };
     }
-    if ending == Failed && found.request == Request::NotStored {
+    if ending == Failed && found.request == Request::NotStored && !found.stores_failures {
         found.marker = MarkerState::Written;
     }
     let plan = plan(ending, &found);
@@ -132,15 +134,13 @@ fn assert_by_case(endings: &[Ending], rows: &[(&str, Snapshot)]) {
 }
 
 #[test]
-fn a_key_without_a_request_has_at_most_a_marker() {
+fn a_first_failure_stores_the_request_or_else_a_marker() {
+    let denied = Snapshot { stores_failures: false, ..PLAIN };
     assert_by_ending(&[
         ("first delivery", PLAIN),
-        (
-            "retry after a failure",
-            Snapshot { key: KeyState::Retried, marker: MarkerState::Versioned, ..PLAIN },
-        ),
         ("no key", Snapshot { key: KeyState::None, ..PLAIN }),
-        ("no key, with `max_failures`", Snapshot { key: KeyState::None, has_max_failures: true, ..PLAIN }),
+        ("first delivery under `deny_replay`", denied),
+        ("its retry", Snapshot { key: KeyState::Retried, marker: MarkerState::Versioned, ..denied }),
     ]);
 }
 
@@ -149,6 +149,7 @@ fn a_stored_request_follows_its_ending() {
     assert_by_ending(&[
         ("first delivery", KEPT),
         ("its sender's retry", RETRY),
+        ("the same without `keep_requests`, within a day", Snapshot { is_failure_noted: true, ..RETRY }),
         ("its timer's wake", WAKE),
         ("replay of a dead letter", REPLAY),
     ]);
@@ -208,7 +209,7 @@ fn all_snapshots() -> impl Iterator<Item = Snapshot> {
                 has_signals: options & 2 != 0,
                 has_siblings: options & 4 != 0,
                 supersedes: options & 8 != 0,
-                has_max_failures: options & 16 != 0,
+                stores_failures: options & 16 != 0,
                 ..PLAIN
             }
         })

@@ -134,6 +134,7 @@ impl IdempotentLayer {
             dead_letters: None,
             next_slices: None,
             keeps_requests: false,
+            gives_up: true,
             stored_fields: Vec::new(),
             omitted_fields: Vec::new(),
             max_failures: None,

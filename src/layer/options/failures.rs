@@ -7,8 +7,9 @@ use crate::publish::Publisher;
 
 /// # Keep failed events, and run them again
 impl IdempotentLayer {
-    /// Stores each event before it runs, so that a webhook that is never retried survives a crash or a failure. The event is
-    /// kept until it is done, at most 30 days after its last arrival.
+    /// Stores each event before it runs. Otherwise an event is stored when it first fails, and its sender has it until then.
+    /// This is the default for a sender that never retries, such as GitHub. The event is kept until it is done, at most 30 days
+    /// after its last arrival.
     ///
     /// A successful request costs two more writes, but the latency of only one. Credentials are not stored. A request that
     /// can't be stored gets 503 and doesn't run. Startup fails if the sender stores responses (`IdempotencyKey`).
@@ -28,15 +29,14 @@ impl IdempotentLayer {
     /// A push route rarely needs it, because it turns an outage that would heal by itself into work for a person. If
     /// `PUSHONCE_MAX_DELIVERY_ATTEMPTS` is set, a message that fails its last delivery attempt is a dead letter anyway.
     ///
-    /// Failures are counted per key, so the copies of a message share the limit. An event without a key is stored and listed as
-    /// soon as it fails or gets 422.
+    /// Failures are counted per key, so the copies of a message share the limit.
     #[doc(alias("max_attempts", "poison"))]
     pub fn max_failures(mut self, runs: u32) -> Self {
         self.options.max_failures = Some(runs);
         self
     }
 
-    /// Stores this route's [dead letters](crate::inbox), and lets `pushonce replay` run them again. This is the default,
+    /// Stores this route's [failed events and dead letters](crate::inbox), and lets `pushonce replay` run them again. This is the default,
     /// except with `IdempotencyKey`, whose clients retry by themselves.
     ///
     /// A replay needs write access to the store, but no signature or token from the sender. The handler can detect a replay
@@ -56,10 +56,17 @@ impl IdempotentLayer {
         self
     }
 
+    /// For a function whose events nothing can run again. A failed event is nacked for as long as its sender retries.
+    #[doc(hidden)]
+    pub fn never_give_up(mut self) -> Self {
+        self.options.gives_up = false;
+        self
+    }
+
     /// Publishes rejected messages to the dead-letter topic `topic` (`projects/p/topics/t`).
     ///
-    /// A handler rejects a message with a [`DeadLetter`](crate::DeadLetter). Without this setting it becomes a
-    /// [dead letter in the store](crate::inbox). With an explicit `allow_replay`, `keep_requests` or `max_failures`, it is both.
+    /// A handler rejects a message with a [`DeadLetter`](crate::DeadLetter). The message also becomes a
+    /// [dead letter in the store](crate::inbox), unless the route has [`deny_replay`](Self::deny_replay).
     pub fn dead_letters(mut self, publisher: Arc<dyn Publisher>, topic: impl Into<Arc<str>>) -> Self {
         self.options.dead_letters = Some((publisher, topic.into()));
         self

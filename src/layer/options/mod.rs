@@ -104,13 +104,14 @@ pub(crate) struct Options {
     /// The publisher and topic to which `.slices()` republishes a message whose work is unfinished.
     pub(in crate::layer) next_slices: Option<(Arc<dyn Publisher>, Arc<str>)>,
     pub(in crate::layer) keeps_requests: bool,
+    pub(in crate::layer) gives_up: bool,
     pub(in crate::layer) stored_fields: Vec<String>,
     pub(in crate::layer) omitted_fields: Vec<String>,
     pub(in crate::layer) max_failures: Option<u32>,
     pub(in crate::layer) allows_replay: bool,
     /// Limits the store reads that replays with an invalid secret can cause. The `Arc` keeps the count when axum rebuilds
     /// the service, which it may do for each request.
-    pub(in crate::layer) replay_lookups: Arc<LookupLimit<16>>,
+    pub(in crate::layer) replay_lookups: Arc<LookupLimit<64>>,
     /// `None` unless `.timers()` was called. `Err` says why the timers couldn't be set up, and fails startup.
     pub(in crate::layer) timers: Option<Result<Arc<RouteTimers>, String>>,
     pub(in crate::layer) concurrency: Option<usize>,

@@ -1,4 +1,4 @@
-//! Makes a key appear in listings without a stored request: by a marker if it has failed, or by a finding of the audit.
+//! Makes a key appear in listings although its request wasn't stored on arrival: after a failure, or by a finding of the audit.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -20,9 +20,12 @@ use pushonce_core::time::within;
 /// How long the response waits for a write to the inbox. It waits because Cloud Run may throttle the CPU afterwards.
 pub(in crate::layer) const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Writes the marker of a failed run before its key is released, so that the key's record can store the marker's version. A
-/// successful retry can then delete the marker without reading it.
+/// Prepares the release of a failed run's key, so that a successful retry finds what it must delete. The key names the request
+/// that the delivery's end will store. If the route stores none, this writes a marker, and the key gets its version.
 pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &Event, lease: &Lease) {
+    if writer.stores_failure(event) && writer.record.is_none() {
+        return name_request(writer, event, lease).await;
+    }
     if writer.record.is_some() || lease.holder().is_result_final() {
         return;
     }
@@ -40,6 +43,21 @@ pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &E
         }
     };
     drop(within(UPDATE_TIMEOUT, pin!(task::spawn(write.in_current_span()))).await);
+}
+
+/// Stores the request of an event whose last run has crashed, and so could not store it. This run may crash too.
+pub(in crate::layer) async fn store_after_crash(writer: &mut RequestWriter, event: &Event, lease: &Lease) {
+    name_request(writer, event, lease).await;
+    if let Err(error) = writer.note_failure(event, None, true).await {
+        warn_outdated(event.key(), &error);
+    }
+}
+
+async fn name_request(writer: &RequestWriter, event: &Event, lease: &Lease) {
+    lease.holder().retain_for_request(writer.id(event), writer.tag(event)).await;
+    if let Err(error) = lease.holder().retain_steps().await {
+        warn_outdated(event.key(), &error);
+    }
 }
 
 /// Logs what the audit has noticed, and stores the findings among it.

@@ -62,6 +62,8 @@ impl RequestWriter {
             {
                 Merge::Replace
             }
+            // Each copy restarts the retention.
+            _ if found.is_open() => Merge::Update(found),
             _ => Merge::Leave,
         };
         let permit = self.config.store.admit().await?;

@@ -21,6 +21,8 @@ type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);
 
 /// How long a request counts as in progress while it waits for its next slice. This is Pub/Sub's longest backoff.
 const NEXT_SLICE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How often the request of an event that keeps failing is written again, unless the route keeps requests.
+const NOTE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl RequestWriter {
     /// Stores the request before its run. Returns false if an operator has discarded the event. `error` is set if the event
@@ -88,6 +90,24 @@ impl RequestWriter {
             }
         })
         .await
+    }
+
+    /// Whether a failure of this delivery stores its request. The replay of a topic's dead letter has that dead letter instead.
+    pub(in crate::layer) fn stores_failure(&self, event: &Event) -> bool {
+        self.config.stores_dead_letters() && !event.delivery.is_replay() && !self.is_restored
+    }
+
+    /// Whether an earlier delivery has stored this failing event, recently enough that its retention needn't start again.
+    pub(in crate::layer) fn is_failure_noted(&self, event: &Event) -> bool {
+        !self.config.keeps_requests
+            && !self.is_restored
+            && self.open_record().is_some_and(|own| {
+                let age = Duration::from_micros(self.arrival().saturating_sub(own.arrivals()[0]));
+                own.is_pending()
+                    && own.has_run()
+                    && own.work_key().as_ref() == event.key()
+                    && age < (self.config.settings.ttl / 4).min(NOTE_INTERVAL)
+            })
     }
 
     pub(in crate::layer) async fn note_idle(&self) -> Result<(), StoreError> {

@@ -14,7 +14,7 @@ use crate::pubsub::dead_letter::{
     CONSUMER, DELIVERY_COUNT, KEY, PUBLISH_TIME, REASON, SOURCE_MESSAGE_ID, SUBSCRIPTION,
     SUBSCRIPTION_PROJECT,
 };
-use pushonce_core::__private::{HELD_BACK, Point, UnfinishedStep};
+use pushonce_core::__private::{Point, UnfinishedStep};
 use pushonce_core::chain::chain;
 use pushonce_core::key::hidden;
 use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
@@ -45,14 +45,16 @@ pub(super) async fn give_up_if_due(
     let failed = failed.into_error();
     let held_back = lease.and_then(|lease| lease.holder().steps()?.held_back);
     let (source, reason) = match held_back.or_else(|| Some(DeadLetter::find(&*failed)?.reason)) {
-        _ if config.dead_letters.is_none() && !config.stores_dead_letters() => return (None, failed),
+        _ if !config.gives_up || (config.dead_letters.is_none() && !config.stores_dead_letters()) => {
+            return (None, failed);
+        }
         Some(reason) => (Source::Handler, reason),
         None if max_failures.is_some_and(|max| failures >= max) => {
             lease.inspect(|lease| lease.holder().pass(Point::GiveUp));
             (Source::Failures, format!("gave up after {failures} failed runs"))
         }
         // Pub/Sub would forward the message now. A stored dead letter needs no `receive`, and keeps its request.
-        None if config.stores_rejections()
+        None if config.stores_dead_letters()
             && !event.delivery.is_restored()
             && config.max_attempts.is_some_and(|max| event.delivery.attempt() >= Some(max)) =>
         {
@@ -96,13 +98,13 @@ pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> 
     let Run { config, event, lease, .. } = *run;
     let not_stored = |error| NotOurs::Unknown(chain(&error));
     if let Some(lease) = lease.filter(|_| config.stores_dead_letters()) {
-        lease.holder().retain_for_dead_letter(run.writer.id(event), run.writer.tag(event)).await;
+        lease.holder().retain_for_request(run.writer.id(event), run.writer.tag(event)).await;
     }
     let limit = prove(lease).await?;
     if let Some(lease) = lease {
         lease.holder().retain_steps().await.map_err(not_stored)?;
     }
-    if config.stores_rejections() || (config.stores_dead_letters() && reason.starts_with(HELD_BACK)) {
+    if config.stores_dead_letters() {
         run.writer.give_up(event, source, reason).await.map_err(not_stored)?;
     }
     let Some((publisher, topic)) = &config.dead_letters else {

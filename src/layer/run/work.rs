@@ -13,9 +13,9 @@ use super::stale::{list_if_overtaken, list_stale};
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::request::RequestWriter;
-use crate::layer::request::marker::{mark_failure, report_remarks};
+use crate::layer::request::marker::{mark_failure, report_remarks, store_after_crash};
 use pushonce_core::__private::{Acquired, FOREIGN_STEPS, HELD_BACK, Point, Remark, UnfinishedStep};
-use pushonce_core::lease::{Continued, Lease};
+use pushonce_core::lease::{Continued, History, Lease};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::BoxError;
 use pushonce_core::task::box_in_place;
@@ -30,6 +30,12 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
     (ready, request): (impl Handler<B>, Request<B>),
 ) -> Ran<()> {
     let heartbeat = event.job.is_none().then(|| Box::pin(writer.heartbeat()));
+    let heartbeat = async {
+        match heartbeat {
+            Some(heartbeat) => heartbeat.await,
+            None => std::future::pending().await,
+        }
+    };
     let stale = acquired
         .as_ref()
         .and_then(|acquired| Some(Box::new((acquired.stale()?.clone(), acquired.record().has_effects()))));
@@ -48,6 +54,12 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
                 vec![Remark::finding(step, FOREIGN_STEPS.to_owned())],
             ))
             .await;
+        }
+        if let Some(lease) = lease.filter(|lease| matches!(lease.history(), History::Unknown { .. }))
+            && run.writer.stores_failure(event)
+            && run.writer.record().is_none()
+        {
+            Box::pin(store_after_crash(run.writer, event, lease)).await;
         }
         let reason = run.writer.open_record().and_then(|own| own.meta.error.as_ref().or(own.reason.as_ref()));
         if event.overrides.is_named && reason.is_some_and(|reason| reason.contains(HELD_BACK)) {
@@ -134,7 +146,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             tokio::select! {
                 biased;
                 ran = ran => ran,
-                Some(never) = async { Some(heartbeat?.await) } => match never {},
+                never = heartbeat => match never {},
             }
         }
     }

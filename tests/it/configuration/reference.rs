@@ -66,7 +66,8 @@ fn the_documented_sizing_is_the_default() {
 fn the_page_lists_exactly_the_setters_of_the_layer() {
     let code = source("src/layer/options");
     let functions = code.split("pub fn ").skip(1).filter_map(|rest| rest.split(['(', '<']).next());
-    let setters = functions.filter(|name| !["new", "without_env", "check", "timers_in"].contains(name));
+    let setters = functions
+        .filter(|name| !["new", "without_env", "check", "timers_in", "never_give_up"].contains(name));
     assert_eq!(documented("Layer options"), setters.map(str::to_owned).collect());
 }
 

@@ -52,13 +52,13 @@ async fn an_attempt_has_its_time_step_error_and_trace() {
 }
 
 #[tokio::test]
-async fn the_last_five_attempts_outlive_the_success_but_the_marker_does_not() {
+async fn the_last_five_attempts_outlive_the_success_but_the_request_does_not() {
     let (world, shop) = (World::new(), Shop::default());
     let app = app(shop.route(), world.layer());
     for _ in 0..7 {
         assert_eq!(push(&app, "m").await.result(), (500, "failed"));
     }
-    assert_eq!(world.markers().await, 1);
+    assert_eq!(world.letters().await.len(), 1);
     shop.fix();
     assert_eq!(push(&app, "m").await.result(), (200, "ran"));
     let attempts: Vec<_> =

@@ -31,16 +31,9 @@ async fn redrive(
     (prediction, topic.messages().pop())
 }
 
-/// Stores a dead letter, and returns its id.
-async fn keep(world: &World, push: Push) -> String {
-    let before: Vec<_> = world.letters().await.into_iter().map(|letter| letter.id).collect();
-    receive(world, push).await;
-    world.letters().await.into_iter().map(|letter| letter.id).find(|id| !before.contains(id)).unwrap()
-}
-
 /// The copy of a message that never reached its route.
 async fn copy_after_outage(world: &World, of_topic: &[&str]) -> Message {
-    let id = keep(world, forwarded("d-1")).await;
+    let id = receive(world, forwarded("d-1")).await;
     redrive(world, &id, of_topic, true).await.1.unwrap()
 }
 
@@ -129,7 +122,7 @@ async fn all_copies_of_a_letter_that_never_ran_have_one_key() {
     let (copy, app) = (copy_after_outage(&world, &[]).await, app(shop.route(), world.layer()));
     assert_eq!(push_of(&copy, "c-1", OWN).send(&app).await.status, 500);
     // Pub/Sub gives up on the copy too.
-    let again = keep(&world, with_attributes(forwarded("d-2"), &copy)).await;
+    let again = receive(&world, with_attributes(forwarded("d-2"), &copy)).await;
     let second = redrive(&world, &again, &[], true).await.1.unwrap();
     shop.fix();
     for (copy, id, status) in [(&second, "c-2", 200), (&copy, "c-3", 204)] {
@@ -175,7 +168,7 @@ async fn a_letter_whose_ack_was_lost_is_held_back_unless_its_key_is_a_business_k
         shop.fix();
         // Pub/Sub misses this ack.
         assert_eq!(order().attempt(5).send(&app).await.status, 200);
-        let id = keep(&world, forwarded("d-1")).await;
+        let id = receive(&world, forwarded("d-1")).await;
         let (prediction, copy) = redrive(&world, &id, &[OWN], true).await;
         let hazard = (!has_business_key).then(|| Hazard::Done(key("m")));
         assert_eq!(
@@ -216,7 +209,7 @@ async fn a_siblings_letter_of_a_copy_is_held_back_and_readdressed_by_its_id() {
     let world = World::manual().0;
     let copy = copy_after_outage(&world, &[OWN, SIBLING]).await;
     let given_up = forwarded("d-2").attribute("CloudPubSubDeadLetterSourceSubscription", "sibling");
-    let id = keep(&world, with_attributes(given_up, &copy)).await;
+    let id = receive(&world, with_attributes(given_up, &copy)).await;
     let (prediction, held_back) = redrive(&world, &id, &[OWN, SIBLING], true).await;
     assert_eq!((prediction.hazard, held_back.is_some()), (Some(Hazard::OthersCopy), false));
 
@@ -236,7 +229,7 @@ async fn the_prediction_is_true_at_the_limit_of_attributes() {
         let crowd =
             |push| (0..count).fold(push, |push: Push, number| push.attribute(format!("a{number}"), "x"));
         crowd(order()).attempt(5).send(&app).await;
-        let id = keep(&world, crowd(forwarded("d-1"))).await;
+        let id = receive(&world, crowd(forwarded("d-1"))).await;
         let (prediction, copy) = redrive(&world, &id, &[OWN], true).await;
         assert_eq!((copy.is_none(), prediction.starts_over), (is_held_back, charges == 2), "{count}");
         let copy = match copy {

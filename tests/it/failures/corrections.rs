@@ -113,14 +113,16 @@ async fn a_success_of_the_rejected_event_leaves_the_other_one_listed() {
 }
 
 #[tokio::test]
-async fn a_correction_is_listed_if_dead_letters_only_go_to_a_topic() {
+async fn a_correction_is_listed_beside_a_dead_letter_that_was_published() {
     let world = World::new();
     let layer = world.layer().dead_letters(FakeTopic::new(), TOPIC);
     let app = orders(layer, &Runs::default());
     for (id, data) in [("m1", WRONG), ("m1", WRONG), ("m1-again", WRONG), ("m2", CORRECTED)] {
         message(&app, &with_data(id, data)).await;
     }
-    assert_eq!(world.letter().await.source_message_id.as_deref(), Some("m2"));
+    let mut ids: Vec<_> = world.letters().await.into_iter().flat_map(|it| it.source_message_id).collect();
+    ids.sort();
+    assert_eq!(ids, ["m1", "m2"]);
 }
 
 #[tokio::test]

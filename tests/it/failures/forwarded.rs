@@ -158,13 +158,13 @@ async fn only_its_own_payload_finishes_a_checked_message() {
 }
 
 #[tokio::test]
-async fn a_conflict_gets_no_key() {
+async fn a_conflict_is_not_closed_by_the_other_payloads_success() {
     let world = World::new();
     let app = app(post(async || Ack), world.layer().key("/id").payload_check(PayloadCheck::Refuse));
     assert_eq!(Push::bytes(r#"{"id":"po-1","cents":2}"#).id("other").send(&app).await.status, 200);
     assert_eq!(order().attempt(5).send(&app).await.status, 409);
     receive(&world, forwarded("d-1")).await;
-    assert_eq!(world.failure().await.key, None);
+    assert!(world.failure().await.needs_from_start);
 }
 
 #[tokio::test]

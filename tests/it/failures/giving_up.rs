@@ -52,7 +52,7 @@ async fn a_dead_letter_that_is_not_stored_is_not_acked() {
         rejects().await
     };
     assert_eq!(push(&app(post(breaks_the_store), world.layer()), "m").await.result(), (500, "dead-lettered"));
-    assert_eq!(world.letters().await, []);
+    assert_eq!(world.letter().await.source, Source::Unfinished);
     assert_eq!(push(&app(post(rejects), world.layer()), "m").await.result(), (200, "dead-lettered"));
 }
 

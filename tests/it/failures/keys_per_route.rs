@@ -70,8 +70,8 @@ async fn a_redrive_resumes_one_route_and_repeats_no_other() {
         }
         order().path("/bill").attempt(5).send(&app).await;
         order().path("/mail").send(&app).await;
-        receive(&world, forwarded("d-1")).await;
-        world.inbox().redrive(world.letter().await.id).to(&topic.publisher(), TOPIC).await.unwrap();
+        let id = receive(&world, forwarded("d-1")).await;
+        world.inbox().redrive(id).to(&topic.publisher(), TOPIC).await.unwrap();
         for (path, shop) in PATHS.iter().zip(&shops).rev() {
             shop.fix();
             assert!(last_push(&topic).id("copy").path(*path).send(&app).await.acked());

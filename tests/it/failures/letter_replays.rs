@@ -123,13 +123,13 @@ async fn equal_messages_with_other_attributes_each_find_their_own_key() {
 
 #[tokio::test]
 async fn a_message_that_may_have_run_is_held_back_until_it_is_released() {
-    for case in ["only its ack was lost", "forwarded it twice", "older than the TTL"] {
+    for case in ["its ack was lost", "forwarded it twice", "older than the TTL"] {
         let ((world, clock), shop) = (World::manual(), Shop::default());
         let app = app(shop.route(), world.layer());
         shop.fix();
         match case {
-            "only its ack was lost" => drop(order().send(&app).await),
-            "forwarded it twice" => receive(&world, forwarded("d-0")).await,
+            "its ack was lost" => drop(order().send(&app).await),
+            "forwarded it twice" => drop(receive(&world, forwarded("d-0")).await),
             _ => clock.advance(8 * DAY),
         }
         receive(&world, forwarded("d-1")).await;
@@ -143,6 +143,23 @@ async fn a_message_that_may_have_run_is_held_back_until_it_is_released() {
         assert_eq!(replay.from_start().send(app).await.unwrap().outcome, ReplayOutcome::Succeeded);
         assert_eq!((shop.charges.count(), world.listed().await), (charges + 1, 0));
     }
+}
+
+#[tokio::test]
+async fn a_letter_is_held_back_if_its_request_succeeds_by_a_retry_of_pub_sub() {
+    let (world, shop) = (World::manual().0, Shop::default());
+    let app = app(shop.route(), world.layer());
+    order().send(&app).await;
+    let id = receive(&world, forwarded("d-of-twin")).await;
+    shop.fix();
+    assert_eq!(order().send(&app).await.status, 200);
+    assert_held_back(&world, &app, "an equal message is done").await;
+    assert!(world.failure().await.error.starts_with("held back"));
+    let replayed = world.inbox().replay(id).from_start().send(app).await.unwrap();
+    assert_eq!(
+        (replayed.outcome, shop.charges.count(), world.listed().await),
+        (ReplayOutcome::Succeeded, 2, 0)
+    );
 }
 
 #[tokio::test]
@@ -196,5 +213,5 @@ async fn a_twin_does_not_join_the_request_that_a_failed_replay_has_stored() {
     assert!(outcomes(&world, &app).await.contains(&ReplayOutcome::Failed));
     shop.fix();
     assert!(outcomes(&world, &app).await.contains(&ReplayOutcome::Succeeded));
-    assert_held_back(&world, &app, "only its ack was lost").await;
+    assert_held_back(&world, &app, "its ack was lost").await;
 }

@@ -5,6 +5,7 @@ mod causes;
 mod copies;
 mod corrections;
 mod credentials;
+mod first_failure;
 mod forwarded;
 mod giving_up;
 mod incomplete;

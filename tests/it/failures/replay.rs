@@ -150,9 +150,9 @@ async fn lookups_are_bounded() {
     let open = app(Shop::default().route(), world.layer().sender(Stripe::secret(STRIPE)).allow_replay());
     for _ in 0..2 {
         for index in 0..100 {
-            assert_eq!(with_grant(&open, "POST /", &guess).await.status, if index < 16 { 401 } else { 429 });
+            assert_eq!(with_grant(&open, "POST /", &guess).await.status, if index < 64 { 401 } else { 429 });
         }
-        assert_eq!(world.chaos.take().reads, 16);
+        assert_eq!(world.chaos.take().reads, 64);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }

@@ -71,7 +71,7 @@ async fn a_replay_whose_steps_were_replaced_needs_from_start() {
     let layer = || world.layer().key("/id").allow_replay();
     message(&app(shop.route(), layer().max_failures(1)), &with_data("m", ORDER)).await;
     pass(10).await;
-    message(&app(Runs::default().answering(&[500]), layer()), &with_data("new", ORDER)).await;
+    message(&app(Runs::default().answering(&[500]), layer().deny_replay()), &with_data("new", ORDER)).await;
     shop.fix();
     assert_eq!((world.replay(&app(shop.route(), layer())).await.status, shop.charges.count()), (409, 1));
 }

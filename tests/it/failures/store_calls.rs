@@ -21,8 +21,15 @@ async fn calls(options: Options, ids: &[&str]) -> u64 {
 
 #[tokio::test]
 async fn a_success_on_a_plain_route() {
-    for (ids, expected) in [(&["a"][..], 2), (&["a", "a"], 4), (&["a", "a", "a"], 4), (&["a", "b"], 4)] {
+    for (ids, expected) in [(&["a"][..], 2), (&["a", "a"], 6), (&["a", "a", "a"], 6), (&["a", "b"], 7)] {
         assert_eq!(calls(|layer| layer, ids).await, expected, "{ids:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_success_on_a_route_that_stores_no_request() {
+    for (ids, expected) in [(&["a"][..], 2), (&["a", "a"], 4), (&["a", "a", "a"], 4), (&["a", "b"], 4)] {
+        assert_eq!(calls(IdempotentLayer::deny_replay, ids).await, expected, "{ids:?}");
     }
 }
 

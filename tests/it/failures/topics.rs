@@ -38,11 +38,12 @@ pub(super) fn forwarded(id: &str) -> Push {
     })
 }
 
-pub(super) async fn receive(world: &World, push: Push) {
+/// Returns the id of the dead letter.
+pub(super) async fn receive(world: &World, push: Push) -> String {
     let (head, body) = push.request::<bytes::Bytes>().into_parts();
     let letter =
         letters::parse(&Delivery::decode(&head.headers, body).unwrap(), SystemTime::now().into()).unwrap();
-    letters::receive(&letters::Origins::new(&world.store), letter).await.unwrap();
+    letters::receive(&letters::Origins::new(&world.store), letter).await.unwrap().0.id
 }
 
 #[tokio::test]
@@ -129,7 +130,8 @@ async fn a_redrive_does_not_repeat_the_work_of_another_subscription() {
             order().send(app).await;
         }
         let (inbox, publisher) = (world.inbox(), topic.publisher());
-        inbox.redrive(world.letter().await.id).to(&publisher, TOPIC).await.unwrap();
+        let letter = world.letters().await.into_iter().find(|it| it.source == Source::Failures).unwrap();
+        inbox.redrive(letter.id).to(&publisher, TOPIC).await.unwrap();
         for (shop, app) in [own, other].iter().zip(&apps) {
             shop.fix();
             assert!(last_push(&topic).send(app).await.acked());

@@ -324,7 +324,7 @@ async fn a_run_replaced_after_its_publish_nacks() {
 async fn a_published_letter_is_acked_before_it_is_recorded() {
     let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
     let (layer, topic) = world.rejecting();
-    let app = app(runs.before(rejects), layer);
+    let app = app(runs.before(rejects), layer.deny_replay());
     world.chaos.always(On::Complete, Fault::Fail);
     assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"));
     assert!(log.outcome().field("error").contains("not recorded yet"));
@@ -432,7 +432,7 @@ async fn a_rejected_message_releases_its_entity() {
 async fn a_rejected_message_without_a_key_is_published() {
     let (world, (log, _guard)) = (World::new(), Log::capture());
     let (layer, topic) = world.rejecting();
-    let app = app(post(rejects), layer.key(attribute("po")).allow_unguarded());
+    let app = app(post(rejects), layer.key(attribute("po")).allow_unguarded().deny_replay());
     assert_eq!(push(&app, "m").await.result(), (200, "dead-lettered"));
     assert_eq!(log.outcome().level, Level::ERROR);
     let attributes = only_message(&topic).attributes;
@@ -512,7 +512,7 @@ async fn an_unrecorded_rejection_updates_its_task_and_is_acked() {
     let world = World::new();
     let (layer, topic) = world.rejecting();
     let follower = Follower::of(&world);
-    let app = app(post(rejects), layer.follow(follower.clone()));
+    let app = app(post(rejects), layer.follow(follower.clone()).deny_replay());
     world.chaos.always(On::Complete, Fault::Fail);
     follower.at_ended(follower::Defect::Fails);
     assert_eq!(message(&app, &task("m")).await.result(), (200, "dead-lettered"));

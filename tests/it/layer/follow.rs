@@ -118,7 +118,7 @@ async fn a_message_that_does_not_match_its_task_is_nacked() {
     let app = app(runs.answering(&[200]), world.layer().follow(follower.clone()));
     assert_eq!(message(&app, &task("m")).await.result(), (409, "conflict"));
     assert_eq!((follower.calls(), runs.count()), (vec![Call::Wanted("t".into())], 0));
-    assert_eq!(world.chaos.take(), Trips::default());
+    assert_eq!((world.state("m").await, world.failures().await.len()), (None, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -50,7 +50,7 @@ async fn a_message_without_a_key_is_refused() {
             assert_eq!(answer.result(), (422, "unkeyed"));
             assert_outcome(&log, "unkeyed", Level::ERROR);
         }
-        assert_eq!((runs.count(), world.memory.len()), (0, 0));
+        assert_eq!((runs.count(), world.memory.len(), world.failures().await.len()), (0, 1, 1));
     }
 }
 

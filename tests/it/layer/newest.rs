@@ -183,12 +183,12 @@ async fn a_replaced_events_late_copy_is_skipped_after_its_key_was_reused() {
 
 #[tokio::test(start_paused = true)]
 async fn steps_belong_to_the_version_that_recorded_them() {
-    for (second, expected, retry) in [("1", STALE, RAN), ("3", LISTED, (204, "duplicate"))] {
+    for (second, expected, listed, retry) in [("1", STALE, 1, RAN), ("3", LISTED, 2, (204, "duplicate"))] {
         let sync = Sync::new();
         let app = |handler| sync.app(sync.layer().key(attribute("po").and(attribute("po"))), handler);
         assert_eq!(message(&app(Handler::FailsAfterStep), &event("a", "2")).await.status, 500);
         assert_eq!(message(&app(Handler::Works), &event("b", second)).await.result(), expected);
-        assert_eq!((sync.failures().await.len(), &*sync.writes()), (1, ""));
+        assert_eq!((sync.failures().await.len(), &*sync.writes()), (listed, ""));
         assert_eq!(message(&app(Handler::Works), &event("a", "2.0")).await.result(), retry);
     }
 }

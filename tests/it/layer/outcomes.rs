@@ -206,6 +206,6 @@ async fn a_failing_key_rule_is_misuse() {
         let app = app(runs.answering(&[200]), world.layer().key(rule));
         assert_eq!(push(&app, "m").await.result(), (500, "misuse"));
         assert_outcome(&log, "misuse", Level::ERROR);
-        assert_eq!((runs.count(), world.memory.len()), (0, 0));
+        assert_eq!((runs.count(), world.memory.len(), world.failures().await.len()), (0, 1, 1));
     }
 }

@@ -67,7 +67,7 @@ async fn data_that_cannot_be_decoded_is_refused_before_the_claim() {
     let app = app(runs.answering(&[200]), world.layer().payload_check(PayloadCheck::Alert));
     let answer = message(&app, &json!({ "messageId": "m", "data": "!!" })).await;
     assert_eq!(answer.result(), (400, "refused"));
-    assert_eq!((runs.count(), world.memory.len()), (0, 0));
+    assert_eq!((runs.count(), world.memory.len(), world.failures().await.len()), (0, 1, 1));
 }
 
 #[tokio::test]

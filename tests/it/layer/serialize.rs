@@ -194,7 +194,7 @@ async fn a_message_without_an_entity_is_refused() {
         let app = app(runs.answering(&[200]), layer);
         assert_eq!(message(&app, &json!({ "messageId": "m" })).await.result(), (422, "unkeyed"));
         assert!(log.outcome().field("error").contains("`serialize`"));
-        assert_eq!((runs.count(), world.memory.len()), (0, 0));
+        assert_eq!((runs.count(), world.memory.len(), world.failures().await.len()), (0, 1, 1));
     }
 }
 

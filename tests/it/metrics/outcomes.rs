@@ -167,7 +167,7 @@ async fn a_refused_push_is_counted_but_not_timed() {
     pushes.push(message_of("m")).await;
     assert_eq!(pushes.counts(), [("misuse", 1), ("unkeyed", 1), ("refused", 2)]);
     assert_eq!(outcomes("refused"), pushes.counts());
-    assert_eq!((times("pushonce_claim_seconds", "refused"), world.memory.len()), (0, 0));
+    assert_eq!((times("pushonce_claim_seconds", "refused"), world.failures().await.len()), (0, 1));
 }
 
 #[tokio::test]

@@ -22,7 +22,8 @@ pub(crate) const FORWARDED: &str = "Messages that Pub/Sub has given up on wait i
     `pushonce receive SUBSCRIPTION` stores them, and `pushonce replay --all` then runs them again.";
 /// What to do about an event whose request isn't stored.
 const UNSTORED: &str = "its request isn't stored, so it runs only if it is delivered again. If Pub/Sub has given up on it, \
-    `pushonce receive SUBSCRIPTION` fetches it from the dead-letter topic. If another sender has given up, resend it there";
+    `pushonce receive SUBSCRIPTION` fetches it from the dead-letter topic. If another sender has given up, have it resend the event. \
+    Under the default key, a message that is published again has a new id, and repeats its finished steps";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
@@ -173,12 +174,7 @@ impl Case {
                 self.reset_if_closed(),
             ),
             (EventStatus::Lost, _) => refuse("it is at-most-once, and its run has begun", [KEEP_STEPS]),
-            _ if !event.is_open => refuse(
-                format!(
-                    "{UNSTORED}. A route with `keep-requests` can replay such events. A function's can only be retried by its platform"
-                ),
-                self.reset_if_closed(),
-            ),
+            _ if !event.is_open => refuse(UNSTORED, self.reset_if_closed()),
             _ if !can_replay(event) => refuse("no replay can reach its handler", [Action::Redrive]),
             _ if lacks_key(event) => {
                 refuse("it has no key, so it can't run until its route's rule finds one", [Action::Discard])
@@ -339,9 +335,14 @@ fn discard(event: &Summary) -> Result<Effect, Refusal> {
 
 fn redrive(event: &Summary) -> Result<Effect, Refusal> {
     let request = event.failure.as_ref().and_then(|failure| failure.request.as_ref());
+    let is_dead_letter = event.status <= EventStatus::Incomplete && event.status != EventStatus::Lost;
     match request.filter(|request| request.route().is_none() || request.subscription.is_some()) {
         Some(_) if is_overtaken(event) => refuse("a newer event has begun", [Action::Discard]),
-        Some(_) if event.status <= EventStatus::Incomplete && event.status != EventStatus::Lost => {
+        Some(request)
+            if is_dead_letter
+                || (!request.can_replay()
+                    && matches!(event.status, EventStatus::Failing | EventStatus::Stuck)) =>
+        {
             effect("publishes it again", REDRIVE_REACH, None)
         }
         _ => refuse("it is no dead letter of Pub/Sub", [Action::Replay]),

@@ -46,12 +46,13 @@ impl Failures {
         let store = self.store.open()?;
         let (failures, findings) = self.filter.failures_and_findings(&Inbox::new(&store)).await?;
         let has_findings = !findings.is_empty();
-        // A route that keeps its requests lists its crashes too.
-        let may_miss_crashes =
-            failures.iter().any(|event| !event.is_open || event.status == EventStatus::DeadLettered);
         let may_be_forwarded = failures.iter().any(|event| {
-            let runs = event.failure.as_ref().map_or(0, |failure| failure.runs);
-            event.status == EventStatus::Failing && !event.is_open && runs >= MIN_DELIVERY_ATTEMPTS
+            let Some(failure) = &event.failure else { return false };
+            let may_be_push = failure.request.as_ref().is_none_or(|request| request.subscription.is_some());
+            event.status == EventStatus::Failing
+                && may_be_push
+                && failure.retry_at.is_none()
+                && failure.runs >= MIN_DELIVERY_ATTEMPTS
         });
         let failures = Failure::all(failures);
         let groups = group::group(failures, findings);
@@ -67,7 +68,7 @@ impl Failures {
         if !self.store.json && may_be_forwarded {
             output.text += &format!("\nA failing event is retried until its sender gives up. {FORWARDED}\n");
         }
-        if !self.store.json && may_miss_crashes && !self.filter.details.scan.is_wanted() {
+        if !self.store.json && !groups.is_empty() && !self.filter.details.scan.is_wanted() {
             output.text += &format!("\n{}", self.filter.coverage());
         }
         Ok(output)

@@ -153,7 +153,9 @@ async fn select_all(store: &Store, subscription: &str) -> Result<Selection, BoxE
         for entry in listed.found {
             match entry {
                 Err(error) => selection.unreadable = Some(error),
-                Ok(entry) if entry.state != DeadLetterState::Kept || entry.source == Source::Unfinished => {}
+                Ok(entry) if entry.state != DeadLetterState::Kept => {}
+                // A function's failed event has no other way back, and may have no retries.
+                Ok(entry) if entry.source == Source::Unfinished && entry.can_replay() => {}
                 Ok(entry) if is_from_subscription(&entry, subscription) => {
                     selection.letters.push(Queued::of(&entry));
                 }

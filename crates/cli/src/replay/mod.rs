@@ -323,7 +323,7 @@ fn describe_skipped(skipped: &[Failure], are_all: bool) -> String {
     let other_events = skipped.iter().filter(|failure| failure.is_other_event).count();
     let without_request = skipped.len() - incomplete - other_events;
     let skipped = (without_request > 0).then(|| {
-        format!("{without_request}{more} can't be replayed, and must be delivered or redriven. {FORWARDED}\n")
+        format!("{without_request}{more} can't be replayed: `pushonce list` names them, and `pushonce show` says what to do. {FORWARDED}\n")
     });
     let incomplete = (incomplete > 0).then(|| {
         format!("{incomplete}{more} left out as incomplete. Such an event runs only if you name its key.\n")

@@ -36,12 +36,15 @@ pub(super) struct Target {
 }
 
 pub(super) fn check_one_path(targets: &[Target]) -> Result<(), &'static str> {
-    match targets
+    let paths: BTreeSet<_> = targets.iter().filter_map(|target| target.path.as_deref()).collect();
+    // A received message has no path, so only its subscription says that it shares a route with the others.
+    let has_letters = targets.iter().any(|target| target.source().is_some());
+    let subscriptions: BTreeSet<_> = targets
         .iter()
-        .filter_map(|target| target.path.as_deref().or(target.source()))
-        .collect::<BTreeSet<_>>()
-        .len()
-    {
+        .filter(|_| has_letters)
+        .filter_map(|target| Some(&target.queued.as_ref()?.subscription))
+        .collect();
+    match paths.len().max(subscriptions.len()) {
         0 | 1 => Ok(()),
         _ => Err(
             "these requests came on different paths, and --path would merge them: add --consumer or another filter, or name their ids",

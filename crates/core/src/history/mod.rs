@@ -265,7 +265,7 @@ impl KeyHistory {
         self.with_request(request).write(next);
     }
 
-    pub(crate) fn note_dead_letter(next: &mut Record, id: &str, event: EventTag) {
+    pub(crate) fn note_failed_request(next: &mut Record, id: &str, event: EventTag) {
         Self { claimed_by: Some(event), ..Self::of(next) }.with_request(Some(id)).write(next);
     }
 

@@ -93,8 +93,8 @@ impl Claim {
 
     pub(crate) fn track(&mut self, tracking: Tracking) {
         let began = micros(self.since.wall());
-        let (failure, dead_letter, parked, steps, forgets_failures) = Default::default();
-        let attempt = OpenAttempt { tracking, began, failure, dead_letter, parked, steps, forgets_failures };
+        let (failure, request, parked, steps, forgets_failures) = Default::default();
+        let attempt = OpenAttempt { tracking, began, failure, request, parked, steps, forgets_failures };
         self.attempt = Some(attempt);
     }
 

@@ -203,12 +203,12 @@ impl Holder {
         self.amend_attempt(|attempt| attempt.forgets_failures = true).await;
     }
 
-    /// Makes the key outlive this dead letter, from the run's next write on.
-    pub async fn retain_for_dead_letter(&self, id: String, event: EventTag) {
-        self.amend_attempt(|attempt| attempt.dead_letter = Some(Box::new((id, event)))).await;
+    /// Names this stored request in the key, and makes the key outlive it, from the run's next write on.
+    pub async fn retain_for_request(&self, id: String, event: EventTag) {
+        self.amend_attempt(|attempt| attempt.request = Some(Box::new((id, event)))).await;
     }
 
-    /// Extends the chunks of the steps, so that they outlive the dead letter that the run is about to store.
+    /// Extends the chunks of the steps, so that they outlive the request that the run is about to store.
     pub async fn retain_steps(&self) -> Result<(), StoreError> {
         steps::record::upload_before_release(self).await;
         steps::transfer::retain(self).await

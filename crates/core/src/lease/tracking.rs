@@ -50,8 +50,8 @@ pub(crate) struct OpenAttempt {
     /// In microseconds since the Unix epoch.
     pub(super) began: u64,
     pub(crate) failure: Option<Box<RunFailure>>,
-    /// The id and the event of the request that the run stores as a dead letter.
-    pub(super) dead_letter: Option<Box<(String, EventTag)>>,
+    /// The id and the event of the request that the run stores, because it has failed.
+    pub(super) request: Option<Box<(String, EventTag)>>,
     /// What the key waits for after the run.
     pub(super) parked: Option<Box<Parked>>,
     /// Set once a run with steps has ended.
@@ -166,8 +166,8 @@ impl OpenAttempt {
         held: impl Fn() -> Duration,
         stamp: Stamp,
     ) {
-        if let Some((id, event)) = self.dead_letter.as_deref().filter(|_| !matches!(op, Op::Complete(_))) {
-            KeyHistory::note_dead_letter(next, id, event.clone());
+        if let Some((id, event)) = self.request.as_deref().filter(|_| !matches!(op, Op::Complete(_))) {
+            KeyHistory::note_failed_request(next, id, event.clone());
             *next = next.clone().stamped(stamp);
         }
         self.steps.iter().for_each(|steps| steps.write(next, op));

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::book::{Invariant, RETENTION, SLACK};
 use super::excuses::Excuse;
 use super::operator::{self, Row};
-use super::route::Event;
+use super::route::{Event, RegionIn};
 use super::world::World;
 
 /// A request that the store has, found without pushonce's listing.
@@ -81,16 +81,16 @@ impl World {
             (account.settled_at, account.was_discarded) = (Some(now), true);
             // Another's rejection may have made it look like a dead letter, until a concurrent run took the key.
             let is_acked = found.as_ref().is_some_and(|found| found.source != Source::Unfinished);
-            // An event that another path has skipped stays a duplicate, which runs once its key is free.
+            // An event that other work has skipped stays a duplicate, which runs once its key is free.
             let is_skipped =
-                found.and_then(|found| found.reason).is_some_and(|why| why.contains("another path"));
+                found.and_then(|found| found.reason).is_some_and(|why| why.contains("has used its key"));
             // After a new key rule an event may have two requests, and each needs its own decision.
             let is_last = requests.iter().all(|request| request.event != row.event);
             if is_acked
                 && row.is_dead_letter
                 && is_last
                 && account.done_at.is_none()
-                && !book.excused.note(Excuse::OtherPath, is_skipped)
+                && !book.excused.note(Excuse::Skipped, is_skipped)
                 && !book.excused.note(Excuse::CopyMissesRequest, account.may_miss_request)
             {
                 account.discarded_at.get_or_insert(now);
@@ -125,7 +125,9 @@ impl World {
             let Event { payload, region, .. } = book.accounts[event].event;
             let twins = || book.accounts.iter().filter(|other| other.event.payload == payload);
             // Behind a dead letter, its redriven copy or its original stands for it.
-            let copies = || twins().filter(|other| other.event.region == region);
+            // Skipped events with one key and the same data have one request, whatever their query is.
+            let is_skipped = book.accounts[event].was_skipped && book.route.region_in == RegionIn::Query;
+            let copies = || twins().filter(|other| other.event.region == region || is_skipped);
             let has_stored_twin =
                 copies().any(|other| requests.iter().any(|request| request.event == other.event.number));
             // It stays acked behind that dead letter after an operator has discarded that, or that has succeeded.

@@ -103,6 +103,8 @@ pub(super) struct Account {
     pub(super) discarded_at: Option<Duration>,
     /// Whether it was discarded in any state. It may have become a dead letter since, or unnoticed before.
     pub(super) was_discarded: bool,
+    /// Whether it was acked because another event had used its key.
+    pub(super) was_skipped: bool,
     /// How often Pub/Sub has forwarded it. Each dead letter is a further copy, which needs a discard of its own.
     pub(super) forwards: usize,
     /// A copy of its payload stays until it expires: chunks whose write was cut short, or a dead letter without a link.
@@ -289,6 +291,7 @@ impl Book {
             has_effect: false,
             discarded_at: None,
             was_discarded: false,
+            was_skipped: false,
             forwards: 0,
             may_have_orphans: false,
             may_have_unchecked_copy: false,

@@ -9,6 +9,7 @@ use pushonce::inbox::{Cancelled, Inbox};
 use pushonce::key::IntoKey as _;
 
 use super::audit::read_raw;
+use super::excuses::Excuse;
 use super::process::Process;
 use super::world::World;
 
@@ -18,7 +19,7 @@ impl World {
         let (inbox, keys) = (Inbox::new(process.store()), [("shop", key).into_key().unwrap()]);
         let found = process.run(inbox.erase(&keys)).await.and_then(Result::ok).map(|erased| erased[0].found);
         let (after, _) = read_raw(&self.memory).await;
-        let mut book = self.book();
+        let book = &mut *self.book();
         book.log(format!("    erased {key}: {found:?}"));
         book.cancelled.insert(key.to_owned());
         book.seen.extend(found.map(|found| format!("erase {found:?}")));
@@ -36,7 +37,13 @@ impl World {
             let has_one_key = own.len() == 1 && account.keys.len() == 1 && !account.may_miss_request;
             // A concurrent cancel may have closed it first, which lasts only for the ttl.
             let is_erased = matches!(found, Some(Cancelled::Unfinished | Cancelled::Running));
-            if was_here && has_one_key && is_erased && account.done_at.is_none() && !has_come {
+            if was_here
+                && has_one_key
+                && is_erased
+                && account.done_at.is_none()
+                && !has_come
+                && !book.excused.note(Excuse::Skipped, account.was_skipped)
+            {
                 account.discarded_at.get_or_insert(now);
                 account.may_have_orphans &= account.waits.faulted_at >= Some(process.started);
             }

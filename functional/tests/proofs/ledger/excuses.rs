@@ -39,8 +39,8 @@ excuses! {
     DecisionLosesKey: "docs/limits.md", "applies to the event's current key";
     /// A copy that is cut short may be stored before it has found the discard under its second id.
     UncheckedCopy: "src/inbox/README.md", "doesn't stop the late copy of a dead letter if two tenants' events have the same id";
-    /// An event that another path has skipped can still run after its discard.
-    OtherPath: "src/inbox/README.md", "after its discard, a copy still runs once the key is free";
+    /// An event that other work has skipped can still run after its discard.
+    Skipped: "src/inbox/README.md", "after its discard, a copy still runs once the key is free";
     /// Chunks that a crash has left, and a request that no listing can match with its success, stay until they expire.
     PayloadStays: "src/inbox/README.md", "they stay until they expire";
     /// A signal's value stays if its key is reset, or its event discarded, just as the run succeeds.

@@ -176,7 +176,7 @@ impl Route {
             sender,
             region_in: rng.pick(&[RegionIn::Path, RegionIn::Query]),
             rule: Self::draw_rule(rng),
-            keeps: rng.chance(0.75),
+            keeps: rng.chance(0.75) || sender == Sender::GitHub,
             max_failures: rng.pick(&[None, Some(1), Some(2)]).filter(|_| !at_most_once),
             at_most_once,
             unguarded: rng.chance(0.3),

@@ -215,9 +215,8 @@ impl World {
             _ if status < 300 => {
                 !book.excused.note(Excuse::AtMostOnceIsLost, route.at_most_once && outcome == "lost")
             }
-            "unkeyed" => {
-                route.max_failures.is_some() && !book.excused.note(Excuse::StoreWasDown, fault.is_some())
-            }
+            // A failure or a rejection stores the request.
+            "unkeyed" | "failed" => !book.excused.note(Excuse::StoreWasDown, fault.is_some()),
             _ => false,
         };
         let has_lost_task = book.lost_tasks.iter().any(|task| task.event == number);
@@ -229,11 +228,13 @@ impl World {
             // Like a run, it stands for the earlier arrivals.
             account.owed.retain(|arrival| *arrival >= process.started);
         }
+        account.was_skipped |= outcome == "conflict" && status == 204;
         account.may_have_orphans |= fault.is_some() && event.is_large;
         let is_discarded = account.discarded_at.is_some_and(|at| at < process.started);
         // Without kept requests, a copy neither renews a dead letter nor overrides a discard.
         // Under a shared id, a copy that gets a timer finds its discard only in its wake.
         let is_copy = outcome == "duplicate"
+            || (outcome == "conflict" && status == 204 && account.was_discarded)
             || (outcome == "waiting" && shares_id)
             || (!route.keeps && route.key(&event).is_none());
         let is_known = account.was_discarded || (!route.keeps && account.was_stored);

@@ -103,7 +103,7 @@ impl World {
                 };
                 if is_chunk(key) {
                     inner.ledger.chunk_written(key, standing, next);
-                } else if *key.consumer() != Consumer::reserved("failures") {
+                } else if !["failures", "inbox"].map(Consumer::reserved).contains(key.consumer()) {
                     // The failure index has no leases.
                     inner.ledger.written(key, standing, next, by, sent, now);
                 }

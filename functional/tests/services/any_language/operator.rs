@@ -256,7 +256,7 @@ async fn each_change_says_what_it_deletes_and_what_can_still_run() {
     says("discard orders:b", 0, "until `pushonce reset`").await;
     says("reset b", 0, "skips the step `charge`").await;
     says("discard --all --consumer payments", 0, "retry still runs").await;
-    says("discard plain:d", 1, "`pushonce cancel plain:d`").await;
+    says("discard plain:d", 0, "retry still runs").await;
     says("reset plain:d --step charge", 0, "Deleted the step `charge`").await;
     shop.is_fixed.store(true, SeqCst);
     for event in events {

@@ -55,7 +55,8 @@ async fn open_failures_are_listed_by_kind_newest_first() {
     assert_eq!(asked.json(&["reset", "orders:acme | po-3"]).await.1["outcome"], "changed");
     for scan in [&[][..], &["--scan"]] {
         let open = asked.lines(&[&["list"], scan].concat()).await;
-        assert_eq!(column(&open, "event_status"), ["failing"]);
+        // The reset has made the lost event's request replayable.
+        assert_eq!(column(&open, "event_status"), ["failing"; 2]);
     }
 }
 

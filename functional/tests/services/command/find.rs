@@ -76,7 +76,7 @@ async fn an_event_under_a_business_key_is_found_by_its_id() {
         false => StatusCode::OK,
     };
     let layer = |name| IdempotentLayer::without_env(name, &asked.store).key("/order");
-    let [kept, plain] = [layer("kept").keep_requests(), layer("plain")]
+    let [kept, plain] = [layer("kept").keep_requests(), layer("plain").deny_replay()]
         .map(|layer| Router::new().route("/", post(handler).layer(layer)));
     let (marked, done) = (last_in_storage("plain"), last_in_storage("kept"));
     for (app, id, data) in [

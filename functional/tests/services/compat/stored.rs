@@ -69,7 +69,7 @@ async fn old_records_are_honoured<DB: Server>() {
 
     let letters = Inbox::new(shop.store).letters(&Page::default()).await.unwrap().found;
     let whole: Vec<_> = letters.into_iter().map(|letter| letter.unwrap().is_whole()).collect();
-    assert_eq!(whole, [true, true], "a redelivered dead letter keeps its id");
+    assert_eq!(whole, [true; 3], "two dead letters keep their ids, and the refused request is stored");
     functional::report::test(DB::SHORT, "old_records_are_honoured");
 }
 

@@ -89,7 +89,9 @@ impl<'a> World<'a> {
         let listed = wait::poll(SOON, POLL, async || {
             let list = async |page| self.letters.letters(&page).await.map(|it| (it.found, it.next)).unwrap();
             let listed = all_pages(list).await;
-            (!listed.is_empty()).then_some(listed)
+            let is_received =
+                |it: &Result<DeadLetterEntry, _>| it.as_ref().is_ok_and(|it| it.message_id.is_some());
+            listed.iter().any(is_received).then_some(listed)
         });
         let listed = listed.await.expect("no dead letter has come");
         let [Ok(entry)] = &listed[..] else { panic!("expected one dead letter: {listed:?}") };
@@ -107,12 +109,12 @@ impl<'a> World<'a> {
         self.repaired.store(true, Ordering::SeqCst);
         let redrive = || self.letters.redrive(&entry.id).follow(self.tasks.clone());
         let redriven = redrive().to(&self.publisher, &self.topic()).await.expect("the letter is redriven");
-        let Redriven::Published(republished) = redriven else { panic!("{redriven:?}") };
+        assert!(matches!(redriven, Redriven::Published(_)), "{redriven:?}");
         self.await_task(id, TaskState::Completed).await;
-        let again = redrive().to(&self.publisher, &self.topic()).await.expect("a second redrive is answered");
-        assert_eq!(again, Redriven::Before(republished));
+        let is_deleted = async || self.letters.show(&entry.id).await.unwrap().is_none();
+        assert!(wait::until(SOON, POLL, is_deleted).await, "the copy's success has left the payload");
+        redrive().to(&self.publisher, &self.topic()).await.expect_err("nothing is left to redrive");
         assert_eq!(self.runs.load(Ordering::SeqCst), 1);
-        assert_eq!(self.only().await.state, DeadLetterState::Redriven);
         entry
     }
 }

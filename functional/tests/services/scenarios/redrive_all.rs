@@ -158,7 +158,7 @@ async fn two_subscriptions_run_each_order_once() {
             let command = format!("{} {option} 2>/dev/null", it.redrive(route));
             let printed = it.terminal.expect(&command, code, "").await;
             assert!(printed.starts_with(&reach) && printed.ends_with(&totals), "{printed}");
-            assert_eq!(printed.matches("held back: it equals another").count(), held_back, "{printed}");
+            assert_eq!(printed.matches(": held back: ").count(), held_back, "{printed}");
         }
     }
     assert!(wait::until(SOON, POLL, async || it.effects.lock().unwrap().len() == 8).await);
@@ -168,7 +168,7 @@ async fn two_subscriptions_run_each_order_once() {
     it.terminal.expect(&show, 0, ":01.250Z").await;
     let is_over = async || it.terminal.run("pushonce failures --emulator").await.1.contains("Nothing needs");
     assert!(wait::until(SOON, POLL, is_over).await);
-    it.terminal.expect("pushonce list --status discarded --emulator", 0, " 5 discarded.").await;
+    it.terminal.expect("pushonce list --status discarded --emulator", 0, " 3 discarded.").await;
     for route in ["a", "b"] {
         it.pubsub.delete(route).await;
     }
@@ -191,7 +191,7 @@ async fn one_replay_serves_two_subscriptions_and_publishes_nothing() {
     it.forward("a", "failed", 1, 103, "customer").await;
     it.forward("a", "later", 3, 104, "customer").await;
     let replay = |url: &str| format!("pushonce replay --all --url http://{url} --emulator");
-    it.terminal.expect(&replay("127.0.0.1:1"), 1, "pushes to another service").await;
+    it.terminal.expect(&replay("127.0.0.1:1"), 2, "pushes to another service").await;
     let replay = replay(&it.server.address.to_string());
     let printed =
         it.terminal.expect(&format!("{replay} --dry-run"), 1, "4 would be replayed, 2 held back.").await;
@@ -210,6 +210,18 @@ async fn one_replay_serves_two_subscriptions_and_publishes_nothing() {
     let effects = it.effects.lock().unwrap();
     assert!(effects.len() == 10 && effects.values().all(|count| *count == 1), "{effects:?}");
     report::test("pubsub-emulator", "one_replay_serves_two_subscriptions_and_publishes_nothing");
+}
+
+#[tokio::test]
+async fn a_path_serves_the_requests_and_the_letters_of_one_subscription() {
+    let it = Incident::start("replay-path").await;
+    it.fail_once("a", "failed", 1).await;
+    it.forward("a", "unseen", 2, 102, "").await;
+    let replay = format!("pushonce replay --all --path /a --url http://{} --emulator", it.server.address);
+    it.terminal.expect(&format!("{replay} --dry-run"), 0, "2 would be replayed.").await;
+    it.forward("b", "unseen", 2, 102, "").await;
+    it.terminal.expect(&replay, 2, "--path would merge them").await;
+    report::test("datastore-emulator", "a_path_serves_the_requests_and_the_letters_of_one_subscription");
 }
 
 #[tokio::test]

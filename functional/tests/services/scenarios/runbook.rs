@@ -64,7 +64,7 @@ async fn run_steps(urls: [String; 2], headers: HeaderMap, body: Bytes) -> Result
     Ok(())
 }
 
-/// Both services use the default key, and store no requests.
+/// Both services use the default key, and no option.
 async fn deploy(
     service: Service,
     site: &Site,
@@ -144,7 +144,6 @@ async fn play(service: Service) {
     publish("po-4").await;
     broken.await_effects(TIMEOUT, |effects| effects.len() == 2 * ATTEMPTS).await;
     let [receive, replay] = ["pushonce receive", "pushonce replay"].map(|name| commands(&pubsub, name));
-    terminal.expect(&replay, 0, "pushonce receive SUBSCRIPTION").await;
     terminal.expect("pushonce failures --emulator", 0, "pushonce receive SUBSCRIPTION").await;
     terminal.expect(&receive, 0, "2 dead letters stored").await;
     let listed = terminal.expect("pushonce list --json --emulator 2>/dev/null", 0, "").await;

@@ -312,7 +312,7 @@ impl<'a> Gate<'a> {
             }
         }
         self.writer.note_claim(acquired.record());
-        if self.config.keeps_requests && named_requests(previous).is_some() {
+        if previous.record.marker().is_none() && named_requests(previous).is_some() {
             self.writer.note_no_marker();
         }
         Ok(Some(acquired))

@@ -57,6 +57,9 @@ struct Start {
     route: Map<String, Value>,
     /// The function's timeout, if the client knows it.
     timeout_seconds: Option<u64>,
+    /// Whether the client has seen that the function's trigger retries.
+    #[serde(default)]
+    is_retried: bool,
 }
 
 impl Function {
@@ -86,9 +89,9 @@ impl Function {
 
 /// Returns the URL for events, and the token that fails all their runs. It doesn't wait for the store.
 async fn start(start: Start) -> Result<(String, CancellationToken), BoxError> {
-    let Start { name, event_type, route, timeout_seconds } = start;
+    let Start { name, event_type, route, timeout_seconds, is_retried } = start;
     let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-    let route = Route::of_function(format!("{FUNCTION_PATH}{name}"), &event_type, route)?;
+    let route = Route::of_function(format!("{FUNCTION_PATH}{name}"), &event_type, is_retried, route)?;
     let store = open_store()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let runs = Runs::at(listener.local_addr()?, Inbox::new(&store));

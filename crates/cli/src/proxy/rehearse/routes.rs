@@ -59,7 +59,7 @@ impl Routes {
                     options.entry("payload-check").or_insert("off".into());
                     options.insert("key".into(), "message-id".into());
                 }
-                let route = Route::of_function(format!("{FUNCTION_PATH}rehearsal"), &kind, options);
+                let route = Route::of_function(format!("{FUNCTION_PATH}rehearsal"), &kind, true, options);
                 (vec![route.map_err(refuse)?], Some(0), Some(event))
             }
             None => find(start).map(|(routes, index)| (routes, index, None)).map_err(refuse)?,

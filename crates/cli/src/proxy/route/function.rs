@@ -53,6 +53,7 @@ impl Route {
     pub(in crate::proxy) fn of_function(
         path: String,
         event_type: &str,
+        is_retried: bool,
         options: Map<String, Value>,
     ) -> Result<Self, BoxError> {
         for (name, value) in &options {
@@ -86,9 +87,8 @@ impl Route {
             // A key such as the document's id or the object's name would silently skip every change after the first.
             route.payload_check.get_or_insert(Check::Refuse);
         }
-        // Nothing could run a stored event again, unless it is a topic's message.
-        let allow_replay = Some(trigger == Trigger::Topic || route.newest.is_some());
-        Ok(Self { path: vec![path], allow_replay, trigger: Some(trigger), ..route })
+        // Without retries, nothing else has the event after a crash.
+        Ok(Self { path: vec![path], keep_requests: !is_retried, trigger: Some(trigger), ..route })
     }
 }
 
@@ -104,9 +104,13 @@ mod tests {
             [("written", json!("/id"), true), ("written", json!([]), false), ("created", json!("/id"), false)]
         {
             let options = Map::from_iter([("consumer".into(), json!("c")), ("key".into(), key)]);
-            let route =
-                Route::of_function("/".into(), &format!("google.firebase.database.ref.v1.{change}"), options)
-                    .unwrap();
+            let route = Route::of_function(
+                "/".into(),
+                &format!("google.firebase.database.ref.v1.{change}"),
+                true,
+                options,
+            )
+            .unwrap();
             assert_eq!(route.payload_check == Some(Check::Refuse), is_checked, "{change}");
         }
     }

@@ -11,6 +11,7 @@ use pushonce::{IdempotentLayer, Store};
 use pushonce_submit::Tasks;
 use pushonce_submit::publish::{CloudPubSub, InvalidPublisher};
 
+use super::function::Trigger;
 use super::{Check, Route};
 use crate::BoxError;
 use crate::proxy::{steps::Runs, terminal::print_steps_in_terminal, upstream::Upstream};
@@ -89,7 +90,7 @@ impl Route {
         layer = set_if_some(layer, concurrency, IdempotentLayer::concurrency);
         layer = set_if_some(layer, self.max_failures, IdempotentLayer::max_failures);
         layer = layer.store_fields(&self.store_fields).omit_fields(&self.omit_fields).compare(&self.compare);
-        let switches: [(bool, fn(_) -> _); 12] = [
+        let switches: [(bool, fn(_) -> _); _] = [
             (self.supersede, IdempotentLayer::supersede),
             (self.keys_per_route, IdempotentLayer::keys_per_route),
             (self.shared_consumer, IdempotentLayer::shared_consumer),
@@ -99,6 +100,7 @@ impl Route {
             (self.keep_requests, IdempotentLayer::keep_requests),
             (self.timers, IdempotentLayer::timers),
             (self.deferred, IdempotentLayer::deferred),
+            (self.trigger == Some(Trigger::Other), IdempotentLayer::never_give_up),
             (self.allow_replay == Some(true), IdempotentLayer::allow_replay),
             (self.allow_replay == Some(false), IdempotentLayer::deny_replay),
             (self.omit_errors, IdempotentLayer::omit_errors),

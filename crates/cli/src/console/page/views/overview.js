@@ -72,7 +72,7 @@ function describeFreshness(handlers) {
   return `Successes, failed runs and skipped duplicates are those of the last hour. An instance with traffic reports them once a minute, and ${last}.`;
 }
 
-const UNSEEN = 'A message that never reached a handler may be only in the logs or the dead-letter topic, as after a 422 for a missing key.';
+const UNSEEN = 'A message that never reached the service may still be in its subscription or its dead-letter topic.';
 
 /** @type {View} */
 export async function overview(context) {
