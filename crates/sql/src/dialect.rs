@@ -111,6 +111,8 @@ pub struct Statements {
     pub delete: String,
     /// $1: the row limit.
     pub purge: String,
+    /// Returns a row for each expired record, up to $1, without a lock. Set if `purge` locks the row at which its search ends.
+    pub find_expired: Option<String>,
     /// Returns no row if the table is missing. The first string has the version of the schema. The second, if any,
     /// names the lock limits that this session lacks.
     pub version: String,

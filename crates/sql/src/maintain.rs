@@ -131,8 +131,13 @@ pub(super) async fn purge<DB: Dialect>(session: &Session<DB>, limit: usize) -> R
     while purged < limit {
         let started = Instant::now();
         let batch = (purged / 100).clamp(MIN_BATCH, MAX_BATCH).min(limit - purged);
-        let values = [Value::Number(batch.try_into().unwrap_or(i64::MAX))];
-        let output = session.execute(Call::Write, &session.statements().purge, &values).await?;
+        let at_most = |rows: usize| [Value::Number(rows.try_into().unwrap_or(i64::MAX))];
+        // A search that runs past the last expired row locks a live one, and a write to that row then counts as a conflict.
+        let expired = match &session.statements().find_expired {
+            Some(find) => session.execute(Call::Read, find, &at_most(batch)).await?.rows.len(),
+            None => batch,
+        };
+        let output = session.execute(Call::Write, &session.statements().purge, &at_most(expired)).await?;
         let deleted = usize::try_from(output.changed).unwrap_or(usize::MAX);
         purged = purged.saturating_add(deleted);
         if deleted < batch || purged >= limit {

@@ -102,6 +102,7 @@ CREATE INDEX IF NOT EXISTS {index} ON \"{name}\" (expires_at);
                 FROM pragma_synchronous"
                     .to_owned(),
             warnings: None,
+            find_expired: None,
         }
     }
 

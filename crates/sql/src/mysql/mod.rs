@@ -106,6 +106,7 @@ impl Syntax for MySql {
                  STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON name = expired.id \
                  WHERE expires_at < UTC_TIMESTAMP(6)"
             ),
+            find_expired: Some(format!("SELECT '' FROM {table} WHERE expires_at < UTC_TIMESTAMP(6) LIMIT $1")),
             version: format!(
                 "SELECT table_comment, IF(@@lock_wait_timeout > 5 OR @@innodb_lock_wait_timeout > 5, \
                  'lock_wait_timeout and innodb_lock_wait_timeout', NULL) FROM information_schema.tables \

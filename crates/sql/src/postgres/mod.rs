@@ -181,6 +181,7 @@ END $$;
                     'the table is unlogged, so a crash empties it: run ALTER TABLE {table} SET LOGGED' END]"
             ),
             warnings: None,
+            find_expired: None,
         }
     }
 

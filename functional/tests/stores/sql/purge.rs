@@ -20,6 +20,7 @@ on! {
     each [
         a_purge_keeps_a_key_with_a_new_claim
         a_racing_purge_never_deletes_a_claim
+        a_purge_makes_no_write_of_a_live_key_conflict
         a_purge_deletes_only_expired_records_within_its_limit
         several_purges_can_run_at_once
         a_short_lived_instance_purges_with_its_first_write
@@ -102,6 +103,22 @@ async fn a_racing_purge_never_deletes_a_claim<DB: Server>(db: TestDb<DB>) {
             }
         }
     }
+}
+
+async fn a_purge_makes_no_write_of_a_live_key_conflict<DB: Server>(db: TestDb<DB>) {
+    let (store, purger, key) = (db.store(), db.store(), key());
+    let writes = async {
+        let mut version = None;
+        for token in 1..300 {
+            version = Some(written(store.swap(&key, version.as_ref(), &record(token)).await.unwrap()));
+        }
+    };
+    let purges = async {
+        loop {
+            assert_eq!(purger.purge_expired(10).await.unwrap(), 0);
+        }
+    };
+    tokio::select! { () = writes => {}, () = purges => {} }
 }
 
 async fn a_purge_deletes_only_expired_records_within_its_limit<DB: Server>(db: TestDb<DB>) {
