@@ -332,7 +332,12 @@ impl Origins {
 pub(crate) async fn hold_back(letter: &RequestRecord, hazard: &Hazard) -> Result<(), StoreError> {
     let reason = Some(format!("held back: {hazard}"));
     if letter.reason != reason {
-        letter.update(|letter, _| letter.reason.clone_from(&reason)).await?;
+        letter
+            .update(|letter, _| {
+                letter.reason.clone_from(&reason);
+                letter.meta.error = None;
+            })
+            .await?;
     }
     Ok(())
 }
