@@ -1,5 +1,6 @@
 //! `make local`, and the commands that need Pub/Sub's emulator.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -36,6 +37,13 @@ async fn make_local_runs_its_examples_and_stops_everything() {
     let mut local = Process::start("make local", make);
     let interrupt = Interrupt(Pid::from_raw(local.await_number(SOON, "group ").await).unwrap());
     local.await_log(START, "Ctrl-C stops").await;
+    // The console prints its address after it has begun to listen.
+    let find_ports = |log: &str| {
+        let port = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u16>().ok();
+        let ports: BTreeSet<_> = log.split("127.0.0.1:").skip(1).filter_map(port).collect();
+        (ports.len() == 4).then_some(ports)
+    };
+    let ports = local.search_log(SOON, "two emulators, the service and the console", find_ports).await;
     let log = local.log();
     let lines: Vec<_> =
         log.lines().filter(|line| line.starts_with("  export ") || line.starts_with("  pushonce ")).collect();
@@ -58,12 +66,7 @@ async fn make_local_runs_its_examples_and_stops_everything() {
     terminal.expect(&script(list), 0, "1 dead-lettered").await;
     assert_eq!(local.log().matches("so nothing is sent").count(), 1);
 
-    let port = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u16>().ok();
-    let mut ports: Vec<_> = log.split("127.0.0.1:").skip(1).filter_map(port).collect();
-    ports.sort_unstable();
-    ports.dedup();
     let is_open = async |port| TcpStream::connect(("127.0.0.1", port)).await.is_ok();
-    assert_eq!(ports.len(), 4, "two emulators, the service and the console");
     for port in &ports {
         assert!(is_open(*port).await);
     }
