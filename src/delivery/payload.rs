@@ -4,12 +4,13 @@ use std::hash::Hasher as _;
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
 use crate::delivery::BadData;
-use pushonce_core::__private::stable_hasher;
+use pushonce_core::__private::{stable_hash, stable_hasher};
 
 /// The symbols of one step. A multiple of four, so that no group of symbols is cut.
 const CHUNK: usize = 4096;
@@ -56,15 +57,29 @@ impl Payload {
         Ok(hash.finalize().into())
     }
 
-    /// The [`stable_hash`](pushonce_core::__private::stable_hash) of the data, without holding all of it in memory.
+    /// The [`hash_data`] of the data. Pub/Sub's own base64 is hashed as it is, because decoding it would cost three times more.
     pub(crate) fn short_hash(&self) -> Result<u64, BadData> {
-        let mut hash = stable_hasher();
         match self {
-            Self::Raw(data) => hash.write(data),
-            Self::Base64(text) => decode(text, |piece| hash.write(piece))?,
+            Self::Base64(text) if is_standard(text) => {
+                Ok(stable_hash(text.strip_suffix(b"==").or(text.strip_suffix(b"=")).unwrap_or(text)))
+            }
+            _ => Ok(hash_data(&self.decode()?)),
         }
-        Ok(hash.finish())
     }
+}
+
+/// A short hash of the data's standard base64, without padding. It is stored, so it must never change.
+pub(crate) fn hash_data(data: &[u8]) -> u64 {
+    let mut hash = stable_hasher();
+    for piece in data.chunks(CHUNK / 4 * 3) {
+        hash.write(STANDARD_NO_PAD.encode(piece).as_bytes());
+    }
+    hash.finish()
+}
+
+/// Whether base64 has neither JSON escapes nor the symbols of the URL-safe alphabet.
+fn is_standard(text: &[u8]) -> bool {
+    memchr::memchr3(b'\\', b'-', b'_', text).is_none()
 }
 
 /// Decodes the inside of a JSON string of base64, piece by piece.
@@ -75,7 +90,7 @@ fn decode(text: &[u8], mut sink: impl FnMut(&[u8])) -> Result<(), BadData> {
         sink(&data[..length]);
         Ok(())
     };
-    if !text.iter().any(|byte| matches!(byte, b'\\' | b'-' | b'_')) {
+    if is_standard(text) {
         let (inner, last) = text.split_at(text.len().saturating_sub(1) / CHUNK * CHUNK);
         inner.chunks(CHUNK).try_for_each(|symbols| emit(symbols, &INNER))?;
         return emit(last, &LAST);
@@ -126,6 +141,19 @@ mod tests {
 
     fn decoded(text: &'static str) -> Option<Bytes> {
         base64(text).decode().ok()
+    }
+
+    #[test]
+    fn the_short_hash_is_that_of_the_data_in_every_spelling() {
+        for length in [0, 1, 2, 3, 3071, 3072, 3073, 7000] {
+            let data: Vec<u8> = (0..=u8::MAX).rev().cycle().take(length).collect();
+            let text = BASE64_STANDARD.encode(&data);
+            let escaped = text.replace('/', r"\/").replace('=', r"\u003d");
+            for text in [text.replace('=', ""), text.replace('+', "-").replace('/', "_"), escaped, text] {
+                assert_eq!(base64(text).short_hash().unwrap(), hash_data(&data), "{length}");
+            }
+        }
+        assert_eq!(Payload::Raw("order".into()).short_hash().unwrap(), stable_hash(b"b3JkZXI"));
     }
 
     #[test]

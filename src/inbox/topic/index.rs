@@ -7,7 +7,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use tokio::sync::OnceCell;
 
-use super::origin::{hash_time, short};
+use super::origin::{hash_time, short, short_data};
 use crate::inbox::sources::retry;
 use crate::inbox::storage::letter::{DeadLetterEntry, DeadLetterState};
 use crate::inbox::storage::marker::parse_key;
@@ -142,7 +142,7 @@ async fn list_messages(store: &Store, space: Space) -> Result<Messages, StoreErr
         {
             let Some(RequestRecord { request, .. }) = record.with_head().await? else { continue };
             let data =
-                request.data.as_deref().map(short).or(request.identity.origin.map(|origin| origin.data));
+                request.data.as_deref().map(short_data).or(request.identity.origin.map(|origin| origin.data));
             if let Some(likeness) = likeness(&request) {
                 let DeadLetterEntry { id, received_at, attributes, key, state, .. } = request.letter;
                 let (has_key, is_redriven) = (key.is_some(), state == DeadLetterState::Redriven);

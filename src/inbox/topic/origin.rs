@@ -12,6 +12,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use super::address::{self, Role};
 use super::index::{Listed, Origins};
 use super::receive::{find_published_request, mark_received};
+use crate::delivery::payload::hash_data;
 use crate::document::{read_key, time};
 use crate::inbox::close::{delete_done, read_work_key};
 use crate::inbox::reopen::name_in_idle_key;
@@ -35,6 +36,10 @@ pub(crate) const UNKNOWN_ATTRIBUTES: u32 = 0;
 
 pub(crate) fn short(bytes: &[u8]) -> u32 {
     stable_hash(bytes) as u32
+}
+
+pub(super) fn short_data(data: &[u8]) -> u32 {
+    hash_data(data) as u32
 }
 
 pub(crate) fn hash_time(time: DateTime<Utc>) -> u32 {
@@ -282,7 +287,7 @@ impl Origins {
     }
 
     async fn find_earlier_twin(&self, letter: &StoredRequest) -> Result<Option<String>, StoreError> {
-        let data = letter.data.as_deref().map(short);
+        let data = letter.data.as_deref().map(short_data);
         for other in self.alike(Space::Letters, letter).await? {
             let is_earlier =
                 other.is_redriven || (other.received_at, &other.id) < (letter.received_at, &letter.id);
@@ -343,6 +348,7 @@ pub(crate) async fn hold_back(letter: &RequestRecord, hazard: &Hazard) -> Result
 }
 
 fn origin_of(entry: &DeadLetterEntry) -> Option<Origin> {
-    let (subscription, data) = (short(entry.subscription.as_ref()?.as_bytes()), short(entry.data.as_ref()?));
+    let (subscription, data) =
+        (short(entry.subscription.as_ref()?.as_bytes()), short_data(entry.data.as_ref()?));
     Some(Origin { subscription, path: 0, time: hash_time(entry.published_at?), data })
 }
