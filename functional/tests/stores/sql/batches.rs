@@ -50,8 +50,9 @@ on_both_pools!(mysql, TestDb::<MySql>::on(&mysql_url(true)));
 
 type Open<DB> = fn(&TestDb<DB>) -> Sql<DB>;
 
+/// Without the background purge, which would race with a test that expires a row.
 fn with_own_pool<DB: Server>(db: &TestDb<DB>) -> Sql<DB> {
-    Sql::from_url(&db.url).unwrap()
+    Sql::from_url(&format!("{}&purge_every=0", db.url)).unwrap()
 }
 
 fn keys(count: usize) -> Vec<Key> {
