@@ -84,8 +84,14 @@ impl Replay {
                     Ok((_, resumed)) => resumed,
                     Err(RedriveError::Store(error)) => return Err(error),
                     Err(RedriveError::Done { .. }) => {
-                        if !is_dry {
+                        // A success under its own id is its own. Any other may be a twin's, if the key changed while it was
+                        // being matched. The stored dead letter then doesn't name the key, and stays.
+                        let is_own = letter.source_message_id.as_ref() == Some(&letter.id);
+                        if !is_dry && is_own {
                             sweep(letter).await?;
+                        } else if !is_dry && let Some(stored) = RequestRecord::read(letter.at.clone()).await?
+                        {
+                            sweep(&stored).await?;
                         }
                         return Ok(Err((ReplayOutcome::AlreadyDone, None)));
                     }

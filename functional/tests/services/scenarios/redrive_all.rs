@@ -154,12 +154,14 @@ async fn two_subscriptions_run_each_order_once() {
             it.pubsub.name(route),
             it.pubsub.name(other)
         );
-        for option in ["--dry-run", ""] {
-            let command = format!("{} {option} 2>/dev/null", it.redrive(route));
-            let printed = it.terminal.expect(&command, code, "").await;
-            assert!(printed.starts_with(&reach) && printed.ends_with(&totals), "{printed}");
-            assert_eq!(printed.matches(": held back: ").count(), held_back, "{printed}");
-        }
+        let printed =
+            it.terminal.expect(&format!("{} --dry-run 2>/dev/null", it.redrive(route)), code, "").await;
+        assert!(printed.starts_with(&reach) && printed.ends_with(&totals), "{printed}");
+        assert_eq!(printed.matches("held back: it equals another").count(), held_back, "{printed}");
+        // The first copy runs meanwhile, so the reason for which its twin is left out varies.
+        let (_, printed) = it.terminal.run(&format!("{} 2>/dev/null", it.redrive(route))).await;
+        assert!(printed.starts_with(&reach) && printed.contains("Resumes: 1. Never ran: 1."), "{printed}");
+        assert_eq!(printed.matches(": published to ").count(), 2, "{printed}");
     }
     assert!(wait::until(SOON, POLL, async || it.effects.lock().unwrap().len() == 8).await);
     // The held-back letter stays listed, and `show` has what matches it to its key.
