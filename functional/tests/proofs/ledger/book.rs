@@ -71,7 +71,7 @@ pub(super) struct Account {
     pub(super) may_stay_open: bool,
     rule: Option<Rule>,
     /// What the rules have derived for its deliveries, replays and wakes, since it last had no record at all.
-    derived_keys: BTreeSet<Option<String>>,
+    pub(super) derived_keys: BTreeSet<Option<String>>,
     /// Whether a copy has arrived under another key, on a route without kept requests or with an id that another tenant
     /// has too. Only then does the search for its request depend on the key.
     pub(super) may_miss_request: bool,

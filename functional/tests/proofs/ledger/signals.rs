@@ -96,13 +96,17 @@ impl Book {
         let Some(key) = &run.key else { return };
         self.log(format!("    event {} gets the signal {value:?}", run.event));
         self.seen.insert(format!("branch {}", if value.is_some() { "signal" } else { "timeout" }));
-        let signals = &mut self.signals;
+        let (signals, account) = (&mut self.signals, &self.accounts[run.event]);
+        // An event that `--from-start` has moved to a key of its own gets the signals to its usual key.
+        let is_own = |to: &String| {
+            to == key || (key.starts_with("6.replay|") && account.derived_keys.contains(&Some(to.clone())))
+        };
         let earlier = signals.branches.insert(key.clone(), value);
         let fault = match value.map(|value| &signals.sent[value]) {
             _ if earlier.is_some_and(|earlier| earlier != value) => {
                 "takes another branch than an earlier run"
             }
-            Some(signal) if signal.key != *key => "gets the signal of another key",
+            Some(signal) if !is_own(&signal.key) => "gets the signal of another key",
             Some(Signal { told: Some((Signalled::Late, _)), .. }) => "gets a signal that was late",
             Some(Signal { told: Some((Signalled::NotFound, _)), .. }) => "gets a signal that was refused",
             Some(Signal { used_at: Some(at), .. }) if *at < process.started => {
