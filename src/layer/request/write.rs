@@ -201,16 +201,16 @@ impl RequestWriter {
             return Ok(());
         }
         let (arrival, was_stored) = (time(self.arrival()), self.record.is_some());
-        let is_dead_letter = {
-            let mut probe = self.arrived(event).clone();
-            change(&mut probe);
-            probe.is_given_up()
-        };
+        let mut probe = self.arrived(event).clone();
+        change(&mut probe);
+        let is_dead_letter = probe.is_given_up();
+        // A delivery that is rejected before its claim has not looked for a discard.
+        let has_looked = event.key().is_some() && (is_dead_letter || probe.has_run());
         let was_discarded = self.record.as_ref().is_some_and(|record| record.is_discarded());
         self.write(event, change, |found| {
             let closed_at = found.discarded_at.or(found.redriven.as_ref().map(|redriven| redriven.at));
-            // If the event has a key, `find_earlier` checked for a discard before the run, and found none that applies.
-            let is_overridden = !found.is_discarded() || (event.key().is_some() && !was_discarded);
+            // `find_earlier` checked for a discard before the run, and found none that applies.
+            let is_overridden = !found.is_discarded() || (has_looked && !was_discarded);
             if !was_stored && closed_at < Some(arrival) && is_overridden {
                 Merge::Replace
             } else if is_dead_letter && found.state() == RequestState::Closed(Closure::Withdrawn) {

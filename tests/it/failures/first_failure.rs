@@ -5,9 +5,11 @@ use std::time::Duration;
 use axum::routing::post;
 use pushonce::inbox::EventState;
 use pushonce::layer::PayloadCheck;
+use pushonce_testing::Push;
 use pushonce_testing::chaos::{Fault, On};
 
 use super::Shop;
+use super::topics::{forwarded, order, receive};
 use crate::fixture::{DAY, Gate, Runs, World, app, message, panics, posted, push, send, with_data};
 use crate::senders::fixture::{layer, senders, sent, world};
 
@@ -102,6 +104,19 @@ async fn a_refused_conflict_is_stored() {
     message(&app, &with_data("a", r#"{"id":1,"is":"created"}"#)).await;
     assert_eq!(message(&app, &with_data("b", r#"{"id":1,"is":"paid"}"#)).await.status, 409);
     assert_eq!(world.failure().await.request.unwrap().source_message_id.as_deref(), Some("b"));
+}
+
+#[tokio::test]
+async fn a_refused_copy_of_a_discarded_dead_letter_is_not_stored_again() {
+    let world = World::new();
+    let layer = world.layer().key("/id").payload_check(PayloadCheck::Refuse);
+    let app = app(Runs::default().answering(&[200]), layer);
+    assert_eq!(Push::bytes(r#"{"id":"po-1","cents":2}"#).id("other").send(&app).await.status, 200);
+    assert_eq!(order().send(&app).await.status, 409);
+    let id = receive(&world, forwarded("d-1")).await;
+    drop(world.inbox().discard(&id).await.unwrap());
+    order().send(&app).await;
+    assert_eq!(world.listed().await, 0);
 }
 
 #[tokio::test]
