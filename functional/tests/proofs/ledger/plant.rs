@@ -27,7 +27,7 @@ pub(super) enum Plant {
     WakeSetsNoTimer,
     /// A wake doesn't find the mailbox of its key.
     WakeMissesSignal,
-    /// A message that Pub/Sub has forwarded doesn't find its key.
+    /// A message that Pub/Sub has forwarded finds neither its key nor its request.
     ForwardIsNotLinked,
 }
 
@@ -89,9 +89,6 @@ impl Plant {
     }
 
     pub(super) async fn after_list(self, process: &Process, listing: &mut Listing) {
-        if self == Self::ForwardIsNotLinked {
-            listing.found.retain(|found| !found.key.starts_with("shop:"));
-        }
         if self != Self::CrashIsNotListed {
             return;
         }
