@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 const ROUNDS: usize = 5;
 const CONNECTIONS: usize = 16;
 /// Comes down with each improvement.
-const MOST_INSTRUCTIONS: [(&str, u64); 2] = [("layer", 46_900), ("business key", 191_300)];
+const MOST_INSTRUCTIONS: [(&str, u64); 2] = [("layer", 36_900), ("business key", 191_300)];
 
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();

@@ -105,9 +105,6 @@ pub(super) struct Account {
     pub(super) was_discarded: bool,
     /// Whether it was acked because another event had used its key.
     pub(super) was_skipped: bool,
-    /// Its letter may be held back as a twin's, because it has come with other bytes or was acked as a dead letter. Or its
-    /// request was stored without a key, which only its replay derives.
-    pub(super) may_be_unlinked: bool,
     /// How often Pub/Sub has forwarded it. Each dead letter is a further copy, which needs a discard of its own.
     pub(super) forwards: usize,
     /// A copy of its payload stays until it expires: chunks whose write was cut short, or a dead letter without a link.
@@ -295,7 +292,6 @@ impl Book {
             discarded_at: None,
             was_discarded: false,
             was_skipped: false,
-            may_be_unlinked: false,
             forwards: 0,
             may_have_orphans: false,
             may_have_unchecked_copy: false,

@@ -97,12 +97,10 @@ impl World {
         let needs_own_payload = book.route.check != Check::Off || book.route.has_versions;
         let account = &mut book.accounts[number];
         account.may_have_orphans |= letter.key.is_none() || needs_own_payload || account.forwards > 1;
-        // Under a message id, the success of a later push may be a twin's, so the dead letter is held back.
-        account.may_have_orphans |= letter.key.as_ref().is_some_and(|key| key.ends_with(&event.id));
         // A link serves one dead letter. After a new key rule, it may lead to a request under the earlier key.
         let is_simple = is_alone && account.forwards == 1 && account.keys.len() == 1;
         let is_linked = is_sound && is_simple && event.publish_time().is_some() && !book.route.at_most_once;
-        let mut resumes = call
+        let resumes = call
             .filter(|_| is_linked)
             .and_then(|call| Some((call, book.key_of_last_call(call, None)?.clone())));
         if let Some((_, key)) = &resumes {
@@ -110,9 +108,7 @@ impl World {
                 listed.iter().filter(|row| row.key.as_ref().is_some_and(|own| own.text() == key)).collect();
             let has_letter =
                 rows.iter().any(|row| row.request.as_ref().is_some_and(|own| own.id == letter.id));
-            if !has_letter && book.accounts[number].may_be_unlinked {
-                resumes = None;
-            } else if !has_letter || rows.iter().any(|row| row.request.is_none()) {
+            if !has_letter || rows.iter().any(|row| row.request.is_none()) {
                 book.violate(
                     Invariant::Listed,
                     number,

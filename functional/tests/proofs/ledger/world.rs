@@ -228,8 +228,6 @@ impl World {
             // Like a run, it stands for the earlier arrivals.
             account.owed.retain(|arrival| *arrival >= process.started);
         }
-        account.may_be_unlinked |=
-            attempt == Attempt::Reformatted || ["dead-lettered", "unkeyed"].contains(&&*outcome);
         account.was_skipped |= outcome == "conflict" && status == 204;
         account.may_have_orphans |= fault.is_some() && event.is_large;
         let is_discarded = account.discarded_at.is_some_and(|at| at < process.started);

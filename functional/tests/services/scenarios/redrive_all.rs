@@ -22,6 +22,7 @@ use pushonce::store::{Backend, BoxFuture, Filter, Listing, Page, Record, StoreEr
 use pushonce::{Ack, Delivery, IdempotentLayer, Lease, Store};
 use pushonce_submit::dead_letter::receiver;
 use serde_json::json;
+use tokio::sync::RwLock;
 
 use super::stage::{POLL, SOON};
 use super::terminal::Terminal;
@@ -35,6 +36,8 @@ struct Incident {
     /// The routes `a` and `b`, with the default key. Their second step fails for any message but a copy or a replay.
     app: Router,
     server: LocalServer,
+    /// Pushes to `server` wait while a test holds this for writing.
+    pause: Arc<RwLock<()>>,
     /// How often each route has run each step of each order.
     effects: Effects,
 }
@@ -74,9 +77,18 @@ impl Incident {
         let (site, pubsub) = (Site::datastore_emulator().await, PubSub::from_env(test).await);
         let effects = Effects::default();
         let app = routes(&effects, |route| IdempotentLayer::without_env(route, site.store()));
+        let pause = Arc::<RwLock<()>>::default();
+        let gate = pause.clone();
+        let wait = axum::middleware::map_request(move |request: axum::extract::Request| {
+            let gate = gate.clone();
+            async move {
+                drop(gate.read().await);
+                request
+            }
+        });
         let (terminal, server) =
-            (Terminal { variables: site.variables() }, LocalServer::start(app.clone()).await);
-        Self { site, pubsub, terminal, app, server, effects }
+            (Terminal { variables: site.variables() }, LocalServer::start(app.clone().layer(wait)).await);
+        Self { site, pubsub, terminal, app, server, pause, effects }
     }
 
     async fn subscribe(&self, route: &str) {
@@ -154,14 +166,14 @@ async fn two_subscriptions_run_each_order_once() {
             it.pubsub.name(route),
             it.pubsub.name(other)
         );
-        let printed =
-            it.terminal.expect(&format!("{} --dry-run 2>/dev/null", it.redrive(route)), code, "").await;
-        assert!(printed.starts_with(&reach) && printed.ends_with(&totals), "{printed}");
-        assert_eq!(printed.matches("held back: it equals another").count(), held_back, "{printed}");
-        // The first copy runs meanwhile, so the reason for which its twin is left out varies.
-        let (_, printed) = it.terminal.run(&format!("{} 2>/dev/null", it.redrive(route))).await;
-        assert!(printed.starts_with(&reach) && printed.contains("Resumes: 1. Never ran: 1."), "{printed}");
-        assert_eq!(printed.matches(": published to ").count(), 2, "{printed}");
+        // Otherwise the first copy could succeed before the command has reached its twin.
+        let _paused = it.pause.write().await;
+        for option in ["--dry-run", ""] {
+            let command = format!("{} {option} 2>/dev/null", it.redrive(route));
+            let printed = it.terminal.expect(&command, code, "").await;
+            assert!(printed.starts_with(&reach) && printed.ends_with(&totals), "{printed}");
+            assert_eq!(printed.matches("held back: it equals another").count(), held_back, "{printed}");
+        }
     }
     assert!(wait::until(SOON, POLL, async || it.effects.lock().unwrap().len() == 8).await);
     // The held-back letter stays listed, and `show` has what matches it to its key.
