@@ -1,6 +1,6 @@
 //! Everything that `pushonce-submit` and the CLI use beyond the public API. Not for applications.
 
-pub use crate::inbox::signal::DELAYED;
+pub use crate::inbox::change::signal::DELAYED;
 pub use crate::inbox::storage::http::OriginalBody;
 pub use crate::key_rule::{CONTINUED_KEY, TENANT};
 pub use crate::layer::plumbing::*;
@@ -14,10 +14,6 @@ pub use crate::sender::{cloud_scheduler::IsForced, key_header, signing::Signing}
 pub use crate::serve::front::{Front, respond_to_probe, serve_front, serve_steps};
 pub use crate::{body, canonical, document, problem, setting};
 
-pub mod extract {
-    pub use crate::extract::{NotExtracted, PubSub, read};
-}
-
 pub mod timer {
     pub use crate::timer::manual::Manual;
     pub use crate::timer::queue::Queue;
@@ -26,14 +22,13 @@ pub mod timer {
 
 pub mod letters {
     pub use crate::delivery::GRANT_HEADER;
+    pub use crate::inbox::change::receive::{message::parse, store_letter};
+    pub use crate::inbox::change::redrive::copy::{Prediction, first_published};
+    pub use crate::inbox::list::index::Origins;
+    pub use crate::inbox::list::origin::Hazard;
+    pub use crate::inbox::storage::address::{MAX_SKIPPING, skipping};
     pub use crate::inbox::storage::grant::issue_grant;
     pub use crate::inbox::storage::http::FUNCTION_PATH;
-    pub use crate::inbox::storage::lock::with_lock;
     pub use crate::inbox::storage::marker::Marker;
     pub use crate::inbox::storage::push::PushFormat;
-    pub use crate::inbox::topic::address::{MAX_SKIPPING, skipping};
-    pub use crate::inbox::topic::copy::{Prediction, first_published};
-    pub use crate::inbox::topic::index::Origins;
-    pub use crate::inbox::topic::origin::Hazard;
-    pub use crate::inbox::topic::receive::{entry as parse, find_key, receive};
 }

@@ -8,7 +8,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use pushonce_core::key::Key;
-use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::{Amend, Entry, First, Stamp, Status, higher};
 use pushonce_core::store::record::{Record, State, Verb};
 use pushonce_core::store::{Store, StoreError, Stored};
@@ -76,12 +75,6 @@ pub(crate) async fn read_key(store: &Store, key: &Key) -> Result<Option<Stored>,
 /// Reads a document, unless it has expired.
 pub async fn load<T: Document>(entry: &Entry) -> Result<Option<T>, StoreError> {
     Ok(entry.amend(First::Unread, |current, _| T::unexpired(current).map(Amend::Leave)).await?.value)
-}
-
-/// An entry in one of the key spaces that this crate uses.
-pub fn entry_in(space: Space, text: String, store: &Store) -> Result<Entry, StoreError> {
-    let key = Key::new(space.consumer(), text).map_err(|error| StoreError::refused(error.to_string()))?;
-    Ok(Entry { store: store.clone(), key })
 }
 
 /// Converts microseconds since the Unix epoch.

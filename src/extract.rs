@@ -119,7 +119,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Metadata {
 }
 
 /// Reads a push on a route without the layer.
-pub async fn read(request: Request) -> Result<Delivery, NotExtracted> {
+pub(crate) async fn read(request: Request) -> Result<Delivery, NotExtracted> {
     let (parts, body) = request.into_parts();
     let limits = Limits::of("the limit of a push", BODY_LIMIT);
     let (body, buffered) = body::read(body, limits).await.map_err(NotExtracted::unread)?;

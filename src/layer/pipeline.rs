@@ -14,6 +14,9 @@ use serde::de::IgnoredAny;
 use tracing::{Instrument as _, Span};
 
 use super::admit::gate::Gate;
+use super::admit::key;
+use super::admit::replay::{Letter, Replayed, Restored, redeem_replay};
+use super::admit::wake::{Woken, accept_wake};
 use super::config::{Config, Mode};
 use super::finish::apply::{Ended, apply};
 use super::finish::ending::Ending;
@@ -21,9 +24,7 @@ use super::finish::letter;
 use super::finish::plan::plan;
 use super::finish::snapshot::Snapshot;
 use super::read::key::Event;
-use super::read::replay::{Letter, Replayed, Restored, read_replay};
 use super::read::request::{Arrived, Content, read_events, read_push};
-use super::read::wake::{Woken, read_wake};
 use super::read::wrong_sender;
 use super::rejection::Rejection;
 use super::request::RequestWriter;
@@ -34,8 +35,8 @@ use super::run::handler::Handler;
 use super::run::work::run;
 use super::span;
 use crate::delivery::{Delivery, GRANT_HEADER, Origin, path_params};
+use crate::inbox::storage::address::{self, Role};
 use crate::inbox::storage::lock::{LockError, with_lock};
-use crate::inbox::topic::address::{self, Role};
 use crate::timer::wake::{ack_idle, is_wake};
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::{BoxError, BoxFuture};
@@ -150,7 +151,8 @@ impl Pipeline {
         caller: Caller,
     ) -> Response<Bytes> {
         let config = self.config.clone();
-        let Woken { delivery, restored, buffered, slot: _slot } = match read_wake(&config, &mut head).await {
+        let Woken { delivery, restored, buffered, slot: _slot } = match accept_wake(&config, &mut head).await
+        {
             Ok(Some(woken)) => woken,
             Ok(None) => return ack_idle(),
             Err(why) => return respond(&config, None, None, Reply::rejected(&config, why).for_timer()),
@@ -179,7 +181,7 @@ impl Pipeline {
         body: B,
         caller: Caller,
     ) -> Response<Bytes> {
-        let (delivery, replayed) = match read_replay(&self.config, &mut head, body).await {
+        let (delivery, replayed) = match redeem_replay(&self.config, &mut head, body).await {
             Ok(read) => read,
             Err(why) => return self.reject(why),
         };
@@ -237,14 +239,15 @@ impl Pipeline {
         let mut event = Event::new(delivery);
         event.is_undecoded = undecoded.is_some();
         event.is_from_emulator = event.delivery.is_from_emulator(&head.headers);
-        let mut rejection = match undecoded {
-            None => event
-                .derive_keys(config, &head)
-                .await
-                .err()
-                .map(|why| wrong_sender::explain(config, &head.headers, why)),
-            undecoded => undecoded,
-        };
+        let mut rejection = undecoded;
+        if !event.is_undecoded {
+            let chosen = match event.derive_keys(config, &head, &mut rejection).await {
+                Ok(Some(spellings)) => key::choose(config, &mut event, &head, spellings).await,
+                other => other.map(drop),
+            };
+            rejection =
+                chosen.err().or(rejection).map(|why| wrong_sender::explain(config, &head.headers, why));
+        }
         if let Via::Letter(letter) = &via
             && let Some(key) = letter.key.clone().filter(|_| rejection.is_none())
         {

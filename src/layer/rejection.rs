@@ -6,7 +6,7 @@ use http::StatusCode;
 use crate::body::Unread;
 use crate::delivery::{Delivery, GZIP, Refused, Shape, is_gzip, pointer};
 use crate::document::time;
-use crate::inbox::replay::{HISTORY_GONE, LOST};
+use crate::inbox::change::replay::{HISTORY_GONE, LOST};
 use crate::key_rule::{EVENT_ID, KeyRule, KeyRuleError};
 use crate::sender::NotAccepted;
 use pushonce_core::__private::{InvalidVersion, OtherWork, Stale};
@@ -300,7 +300,7 @@ pub(super) enum ReplayRefusal {
     HistoryGone,
     #[error("{LOST}")]
     Lost,
-    #[error("held back: {}", crate::inbox::topic::origin::Hazard::PastTtl)]
+    #[error("held back: {}", crate::inbox::list::origin::Hazard::PastTtl)]
     PastTtl,
 }
 

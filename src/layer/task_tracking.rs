@@ -8,7 +8,7 @@ use super::read::key::{Event, task_id};
 use super::rejection::Rejection;
 use super::request::RequestWriter;
 use crate::follow::{End, Follow, Wanted};
-use crate::inbox::storage::letter::Source;
+use crate::inbox::storage::request::Source;
 use pushonce_core::lease::{Inspected, RunError, Skip, Status};
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::time::{NoAnswer, answer_within};

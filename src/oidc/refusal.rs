@@ -9,7 +9,7 @@ use http::{HeaderValue, Response, StatusCode};
 use jsonwebtoken::Algorithm;
 
 use super::fetch::FetchError;
-use crate::inbox::replay::PUSH_TOKEN_REFUSED;
+use crate::inbox::change::replay::PUSH_TOKEN_REFUSED;
 use pushonce_core::outcome::HEADER;
 use pushonce_core::outcome::Outcome;
 

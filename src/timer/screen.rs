@@ -10,9 +10,10 @@ use http::{Request, Response};
 use super::route::RouteTimers;
 use super::wake::{Token, Wake, ack_idle};
 use crate::inbox::storage::http::full_uri;
-use crate::inbox::storage::records::{RequestRecord, Space};
+use crate::inbox::storage::records::{self, RequestRecord};
 use crate::inbox::storage::timer::is_replaced;
 use pushonce_core::disabled::disabled;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::outcome::{HEADER, Outcome};
 
 /// An extension with the request whose secret the wake has, which saves the layer a read.
@@ -40,7 +41,7 @@ pub(crate) async fn screen(head: &mut Parts) -> Screened {
             return Screened::Unknown;
         }
         let Ok(_permit) = route.store.admit().await else { return Screened::Unknown };
-        let Ok(record) = Space::Requests.read(&route.store, &token.request).await else {
+        let Ok(record) = records::read(&route.store, Space::Requests, &token.request).await else {
             return Screened::Unknown;
         };
         let Some(record) = record.filter(|record| token.is_of(record)).map(Arc::new) else {

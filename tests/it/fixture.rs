@@ -16,7 +16,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt as _;
-use pushonce::inbox::{Inbox, OpenFailure};
+use pushonce::inbox::{EventRow, Inbox};
 use pushonce::key::{IntoKey, Key};
 use pushonce::store::record::{Ended, State};
 use pushonce::store::{Backend, Clock, Memory, Record};
@@ -101,13 +101,15 @@ impl World {
         Inbox::new(&self.store)
     }
 
-    /// The open failures in the default listing.
-    pub(crate) async fn failures(&self) -> Vec<OpenFailure> {
-        self.inbox().failures().await.unwrap().found
+    /// The open failures in the default listing, after which it tidies up like `pushonce failures`.
+    pub(crate) async fn failures(&self) -> Vec<EventRow> {
+        let listing = self.inbox().failures().await.unwrap();
+        self.inbox().tidy(&listing).await;
+        listing.found
     }
 
     /// The only open failure.
-    pub(crate) async fn failure(&self) -> OpenFailure {
+    pub(crate) async fn failure(&self) -> EventRow {
         let [failure] = self.failures().await.try_into().unwrap();
         failure
     }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::names;
 use pushonce_core::key::Key;
-use pushonce_core::key::spaces::Space;
+
 use pushonce_core::store::{Record, StoreError, document};
 
 const KEY_HASH: &str = "key_hash";
@@ -75,7 +75,7 @@ fn rfc3339(micros: u64) -> Option<Value> {
 
 /// The data of a submission's record, which is JSON without a payload. Other records may have secrets in their data.
 fn data(key: &Key, record: &Record) -> Option<Value> {
-    Space::of(key.consumer().as_str())?;
+    crate::names::folder_of(key.consumer().as_str())?;
     serde_json::from_slice(&record.data).ok()
 }
 
@@ -83,8 +83,10 @@ fn data(key: &Key, record: &Record) -> Option<Value> {
 mod tests {
     use serde_json::json;
 
+    use pushonce_core::key::spaces::Space;
+
     use super::*;
-    use pushonce_core::key::{Consumer, IntoKey as _};
+    use pushonce_core::key::IntoKey as _;
 
     fn key() -> Key {
         ("orders", "po-1").into_key().unwrap()
@@ -129,7 +131,7 @@ mod tests {
             assert_eq!(of(&key, r#"{"state":"creating"}"#), Some(json!({ "state": "creating" })));
             assert_eq!(of(&key, "no JSON"), None);
         }
-        let entry = Key::new(Consumer::reserved("dead-letters"), "a").unwrap();
+        let entry = Space::Letters.key("a").unwrap();
         for key in [key(), entry] {
             assert_eq!(of(&key, r#"{"state":"creating"}"#), None);
         }

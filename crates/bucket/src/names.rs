@@ -41,18 +41,18 @@ impl Names {
     /// Submissions use the folders `idempotency` and `tasks`. A user's consumer may have the same name, because
     /// submissions keep their objects one level deeper.
     pub(super) fn folder(&self, consumer: &str) -> Path {
-        self.prefix.clone().join(Space::of(consumer).map_or(consumer, |space| space.name()))
+        self.prefix.clone().join(folder_of(consumer).map_or(consumer, |space| space.name()))
     }
 
     /// The object of a key.
     pub(super) fn of(&self, key: &Key) -> Path {
         let consumer = key.consumer().as_str();
         let hashed = || format!("{}{SUFFIX}", hash(key));
-        match Space::of(consumer) {
-            None => self.folder(consumer).join(hashed()),
+        match folder_of(consumer) {
             Some(Space::Idempotency) => self.folder(consumer).join(scope(key.text())).join(hashed()),
             Some(Space::Tasks) if is_id(key.text()) => self.below(&spaces::task(key.text())),
             Some(Space::Tasks) => self.below(&spaces::task(&hash(key))),
+            _ => self.folder(consumer).join(hashed()),
         }
     }
 
@@ -70,10 +70,10 @@ impl Names {
     pub(super) fn is_of_a_key(&self, name: &Path, of: Option<&str>) -> bool {
         let parts: Vec<PathPart<'_>> = name.prefix_match(&self.prefix).into_iter().flatten().collect();
         let is_one = match parts.as_slice() {
-            [_, _] => of.is_none_or(|consumer| Space::of(consumer).is_none()),
+            [_, _] => of.is_none_or(|consumer| folder_of(consumer).is_none()),
             [folder, _, _] => [Space::Idempotency, Space::Tasks].into_iter().any(|space| {
                 folder.as_ref() == space.name()
-                    && of.is_none_or(|consumer| Space::of(consumer) == Some(space))
+                    && of.is_none_or(|consumer| folder_of(consumer) == Some(space))
             }),
             _ => false,
         };
@@ -81,12 +81,17 @@ impl Names {
     }
 }
 
+/// The key space of a consumer whose objects have a folder of their own.
+pub(super) fn folder_of(consumer: &str) -> Option<Space> {
+    Space::of(consumer).filter(|space| matches!(space, Space::Idempotency | Space::Tasks))
+}
+
 /// The hash in the name of a key's object. For an idempotency key it leaves out the consumer, as the `key_hash` of its
 /// record does.
 pub(super) fn hash(key: &Key) -> String {
-    match Space::of(key.consumer().as_str()) {
+    match folder_of(key.consumer().as_str()) {
         Some(Space::Idempotency) => spaces::hash(key.text()),
-        Some(Space::Tasks) | None => spaces::hash(&key.in_full()),
+        _ => spaces::hash(&key.in_full()),
     }
 }
 
@@ -112,7 +117,7 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
-    use pushonce_core::key::{Consumer, IntoKey as _, join};
+    use pushonce_core::key::{IntoKey as _, join};
 
     const TASK: &str = "0199a3c0-7c1e-7d2a-9f00-0123456789ab";
 
@@ -148,7 +153,7 @@ mod tests {
         let mut all: HashSet<_> = texts.iter().map(|text| of("orders", text)).collect();
         // Case pairs, dots, and a consumer that looks like the encoding of another.
         all.extend(["Orders", "..", ".", "...", "2E2E"].map(|consumer| of(consumer, "a")));
-        let reserved = Key::new(Consumer::reserved("serialize"), "a").unwrap();
+        let reserved = Space::Entities.key("a").unwrap();
         all.insert(names().of(&reserved).to_string());
         assert_eq!(all.len(), texts.len() + 6);
         assert!(all.iter().all(|name| name.len() <= 1024 && !name.split('/').any(|part| part == "..")));

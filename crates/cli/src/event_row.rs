@@ -2,15 +2,14 @@
 
 use std::collections::HashMap;
 
-use chrono::{DateTime, Utc};
-use pushonce::inbox::{EventStatus, Summary, WaitReason};
+use chrono::Utc;
+use pushonce::inbox::{EventRow, EventStatus, WaitReason};
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
 
-use crate::failures::failure::shorten;
-use crate::failures::pattern::{Shared, pattern};
 use crate::key_text::display;
-use crate::output::format_time;
+use crate::output::{format_time, shorten};
+use crate::pattern::{Shared, pattern};
 use crate::rows::Row;
 
 pub(crate) const FIELDS: &str = "\
@@ -25,31 +24,32 @@ pub(crate) const FIELDS: &str = "\
   is_stored, can_replay
   runs, is_running, pattern, error    only for a failure; `error` is what its group in `failures` has in common";
 
+/// Prints a row. A failure in a list also shows the error that its group has in common.
 #[derive(Debug)]
-pub(crate) struct EventRow {
-    pub(crate) event: Summary,
+pub(crate) struct Printed {
+    pub(crate) event: EventRow,
     shared_error: Option<String>,
 }
 
-impl From<Summary> for EventRow {
-    fn from(event: Summary) -> Self {
+impl From<EventRow> for Printed {
+    fn from(event: EventRow) -> Self {
         Self { event, shared_error: None }
     }
 }
 
-impl EventRow {
+impl Printed {
     /// Gives each failure the error of its group.
-    pub(crate) fn all(events: Vec<Summary>) -> Vec<Self> {
-        let group_of = |event: &Summary| {
+    pub(crate) fn all(events: Vec<EventRow>) -> Vec<Self> {
+        let group_of = |event: &EventRow| {
             let pattern = pattern(&event.detail, event.key.as_ref());
             (event.consumer.clone(), event.status, event.step.clone(), pattern)
         };
         let mut groups = HashMap::<_, Shared>::new();
-        for event in events.iter().filter(|event| event.failure.is_some()) {
+        for event in events.iter().filter(|event| event.is_failure()) {
             groups.entry(group_of(event)).or_default().add(&event.detail);
         }
-        let row = |event: Summary| {
-            let group = event.failure.as_ref().and_then(|_| groups.get(&group_of(&event)));
+        let row = |event: EventRow| {
+            let group = event.is_failure().then(|| groups.get(&group_of(&event))).flatten();
             Self { shared_error: group.map(Shared::text), event }
         };
         events.into_iter().map(row).collect()
@@ -57,30 +57,25 @@ impl EventRow {
 }
 
 /// The key as people read it, or else the id.
-pub(crate) fn name_of(event: &Summary) -> String {
+pub(crate) fn name_of(event: &EventRow) -> String {
     let key = event.key.as_ref().map(|key| display(key.consumer().as_str(), key.text()));
     key.or_else(|| event.id.clone()).unwrap_or_default()
 }
 
-/// Whether it is stored with a route that a replay can reach.
-pub(crate) fn can_replay(event: &Summary) -> bool {
-    let request = event.failure.as_ref().map(|failure| failure.request.as_ref());
-    event.is_open && request.is_none_or(|request| request.is_some_and(|request| request.can_replay()))
+/// Whether `replay --all` can run this failure. The handler of an incomplete run may have ignored its step on purpose.
+pub(crate) fn is_replayed_in_bulk(event: &EventRow) -> bool {
+    event.status != EventStatus::Incomplete && event.can_replay()
 }
 
-pub(crate) fn awaited_signal(event: &Summary) -> Option<&str> {
+pub(crate) fn awaited_signal(event: &EventRow) -> Option<&str> {
     event
         .step
         .as_deref()
         .filter(|_| matches!(event.wait, Some((WaitReason::Signal, due_at)) if due_at > Utc::now()))
 }
 
-pub(crate) fn due_at(event: &Summary) -> Option<DateTime<Utc>> {
-    event.wait.map(|(_, due_at)| due_at)
-}
-
 /// Scripts depend on the names of these fields.
-impl Serialize for EventRow {
+impl Serialize for Printed {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (event, mut map) = (&self.event, serializer.serialize_map(None)?);
         map.serialize_entry("event_status", event.status.name())?;
@@ -93,13 +88,13 @@ impl Serialize for EventRow {
         map.serialize_entry("step", &event.step)?;
         map.serialize_entry("since", &event.since)?;
         map.serialize_entry("last_at", &event.last_at)?;
-        map.serialize_entry("due_at", &due_at(event))?;
+        map.serialize_entry("due_at", &event.due_at())?;
         map.serialize_entry("signal", &awaited_signal(event))?;
         map.serialize_entry("is_stored", &event.is_open)?;
-        map.serialize_entry("can_replay", &can_replay(event))?;
-        if let Some(failure) = &event.failure {
-            map.serialize_entry("runs", &failure.runs)?;
-            map.serialize_entry("is_running", &failure.is_running)?;
+        map.serialize_entry("can_replay", &event.can_replay())?;
+        if event.is_failure() {
+            map.serialize_entry("runs", &event.runs)?;
+            map.serialize_entry("is_running", &event.is_running)?;
             map.serialize_entry("pattern", &pattern(&event.detail, event.key.as_ref()))?;
             map.serialize_entry("error", self.shared_error.as_ref().unwrap_or(&event.detail))?;
         }
@@ -107,15 +102,14 @@ impl Serialize for EventRow {
     }
 }
 
-impl Row for EventRow {
+impl Row for Printed {
     const HEAD: &'static [&'static str] = &["STATUS", "UPDATED", "KEY", "EVENT", "DETAIL"];
 
     fn cells(&self) -> Vec<String> {
         let event = &self.event;
         let own_id =
             event.event_id.as_ref().filter(|id| event.key.as_ref().is_none_or(|key| key.text() != *id));
-        let step =
-            event.step.as_ref().filter(|_| event.failure.is_some() && event.status != EventStatus::Stale);
+        let step = event.step.as_ref().filter(|_| event.is_failure() && event.status != EventStatus::Stale);
         vec![
             event.status.to_string(),
             format_time(event.last_at),

@@ -5,10 +5,10 @@ use std::sync::Once;
 use chrono::{DateTime, Datelike as _, Utc};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use pushonce::inbox::{EventStatus, Events, Finding, Inbox, Query, Summary};
+use pushonce::inbox::{EventRow, EventStatus, Finding, Inbox, Listing, Query};
 
-use crate::failures::pattern::contains;
 use crate::output::{print_error, warn};
+use crate::pattern::contains;
 use crate::scan::Scan;
 use crate::{BoxError, duration};
 
@@ -65,27 +65,21 @@ impl Filter {
         self.consumer.is_none() && self.statuses.is_empty() && self.details.is_empty()
     }
 
-    /// The failures that match, newest first.
-    pub(crate) async fn failures(&self, inbox: &Inbox) -> Result<Vec<Summary>, BoxError> {
-        Ok(self.failures_and_findings(inbox).await?.0)
-    }
-
-    pub(crate) async fn failures_and_findings(
-        &self,
-        inbox: &Inbox,
-    ) -> Result<(Vec<Summary>, Vec<Finding>), BoxError> {
+    /// The failures and findings that match, newest first.
+    pub(crate) async fn failures(&self, inbox: &Inbox) -> Result<Listing, BoxError> {
         let is_no_failure =
             |status: &&EventStatus| !status.needs_attention() && **status != EventStatus::Stale;
         if let Some(status) = self.statuses.iter().find(is_no_failure) {
             return Err(format!("`{status}` is no failure: use `pushonce list --status {status}`").into());
         }
-        let listed = match self.details.scan.is_wanted() {
+        let mut listed = match self.details.scan.is_wanted() {
             true => inbox.scan(self.details.scan.show_progress()).await?,
             false => inbox.failures().await?,
         };
         listed.unreadable.iter().for_each(|error| print_error(error));
-        let failures = listed.found.into_iter().map(Summary::from).filter(self.matcher()).collect();
-        Ok((failures, listed.findings.into_iter().filter(|finding| self.matches_finding(finding)).collect()))
+        listed.found.retain(self.matcher());
+        listed.findings.retain(|finding| self.matches_finding(finding));
+        Ok(listed)
     }
 
     /// All failures that match, and up to `limit` other events. Without `--status`, those are the running and waiting
@@ -95,13 +89,13 @@ impl Filter {
         inbox: &Inbox,
         limit: usize,
         max_records: usize,
-    ) -> Result<Events, BoxError> {
+    ) -> Result<Listing, BoxError> {
         let (matches, has_statuses, scans) =
             (self.matcher(), !self.statuses.is_empty(), self.details.scan.is_wanted());
         let has_no_index =
             |status: &EventStatus| !status.needs_attention() && *status != EventStatus::Waiting;
-        let is_wanted = move |event: &Summary| {
-            let is_open = event.failure.is_some() || event.status <= EventStatus::Waiting;
+        let is_wanted = move |event: &EventRow| {
+            let is_open = event.is_failure() || event.status <= EventStatus::Waiting;
             (is_open || has_statuses) && matches(event)
         };
         let max_records = match self.statuses.iter().any(has_no_index) {
@@ -140,7 +134,7 @@ impl Filter {
     }
 
     /// Like [`matches`](Self::matches), but warns once if only `--consumer` hides a dead letter that has no consumer.
-    fn matcher(&self) -> impl Fn(&Summary) -> bool + use<> {
+    fn matcher(&self) -> impl Fn(&EventRow) -> bool + use<> {
         let (filter, others, warning) = (self.clone(), Self { consumer: None, ..self.clone() }, Once::new());
         move |event| {
             if filter.consumer.is_some() && event.consumer.is_none() && others.matches(event) {
@@ -150,10 +144,10 @@ impl Filter {
         }
     }
 
-    fn matches(&self, event: &Summary) -> bool {
+    fn matches(&self, event: &EventRow) -> bool {
         let Details { error, step, since, until, .. } = &self.details;
         let has_error =
-            |wanted: &String| event.failure.is_some() && contains(&event.detail, event.key.as_ref(), wanted);
+            |wanted: &String| event.is_failure() && contains(&event.detail, event.key.as_ref(), wanted);
         (self.consumer.is_none() || event.consumer == self.consumer)
             && (self.statuses.is_empty() || self.statuses.contains(&event.status))
             && error.as_ref().is_none_or(has_error)

@@ -3,6 +3,7 @@
 use pushonce::__private::entity_key;
 use pushonce::Store;
 use pushonce::key::{Consumer, Key};
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{SEPARATOR, join, parse_parts, split};
 
 use crate::BoxError;
@@ -65,7 +66,7 @@ pub(crate) async fn entity_named(store: &Store, text: &str) -> Result<Key, BoxEr
 /// The keys that this text may stand for as an entity. `owner` is its consumer, or the scope of its rule, which is then a part of the text too.
 fn entity_readings(owner: &str, text: &str) -> Vec<Key> {
     // As the log shows it.
-    let reserved = Consumer::reserved("serialize");
+    let reserved = Space::Entities.consumer();
     if owner == reserved.as_str() {
         return readings(&reserved, text);
     }

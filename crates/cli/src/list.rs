@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use chrono::{DateTime, Utc};
 use clap::Args;
 use pushonce::Store;
-use pushonce::inbox::{EventStatus, Events, Inbox, Summary};
+use pushonce::inbox::{EventRow, EventStatus, Inbox, Listing};
 use pushonce::store::Page;
 use pushonce_core::key::spaces::Space;
 use pushonce_submit::Tasks;
@@ -14,9 +14,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::actions::FORWARDED;
-use crate::event_row::{EventRow, FIELDS};
-use crate::failures::finding::FindingRow;
+use crate::event_row::{FIELDS, Printed};
 use crate::filter::Filter;
+use crate::finding::FindingRow;
 use crate::lookup::sample_size;
 use crate::output::{line, time};
 use crate::rows::{Limit, print_many};
@@ -61,9 +61,12 @@ struct Handler {
 
 impl List {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let store = self.store.open()?;
+        let inbox = Inbox::new(&store);
         if self.findings {
-            let store = self.store.open()?;
-            let (_, mut findings) = self.filter.failures_and_findings(&Inbox::new(&store)).await?;
+            let listing = self.filter.failures(&inbox).await?;
+            inbox.tidy(&listing).await;
+            let mut findings = listing.findings;
             if findings.is_empty()
                 && let Some(refusal) = refuse_unknown_consumer(&store, &self.filter).await?
             {
@@ -73,34 +76,34 @@ impl List {
             return print_many(self.store.json, &FindingRow::all(findings), "No finding matches.\n");
         }
         if !self.totals {
-            return list(&self.store, &self.filter, self.limit.get()).await;
+            return list(&self.store, &store, &self.filter, self.limit.get()).await;
         }
-        let store = self.store.open()?;
         let max_records = sample_size(&self.store).max(self.limit.get());
-        let mut events = self.filter.events(&Inbox::new(&store), self.limit.get(), max_records).await?;
-        let mut output = print_many(true, &EventRow::all(std::mem::take(&mut events.found)), "")?;
+        let mut events = self.filter.events(&inbox, self.limit.get(), max_records).await?;
+        inbox.tidy(&events).await;
+        let mut output = print_many(true, &Printed::all(std::mem::take(&mut events.found)), "")?;
         output.text += &totals(&store, events).await?;
         Ok(output)
     }
 }
 
-async fn list(args: &StoreArgs, filter: &Filter, limit: usize) -> Result<Output, BoxError> {
-    let store = args.open()?;
-    let inbox = Inbox::new(&store);
+async fn list(args: &StoreArgs, store: &Store, filter: &Filter, limit: usize) -> Result<Output, BoxError> {
+    let inbox = Inbox::new(store);
     if filter.details.scan.is_wanted() && filter.statuses.is_empty() {
-        uncertain::report(&store, filter.consumer.as_deref()).await?;
+        uncertain::report(store, filter.consumer.as_deref()).await?;
     }
     if let Some(next) = next_waiting(&inbox, filter, limit).await? {
-        return print_many(args.json, &EventRow::all(next), "");
+        return print_many(args.json, &Printed::all(next), "");
     }
-    let Events { found, counts, has_unread_keys, findings, .. } =
-        filter.events(&inbox, limit, sample_size(args)).await?;
+    let listing = filter.events(&inbox, limit, sample_size(args)).await?;
+    inbox.tidy(&listing).await;
+    let Listing { found, counts, has_unread_keys, findings, .. } = listing;
     if found.is_empty()
-        && let Some(refusal) = refuse_unknown_consumer(&store, filter).await?
+        && let Some(refusal) = refuse_unknown_consumer(store, filter).await?
     {
         return Ok(refusal);
     }
-    let mut rows = EventRow::all(found);
+    let mut rows = Printed::all(found);
     rows.truncate(limit);
     let mut output = print_many(args.json, &rows, "")?;
     let is_cut = has_unread_keys && rows.len() < limit;
@@ -137,19 +140,17 @@ async fn next_waiting(
     inbox: &Inbox,
     filter: &Filter,
     limit: usize,
-) -> Result<Option<Vec<Summary>>, BoxError> {
+) -> Result<Option<Vec<EventRow>>, BoxError> {
     if filter.statuses != [EventStatus::Waiting] || !filter.details.is_empty() || limit == usize::MAX {
         return Ok(None);
     }
-    let next = inbox
-        .next_waiting(filter.consumer.as_deref(), limit, |waiting| Summary::of_waiting(waiting, Utc::now()))
-        .await?;
+    let next = inbox.next_waiting(filter.consumer.as_deref(), limit).await?;
     Ok((next.len() == limit && next.iter().all(|event| event.status == EventStatus::Waiting)).then_some(next))
 }
 
 async fn totals(
     store: &Store,
-    Events { counts, has_unread_keys, findings, .. }: Events,
+    Listing { counts, has_unread_keys, findings, .. }: Listing,
 ) -> Result<String, BoxError> {
     let (mut activity, known) = tokio::try_join!(store.activity(), store.consumers())?;
     // Tasks have no index. Those of a quiet or an older service show only in a small store.

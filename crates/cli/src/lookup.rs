@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use pushonce::Store;
-use pushonce::inbox::{DeadLetterEntry, EventState, Inbox, Unfinished};
+use pushonce::inbox::{Inbox, StoredRequest, Unfinished};
 use pushonce::key::{Consumer, Key, KeyInLogs};
 use pushonce::store::{Filter, Page, Stored};
 use pushonce_core::__private::{KeyHistory, event_name};
@@ -58,7 +58,7 @@ pub(crate) struct Hits {
     /// Keys that have this text, or an event with this id.
     pub(crate) exact: BTreeMap<Key, Stored>,
     pub(crate) similar: BTreeMap<Key, Stored>,
-    pub(crate) events: Vec<(DeadLetterEntry, EventState)>,
+    pub(crate) events: Vec<StoredRequest>,
     consumers: BTreeSet<Consumer>,
     /// Whether every record was read.
     pub(crate) is_complete: bool,
@@ -141,7 +141,7 @@ impl Lookup<'_> {
         let Unfinished { events, mut failed_under, all_keys, is_cut } =
             Inbox::new(store).search(self.text.trim(), is_whole).await?;
         hits.is_cut = is_cut;
-        failed_under.extend(events.iter().filter_map(|(event, _)| event.named_key()));
+        failed_under.extend(events.iter().filter_map(|event| event.named_key()));
         failed_under.extend(all_keys.iter().filter(|key| self.is_hash_of(key)).cloned());
         for key in &all_keys {
             if hits.consumers.insert(key.consumer().clone()) {
@@ -154,7 +154,7 @@ impl Lookup<'_> {
         hits.similar.extend(similar);
         // A key that is the event's id says it all. Another may be done through other work.
         let stands_for = |key: Key| key.text() == self.text.trim() && hits.exact.contains_key(&key);
-        let events = events.into_iter().filter(|(event, _)| !event.named_key().is_some_and(stands_for));
+        let events = events.into_iter().filter(|event| !event.named_key().is_some_and(stands_for));
         hits.events = events.collect();
         Ok(())
     }

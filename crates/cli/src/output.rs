@@ -33,6 +33,12 @@ fn escape_json(json: &str) -> String {
     })
 }
 
+/// One long key must not push the other columns off the screen. `show` takes any part of it.
+pub(crate) fn shorten(key: &str) -> String {
+    const MAX_CHARS: usize = 80;
+    key.char_indices().nth(MAX_CHARS).map_or_else(|| key.to_owned(), |(end, _)| format!("{}…", &key[..end]))
+}
+
 /// A JSON object on one line.
 pub(crate) fn line(what: &impl Serialize) -> Result<String, BoxError> {
     Ok(escape_json(&serde_json::to_string(what)?) + "\n")

@@ -29,8 +29,8 @@ impl Purge {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let Self { store: args, limit } = self;
         let store = args.open()?;
-        // A listing deletes the requests that are done.
-        Inbox::new(&store).failures().await?;
+        let inbox = Inbox::new(&store);
+        inbox.tidy(&inbox.failures().await?).await;
         let limit = limit.get();
         let mut purged = 0;
         let progress = progress::start(None, "deleted");

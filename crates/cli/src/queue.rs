@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 use chrono::{DateTime, Utc};
 use pushonce::__private::letters::first_published;
-use pushonce::inbox::DeadLetterEntry;
+use pushonce::inbox::StoredRequest;
 use pushonce::key::Key;
 
 /// Each message is in memory several times while it is read and published. A larger message goes alone.
@@ -25,7 +25,7 @@ pub(crate) struct Queued {
 }
 
 impl Queued {
-    pub(crate) fn of(entry: &DeadLetterEntry) -> Self {
+    pub(crate) fn of(entry: &StoredRequest) -> Self {
         let number = entry.message_id.as_ref().or(entry.source_message_id.as_ref());
         Self {
             age: (

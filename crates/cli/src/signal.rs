@@ -103,8 +103,8 @@ impl Signal {
     /// Why no handler may run now.
     async fn explain(&self, inbox: &Inbox, key: &Key) -> Result<String, BoxError> {
         let found = inbox.events_of(key, Depth::Named).await?;
-        let awaited = found.summary().and_then(awaited_signal).filter(|awaited| *awaited != self.name);
-        Ok(match (found.summary().map(|event| event.status), awaited) {
+        let awaited = found.row().and_then(awaited_signal).filter(|awaited| *awaited != self.name);
+        Ok(match (found.row().map(|event| event.status), awaited) {
             (None, _) => ", which has no run yet. If you expected one, check its spelling".to_owned(),
             (_, Some(awaited)) => {
                 format!(", which waits for `{}` instead. Check the name's spelling", escape(awaited))
@@ -118,5 +118,5 @@ impl Signal {
 }
 
 async fn status_of(inbox: &Inbox, key: &Key) -> Result<Option<EventStatus>, BoxError> {
-    Ok(inbox.events_of(key, Depth::SearchUnlessDone).await?.summary().map(|event| event.status))
+    Ok(inbox.events_of(key, Depth::SearchUnlessDone).await?.row().map(|event| event.status))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pushonce::Store;
-use pushonce::inbox::{Inbox, Summary};
+use pushonce::inbox::{EventRow, Inbox};
 use pushonce::key::Key;
 use pushonce::store::{self, Page};
 use pushonce_core::__private::MAX_CONSUMERS;
@@ -27,7 +27,7 @@ pub(crate) const NO_REQUEST: &str = "no stored request has this id; it is delete
 pub(crate) enum Target {
     /// It may have no record yet.
     Key(Key),
-    Event(Box<Summary>),
+    Event(Box<EventRow>),
     /// With what was typed, and the reason.
     Unknown(String, String),
 }
@@ -131,7 +131,7 @@ impl Target {
     /// The stored events of a lookup, and the keys that none of them names.
     pub(crate) async fn all(inbox: &Inbox, hits: &Hits) -> Result<Vec<Self>, BoxError> {
         let mut found = Vec::new();
-        for (event, _) in &hits.events {
+        for event in &hits.events {
             found.extend(inbox.event(&event.id).await?.map(|event| Self::Event(Box::new(event))));
         }
         for (key, stored) in &hits.exact {
@@ -141,7 +141,7 @@ impl Target {
             // The key may have other events, which the id of this one must not stand for.
             let is_done = key.text() != hits.text && has_completed(stored, &hits.text);
             found.push(match is_done {
-                true => Self::Event(Box::new(Summary::of_success(key, stored, &hits.text))),
+                true => Self::Event(Box::new(EventRow::of_success(key, stored, &hits.text))),
                 false => Self::Key(key.clone()),
             });
         }

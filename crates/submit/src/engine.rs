@@ -10,7 +10,7 @@ use super::{SubmitError, Task, TaskId, TaskState, Tasks, task_record};
 use crate::document::{self, Document as _};
 use pushonce_core::chain::{chain, chain_about};
 use pushonce_core::key::spaces::Space;
-use pushonce_core::key::{Consumer, Key, KeyInLogs};
+use pushonce_core::key::{Key, KeyInLogs};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
 use pushonce_core::store::record::{Record, State};
@@ -50,9 +50,7 @@ async fn submit_and_log(submission: Submission) -> Result<Submitted, SubmitError
 
 /// Logs what an operator must see, with the key hashed.
 fn log(error: &SubmitError, key: Option<&str>) {
-    let shown = |source: &(dyn Error + 'static)| match key
-        .map(|key| Key::new(Consumer::reserved("idempotency"), key))
-    {
+    let shown = |source: &(dyn Error + 'static)| match key.map(|key| Space::Idempotency.key(key)) {
         Some(Ok(key)) => chain_about(&key.in_logs(KeyInLogs::Hashed), source),
         Some(Err(_)) | None => chain(source),
     };

@@ -46,7 +46,7 @@ impl Document for KeyRecord {
 
 /// The entry of a key. Scope and key are joined so that `a` + `b:c` and `a:b` + `c` differ.
 pub(super) fn entry(store: &Store, scope: &str, key: &str) -> Result<Entry, StoreError> {
-    document::entry_in(Space::Idempotency, joined(scope, key), store)
+    Entry::in_space(store, Space::Idempotency, joined(scope, key))
 }
 
 fn joined(scope: &str, key: &str) -> String {

@@ -2,7 +2,7 @@
 //!
 //! A [`Submitter`] records each task in the store, then publishes its message. The task's worker is a push
 //! handler behind `IdempotentLayer`; add `.follow(submitter.tasks())` to the layer to keep the task's state
-//! up to date. [`routes()`] offers the same over HTTP, and [`dead_letter`] receives failed messages.
+//! up to date. [`routes()`] offers the same over HTTP.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -20,7 +20,6 @@
 //! ```
 #![warn(clippy::disallowed_methods)]
 
-pub mod dead_letter;
 mod digest;
 mod engine;
 mod error;
@@ -38,6 +37,11 @@ mod task;
 mod task_record;
 mod tasks;
 mod validate;
+
+/// Receives the dead letters of a subscription, and with [`follow`](dead_letter::Receiver::follow) fails their tasks.
+pub mod dead_letter {
+    pub use pushonce::inbox::{Received, Receiver, receiver};
+}
 
 use pushonce::__private::document;
 pub use pushonce::inbox::Listed;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
-use super::document::{Document, entry_in};
+use super::document::Document;
 use super::{Task, TaskId, digest};
 use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::{Amend, Entry, Stamp};
@@ -17,7 +17,7 @@ impl Document for Task {
 
 /// The entry of a task.
 pub(super) fn entry(store: &Store, id: TaskId) -> Result<Entry, StoreError> {
-    entry_in(Space::Tasks, id.to_string(), store)
+    Entry::in_space(store, Space::Tasks, id.to_string())
 }
 
 /// Whether `data` is the task's input. A record without a digest matches any data.

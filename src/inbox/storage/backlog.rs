@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::records::RequestRecord;
 use super::wait::OVERDUE_LEASES;
 use crate::document::{self, Document};
-use pushonce_core::key::{Consumer, Key};
+use pushonce_core::key::Consumer;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 use pushonce_core::time::{duration_micros, micros};
@@ -93,5 +94,5 @@ impl Backlogs {
 }
 
 fn entry(store: &Store, consumer: &str) -> Option<Entry> {
-    Some(Entry { store: store.clone(), key: Key::new(Consumer::reserved("backlog"), consumer).ok()? })
+    Entry::in_space(store, Space::Backlog, consumer).ok()
 }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use super::records::{self, RequestRecord, Space};
-use super::request::{Grant, Overrides, StoredRequest};
+use serde::{Deserialize, Serialize};
+
+use super::records::{self, RequestRecord};
+use super::request::{StoredRequest, is_default};
 use crate::document::Document as _;
 use pushonce_core::key::join;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::spaces::hash;
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random;
@@ -17,6 +20,40 @@ const REQUEST_PREFIX: &str = "inbox.";
 const GRANT_TTL: Duration = Duration::from_secs(5 * 60);
 /// An event can hold several grants, because several operators may replay it at once.
 const MAX_GRANTS: usize = 4;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Grant {
+    /// The SHA-256 of its secret, so that read access to the store is not enough to use it.
+    pub(super) hash: String,
+    /// The grant expires when the request's record reaches this age, so that only the store's clock matters.
+    pub(super) until_age_seconds: u64,
+    #[serde(flatten)]
+    pub(crate) overrides: Overrides,
+    /// A hash of the grant's secret and the replay's body, which holds the operator's extra headers and query parameters.
+    /// `None` if the operator supplied none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) supplied: Option<String>,
+}
+
+/// What an operator lets a replay do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Overrides {
+    /// Run from the first step, even if the key's record has expired or later work has reused the key.
+    pub(crate) from_start: bool,
+    /// Accept the replay on a path that differs from the stored one, because the route has moved (`replay --path`).
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) has_moved: bool,
+    /// Run even if a newer event of the same entity has begun.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) allows_stale: bool,
+    /// End the sleep that the event is in.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) skips_wait: bool,
+    /// Run new steps in the place of finished ones, if the event was held back for that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) is_named: bool,
+}
 
 /// Stores a grant, and returns the value for the replay's grant header. `body` is the body that the replay will send.
 /// Returns `None` if the event is gone, redriven or discarded.
@@ -66,7 +103,7 @@ pub(crate) fn parse<'a>(store: &Store, value: &'a str) -> Option<(Entry, &'a str
     let (space, value) =
         value.strip_prefix(REQUEST_PREFIX).map_or((Space::Letters, value), |rest| (Space::Requests, rest));
     let (id, secret) = value.split_once('.')?;
-    Some((space.entry(store, id)?, secret))
+    Some((records::entry(store, space, id)?, secret))
 }
 
 /// Consumes a grant, and returns it with the stored request and its payload. `None` if there is no such grant.

@@ -61,7 +61,7 @@ pub(crate) struct HttpRequest {
     pub(super) headers: Vec<(String, String)>,
     pub(crate) format: Format,
     pub(crate) digest: String,
-    /// `None` if the body equals the event's data. `DeadLetterEntry::data` then holds the only copy.
+    /// `None` if the body equals the event's data. `StoredRequest::data` then holds the only copy.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]
     pub(super) body: Option<Bytes>,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "base64_bytes")]

@@ -6,16 +6,17 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::letter::DeadLetterEntry;
 use super::marker::parse_key;
+use super::progress::{Binding, Flags};
 use super::records::id_of;
-use super::request::{Binding, Flags, StoredRequest};
+use super::request::StoredRequest;
 use super::subscriptions::with_part;
 use crate::delivery::unwrapped::is_transport;
 use crate::document::{Document, read_key};
 use crate::pubsub::dead_letter::is_of_dead_letter;
 use pushonce_core::__private::{Identity, OtherWork};
-use pushonce_core::key::{Consumer, Key, hex};
+use pushonce_core::key::spaces::Space;
+use pushonce_core::key::{Key, hex};
 use pushonce_core::lease::Entry;
 use pushonce_core::store::{Store, StoreError};
 
@@ -50,12 +51,8 @@ impl Document for LastAttempt {
 }
 
 impl LastAttempt {
-    pub(crate) fn space() -> Consumer {
-        Consumer::reserved("last-attempts")
-    }
-
     /// Finds the link of a forwarded message.
-    pub(crate) async fn read(store: &Store, forwarded: &DeadLetterEntry) -> Result<Option<Self>, StoreError> {
+    pub(crate) async fn read(store: &Store, forwarded: &StoredRequest) -> Result<Option<Self>, StoreError> {
         let (Some(subscription), Some(published), Some(data)) =
             (&forwarded.subscription, forwarded.published_at, &forwarded.data)
         else {
@@ -139,5 +136,5 @@ fn entry(
     ];
     let own = attributes.iter().filter(|(name, _)| !is_of_dead_letter(name));
     parts.extend(own.flat_map(|(name, value)| [name.clone(), value.clone()]));
-    Some(Entry { store: store.clone(), key: Key::new(LastAttempt::space(), id_of(&parts)).ok()? })
+    Entry::in_space(store, Space::Links, id_of(&parts)).ok()
 }

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::records::{self, Space};
+use super::records;
 use crate::document::{Document, read_key};
-use crate::listed::Listed;
 use pushonce_core::__private::event_name;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::record::{Record, State, Verb};
-use pushonce_core::store::{Page, Store, StoreError, Stored, Version};
+use pushonce_core::store::{Store, StoreError, Stored, Version};
 
 /// Extra TTL for a marker. With a day to spare, a key that keeps failing needn't have its marker extended on every failure.
 const EXTENSION: Duration = Duration::from_secs(24 * 60 * 60);
@@ -79,11 +79,6 @@ impl Marker {
         parse_key(self.key.as_ref()?)
     }
 
-    /// Reads one page of markers.
-    pub async fn list(store: &Store, page: &Page) -> Result<Listed<Self>, StoreError> {
-        Listed::read(store, space(), page).await
-    }
-
     /// Stores the marker for at least `ttl`.
     pub async fn write(self, store: &Store, ttl: Duration) -> Result<(), StoreError> {
         self.write_versioned(store, ttl).await.map(drop)
@@ -132,7 +127,7 @@ impl Marker {
 
     /// Deletes a key's marker. If an open dead letter has the marker's own id, the marker stays so listings find it.
     pub(crate) async fn delete_unless_kept(&self, store: &Store) -> Result<(), StoreError> {
-        if Space::Letters.read(store, &self.id).await?.is_none_or(|found| !found.is_open()) {
+        if records::read(store, Space::Letters, &self.id).await?.is_none_or(|found| !found.is_open()) {
             self.delete(store).await
         } else {
             Ok(())
@@ -140,16 +135,11 @@ impl Marker {
     }
 
     pub(super) fn entry(&self, store: &Store) -> Result<Entry, StoreError> {
-        let key = Key::new(space(), &self.id).map_err(|error| StoreError::refused(error.to_string()))?;
-        Ok(Entry { store: store.clone(), key })
+        Entry::in_space(store, Space::Markers, &self.id)
     }
 }
 
 pub(crate) fn parse_key(full: &str) -> Option<Key> {
     let (consumer, text) = full.split_once(':')?;
     Key::new(Consumer::new(consumer).ok()?, text).ok()
-}
-
-pub(in crate::inbox) fn space() -> Consumer {
-    Consumer::reserved("failures")
 }

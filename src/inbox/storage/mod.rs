@@ -1,5 +1,6 @@
-//! The inbox's records: a stored request for each event, its chunks and grants, and markers for failures without a request.
+//! What is stored: a request for each event, its chunks and grants, and markers for failures without a request.
 
+pub(crate) mod address;
 pub(crate) mod backlog;
 mod base64_bytes;
 pub(crate) mod credentials;
@@ -7,10 +8,11 @@ pub(crate) mod finding;
 pub(crate) mod grant;
 pub(crate) mod http;
 pub(crate) mod last_attempt;
-pub(crate) mod letter;
 pub(crate) mod lock;
 pub(crate) mod marker;
+pub(crate) mod origin;
 pub(crate) mod payload;
+pub(crate) mod progress;
 pub(crate) mod push;
 pub(crate) mod records;
 pub(crate) mod request;

@@ -1,4 +1,4 @@
-//! Moves the parts of a dead letter that don't fit its record into chunks, and back.
+//! Moves the parts of a stored request that don't fit its record into chunks, and back.
 
 use std::ops::Range;
 
@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 
-use super::letter::{DeadLetterEntry, Part};
-use crate::document::Document;
+use super::request::{Part, StoredRequest};
+use crate::document::Document as _;
 use pushonce_core::__private::{Blob, DEAD_LETTER_TTL};
 use pushonce_core::lease::Entry;
 use pushonce_core::store::StoreError;
@@ -15,15 +15,11 @@ use pushonce_core::store::record::DATA_LIMIT;
 
 /// Leaves room in the record for fields that are added later, such as an error or a grant.
 const MAX_INLINE_BYTES: usize = DATA_LIMIT - 12 * 1024;
-/// If an entry is too large for its record even without its payloads, its other fields move to chunks too. A text field,
+/// If a request is too large for its record even without its payloads, its other fields move to chunks too. A text field,
 /// such as the key or the reason, also stays in the record if it is at most this long.
 pub(crate) const MAX_FIELD_BYTES: usize = 1024;
 
-impl Document for DeadLetterEntry {
-    const NAME: &str = "a dead letter";
-}
-
-impl DeadLetterEntry {
+impl StoredRequest {
     fn part(&mut self, part: Part) -> Option<&mut Option<Bytes>> {
         match part {
             Part::Head => None,
@@ -33,13 +29,18 @@ impl DeadLetterEntry {
         }
     }
 
+    /// The progress always stays in the record, for which `MAX_INLINE_BYTES` leaves room.
+    fn encode_message(&self) -> Result<Bytes, StoreError> {
+        self.clone().without_progress().encode()
+    }
+
     pub(crate) fn fits(&self) -> Result<bool, StoreError> {
         let request = self.http.iter().flat_map(|request| [&request.body, &request.original_body]);
         let payload: usize = request.chain([&self.data]).flatten().map(Bytes::len).sum();
-        Ok(payload <= MAX_INLINE_BYTES && self.encode()?.len() <= MAX_INLINE_BYTES)
+        Ok(payload <= MAX_INLINE_BYTES && self.encode_message()?.len() <= MAX_INLINE_BYTES)
     }
 
-    /// Writes the large parts as chunks, and returns the rest of the entry, which fits into a record.
+    /// Writes the large parts as chunks, and returns the rest of the request, which fits into a record.
     pub(super) async fn write_chunks(mut self, owner: &Entry) -> Result<Self, StoreError> {
         match self.move_to_chunks(owner).await {
             Ok(()) => Ok(self),
@@ -50,7 +51,7 @@ impl DeadLetterEntry {
         }
     }
 
-    /// Erases the chunks of an entry that was never stored.
+    /// Erases the chunks of a request that was never stored.
     pub(super) fn abandon_chunks(&self, owner: &Entry) {
         self.chunks.values().for_each(|blob| blob.abandon(owner));
     }
@@ -71,7 +72,7 @@ impl DeadLetterEntry {
             }
         }
         if !self.fits()? {
-            let head = write(&self.encode()?).await?;
+            let head = write(&self.encode_message()?).await?;
             self.chunks.insert(Part::Head, head);
             self.strip_head();
         }
@@ -90,7 +91,7 @@ impl DeadLetterEntry {
     }
 
     /// Erases everything except the fields that identify the event, such as the key. A long key is stored in the
-    /// `Part::Head` chunk and is missing from `self`, so it is copied from `whole`: the same entry with that chunk loaded.
+    /// `Part::Head` chunk and is missing from `self`, so it is copied from `whole`: the same request with that chunk loaded.
     pub(crate) fn erase_head(&mut self, whole: &Self) {
         self.key = self.key.take().or_else(|| whole.key.clone());
         (self.reason, self.ordering_key) = (None, None);
@@ -98,14 +99,15 @@ impl DeadLetterEntry {
         self.strip_head();
     }
 
-    /// Returns the entry with its `Part::Head` chunk loaded, or `None` without that chunk. The result is too large to store.
+    /// Returns the request with its `Part::Head` chunk loaded, if it has one. The result is too large to store.
     pub(super) async fn read_head(&self, owner: &Entry) -> Result<Option<Self>, StoreError> {
         let Some(blob) = self.chunks.get(&Part::Head) else { return Ok(None) };
         let head: Self = serde_json::from_slice(&self.read_part(*blob, owner).await?)
             .map_err(|error| StoreError::Corrupt { what: format!("the head of {}: {error}", self.id) })?;
         let Self { state, source, reason, key, redriven, discarded_at, chunks, .. } = self.clone();
         let (reason, key) = (reason.or(head.reason), key.or(head.key));
-        Ok(Some(Self { state, source, reason, key, redriven, discarded_at, chunks, ..head }))
+        let whole = Self { state, source, reason, key, redriven, discarded_at, chunks, ..head };
+        Ok(Some(whole.with_progress_of(self.clone())))
     }
 
     /// Reads all chunks. The result is too large to be written back.
@@ -140,21 +142,19 @@ impl DeadLetterEntry {
         }
         self
     }
-}
 
-#[doc(hidden)]
-impl DeadLetterEntry {
-    /// Whether the message's data is stored, either in the entry itself or in chunks that may not have been loaded.
+    /// Whether the message's data is stored, either in the request itself or in chunks that may not have been loaded.
     pub fn has_data(&self) -> bool {
         self.data.is_some()
             || self.chunks.contains_key(&Part::Data)
             || self.http.as_ref().is_some_and(|request| request.data_at.is_some())
     }
 
-    /// The entry without the message's data and the HTTP request.
+    /// Without the message's data, its HTTP request and its progress.
     #[must_use]
+    #[doc(hidden)]
     pub fn without_payload(self) -> Self {
-        Self { data: None, http: None, chunks: Default::default(), ..self }
+        Self { data: None, http: None, chunks: Default::default(), ..self.without_progress() }
     }
 }
 

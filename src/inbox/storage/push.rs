@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::http::{Format, HttpRequest};
-use super::letter::DeadLetterEntry;
+use super::request::StoredRequest;
 use crate::delivery::unwrapped::is_transport;
 
 /// How a subscription pushes its messages.
@@ -38,7 +38,7 @@ pub(crate) struct Push {
 }
 
 impl Push {
-    pub(crate) fn request(&self, letter: &DeadLetterEntry, host: Option<&str>) -> HttpRequest {
+    pub(crate) fn request(&self, letter: &StoredRequest, host: Option<&str>) -> HttpRequest {
         let (id, data) = (self.message_id.as_str(), letter.data.clone().unwrap_or_default());
         let time = letter.published_at.map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true));
         let (attempt, source) = (letter.attempts.map(|attempts| attempts.to_string()), self.source());

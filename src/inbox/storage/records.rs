@@ -1,82 +1,70 @@
 //! Reads, changes and deletes the records of stored requests.
 //!
-//! The records live in two namespaces. `Space::Requests` has the requests that routes store, and is listed directly.
+//! The records live in two key spaces. `Space::Requests` has the requests that routes store, and is listed directly.
 //! `Space::Letters` has dead letters from a topic or under a marker's id, which a listing finds through `marker.rs`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::request::{Closure, StoredRequest};
-use crate::document::{Document as _, read_key};
+use super::progress::Closure;
+use super::request::StoredRequest;
+use crate::document::{Document as _, read_key, time};
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::spaces::hash;
-use pushonce_core::key::{Consumer, Key, join};
+use pushonce_core::key::{Key, join};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::record::State;
-use pushonce_core::store::{Filter, Page, Store, StoreError, Stored};
+use pushonce_core::store::{Filter, Found, Store, StoreError, Stored};
 use pushonce_core::time::duration_micros;
 
 pub(crate) const ID_PREFIX: &str = "dl-";
 const ID_DIGITS: usize = 32;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Space {
-    Requests,
-    Letters,
+/// The store's entry for this id, or `None` if the id is invalid.
+pub(crate) fn entry(store: &Store, space: Space, id: &str) -> Option<Entry> {
+    let digits = id.strip_prefix(ID_PREFIX)?;
+    let is_valid =
+        digits.len() == ID_DIGITS && digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    Entry::in_space(store, space, id).ok().filter(|_| is_valid)
 }
 
-impl Space {
-    pub(crate) fn consumer(self) -> Consumer {
-        Consumer::reserved(match self {
-            Self::Requests => "inbox",
-            Self::Letters => "dead-letters",
-        })
+pub(crate) async fn read(store: &Store, space: Space, id: &str) -> Result<Option<RequestRecord>, StoreError> {
+    match entry(store, space, id) {
+        Some(at) => RequestRecord::read(at).await,
+        None => Ok(None),
     }
+}
 
-    /// The store's entry for this id, or `None` if the id is invalid.
-    pub(crate) fn entry(self, store: &Store, id: &str) -> Option<Entry> {
-        let digits = id.strip_prefix(ID_PREFIX)?;
-        if digits.len() != ID_DIGITS || !digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-        {
-            return None;
-        }
-        Some(Entry { store: store.clone(), key: Key::new(self.consumer(), id).ok()? })
-    }
+pub(crate) fn filter(space: Space) -> Filter {
+    Filter { prefix: format!("{}:", space.consumer()), state: Some(State::Done) }
+}
 
-    pub(crate) async fn read(self, store: &Store, id: &str) -> Result<Option<RequestRecord>, StoreError> {
-        match self.entry(store, id) {
-            Some(at) => RequestRecord::read(at).await,
-            None => Ok(None),
-        }
-    }
-
-    pub(crate) async fn list(
-        self,
-        store: &Store,
-        page: &Page,
-    ) -> Result<(Vec<Result<RequestRecord, StoreError>>, Option<String>), StoreError> {
-        let filter = Filter { prefix: format!("{}:", self.consumer()), state: Some(State::Done) };
-        let listing = store.list(&filter, page).await?;
-        let events = listing.found.into_iter().filter_map(|found| {
-            let at = self.entry(store, found.key.strip_prefix(&filter.prefix)?)?;
-            found.stored.and_then(|stored| RequestRecord::of(at, Some(stored))).transpose()
-        });
-        Ok((events.collect(), listing.next))
-    }
+/// Decodes a record of a listing. `None` if it has expired, or is no stored request.
+pub(crate) fn decode(store: &Store, found: Found) -> Option<Result<RequestRecord, StoreError>> {
+    let (consumer, id) = found.key.split_once(':')?;
+    let space = Space::of(consumer).filter(|space| matches!(space, Space::Requests | Space::Letters))?;
+    let at = entry(store, space, id)?;
+    found.stored.and_then(|stored| RequestRecord::of(at, Some(stored))).transpose()
 }
 
 pub(crate) fn id_of(parts: &[String]) -> String {
     format!("{ID_PREFIX}{}", &hash(&join(parts))[..ID_DIGITS])
 }
 
-/// The id of a key's marker. Lookups of a dead letter try this id too, because one may be stored under it.
+/// The id of a key's marker.
 pub(crate) fn id_of_key(key: &Key) -> String {
     id_of(&["key".to_owned(), key.in_full()])
 }
 
+/// A dead letter may be stored under the id of its key's marker, in place of its event's id.
+pub(crate) async fn letter_of_key(store: &Store, key: &Key) -> Result<Option<RequestRecord>, StoreError> {
+    read(store, Space::Letters, &id_of_key(key)).await
+}
+
 pub(crate) async fn find(store: &Store, id: &str) -> Result<Option<RequestRecord>, StoreError> {
-    match Space::Requests.read(store, id).await? {
-        None => Space::Letters.read(store, id).await,
+    match read(store, Space::Requests, id).await? {
+        None => read(store, Space::Letters, id).await,
         found => Ok(found),
     }
 }
@@ -125,7 +113,7 @@ impl RequestRecord {
     /// Loads the headers and other fields that were too large for the record. `None` if the event has been deleted.
     pub(crate) async fn with_head(mut self) -> Result<Option<Self>, StoreError> {
         match self.request.read_head(&self.at).await {
-            Ok(head) => self.request.letter = head.unwrap_or(self.request.letter),
+            Ok(head) => self.request = head.unwrap_or(self.request),
             Err(_) if self.has_changed().await? => return Box::pin(Self::read(self.at)).await,
             Err(error) => return Err(error),
         }
@@ -136,18 +124,21 @@ impl RequestRecord {
     pub(crate) async fn with_payload(self) -> Result<Option<Self>, StoreError> {
         let mut found = self;
         loop {
-            match found.request.letter.clone().read_chunks(&found.at).await {
-                Ok(letter) => {
-                    return Ok(Some(Self {
-                        request: StoredRequest { letter, ..found.request }.with_value_digest(),
-                        ..found
-                    }));
-                }
+            match found.request.clone().read_chunks(&found.at).await {
+                Ok(whole) => return Ok(Some(Self { request: whole.with_value_digest(), ..found })),
                 Err(error) if !found.has_changed().await? => return Err(error),
                 Err(_) => {}
             }
             let Some(latest) = Self::read(found.at).await? else { return Ok(None) };
             found = latest;
+        }
+    }
+
+    /// Reads the record of the key under which the event runs.
+    pub(crate) async fn read_work_key(&self) -> Result<Option<Stored>, StoreError> {
+        match self.work_key() {
+            Some(key) => read_key(&self.at.store, &key).await,
+            None => Ok(None),
         }
     }
 
@@ -158,13 +149,13 @@ impl RequestRecord {
 
     /// Drops the payload to save memory in a listing. `delete` still works on the result.
     pub(crate) fn without_data(mut self) -> Self {
-        self.request.letter = self.request.letter.without_data();
+        self.request = self.request.without_data();
         self.stored.record.data = Bytes::new();
         self
     }
 
     pub(crate) fn is_in(&self, space: Space) -> bool {
-        *self.at.key.consumer() == space.consumer()
+        Space::of(self.at.key.consumer().as_str()) == Some(space)
     }
 
     /// Whether the request was stored by the route that received it, rather than by the receiver of a dead-letter topic.
@@ -186,6 +177,12 @@ impl RequestRecord {
     /// The time at which the record was read: the time of its last write, plus the age that the store reports.
     pub(crate) fn now_us(&self) -> u64 {
         self.stored.record.written.saturating_add(duration_micros(self.stored.age))
+    }
+
+    /// Whether its message was published at least this long ago.
+    pub(crate) fn is_older_than(&self, ttl: Duration) -> bool {
+        let age = time(self.now_us()) - self.published_at.unwrap_or(self.received_at);
+        age.to_std().is_ok_and(|age| age >= ttl)
     }
 
     /// A delivery has a limited time to handle the request, after which the event counts as stuck. Returns how much of that

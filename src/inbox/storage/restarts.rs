@@ -3,11 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::records::{RequestRecord, Space, id_of_key};
-use super::request::Binding;
+use super::progress::Binding;
+use super::records::{self, RequestRecord, id_of_key};
 use crate::document::{self, Document};
 use pushonce_core::__private::DEAD_LETTER_TTL;
-use pushonce_core::key::{Consumer, Key};
+use pushonce_core::key::Key;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
 
@@ -49,7 +50,7 @@ impl Restarts {
     pub(crate) async fn own_keys(store: &Store, key: &Key) -> Result<Vec<Key>, StoreError> {
         let mut keys = Vec::new();
         for id in Self::ids(store, key).await? {
-            let found = Space::Requests.read(store, &id).await?;
+            let found = records::read(store, Space::Requests, &id).await?;
             let is_own = |found: &RequestRecord| {
                 found.is_open()
                     && found.binding() == Binding::Restart
@@ -62,5 +63,5 @@ impl Restarts {
 }
 
 fn entry(store: &Store, key: &Key) -> Option<Entry> {
-    Some(Entry { store: store.clone(), key: Key::new(Consumer::reserved("restarts"), id_of_key(key)).ok()? })
+    Entry::in_space(store, Space::Restarts, id_of_key(key)).ok()
 }

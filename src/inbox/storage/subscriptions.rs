@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use crate::document::{self, Document, read_key};
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Consumer, Key, join, split};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::store::{Store, StoreError};
@@ -79,8 +80,5 @@ pub(crate) fn with_part(key: &Key, part: &str) -> Option<Key> {
 }
 
 fn entry(store: &Store, consumer: &Consumer) -> Option<Entry> {
-    Some(Entry {
-        store: store.clone(),
-        key: Key::new(Consumer::reserved("subscriptions"), consumer.as_str()).ok()?,
-    })
+    Entry::in_space(store, Space::Subscriptions, consumer.as_str()).ok()
 }

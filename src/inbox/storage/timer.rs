@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::records::{RequestRecord, Space};
+use super::records::{self, RequestRecord};
 use crate::document::{Document, read_key};
 use pushonce_core::__private::DEAD_LETTER_TTL;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::{Amend, Entry, First};
 use pushonce_core::random::Id;
-use pushonce_core::store::{Filter, Found, Page, Store, StoreError, Stored};
+use pushonce_core::store::{Filter, Found, Pages, Store, StoreError, Stored};
 use pushonce_core::time::{duration_micros, micros};
 
 const PAGE_SIZE: usize = 1000;
@@ -61,12 +62,8 @@ pub(crate) struct TimerRecord {
     document: StoredTimer,
 }
 
-fn space() -> Consumer {
-    Consumer::reserved("timers")
-}
-
 pub(crate) fn filter(consumer: &Consumer) -> Filter {
-    Filter { prefix: format!("{}:{consumer}:", space()), state: None }
+    Filter { prefix: format!("{}:{consumer}:", Space::Timers.consumer()), state: None }
 }
 
 /// Deletes the timers of these requests. `erase` needs this, because a timer stores a URL path, which may be personal data.
@@ -76,19 +73,17 @@ pub(crate) async fn delete_for(
     requests: &[&RequestRecord],
 ) -> Result<(), StoreError> {
     store.index_timers().await?;
-    let (filter, mut page) = (filter(consumer), Page { after: None, limit: PAGE_SIZE });
-    loop {
-        let listing = store.list(&filter, &page).await?;
-        for timer in listing.found.into_iter().filter_map(|found| TimerRecord::listed(store, found)) {
+    let mut pages = Pages::new(store, filter(consumer), PAGE_SIZE);
+    while let Some(page) = pages.next().await? {
+        for timer in page.into_iter().filter_map(|found| TimerRecord::listed(store, found)) {
             let Some(known) = requests.iter().find(|known| known.id == timer.request_id()) else { continue };
             // If a new event has reused the request's id, the timer may belong to that event, so keep the timer.
             if RequestRecord::read(known.at.clone()).await?.is_none_or(|found| known.is_still(&found)) {
                 timer.delete().await?;
             }
         }
-        let Some(next) = listing.next else { return Ok(()) };
-        page.after = Some(next);
     }
+    Ok(())
 }
 
 /// Whether the event's key is now parked to wait for a newer timer of the same event, which makes `timer` obsolete.
@@ -112,7 +107,7 @@ impl TimerRecord {
         (method, path): (String, String),
         place: Place,
     ) -> Result<Option<Self>, StoreError> {
-        let key = Key::new(space(), format!("{consumer}:{at_us:020}:{timer}"));
+        let key = Key::new(Space::Timers.consumer(), format!("{consumer}:{at_us:020}:{timer}"));
         let at =
             Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? };
         let document =
@@ -131,7 +126,7 @@ impl TimerRecord {
 
     /// The timer in a listed record. `None` if the record is blank, expired or unreadable.
     pub(crate) fn listed(store: &Store, found: Found) -> Option<Self> {
-        let key = Key::new(space(), found.key.split_once(':')?.1).ok()?;
+        let key = Key::new(Space::Timers.consumer(), found.key.split_once(':')?.1).ok()?;
         Self::of(Entry { store: store.clone(), key }, found.stored.ok()?)
     }
 
@@ -169,7 +164,7 @@ impl TimerRecord {
 
     /// Whether this timer is obsolete: its event is gone, closed or a dead letter, or now waits for another timer.
     pub(crate) async fn has_ended(&self) -> Result<bool, StoreError> {
-        match Space::Requests.read(&self.at.store, self.request_id()).await? {
+        match records::read(&self.at.store, Space::Requests, self.request_id()).await? {
             // `replay --path` moves an event to a new path and creates a new timer, so a timer with the old path is
             // obsolete. `is_replaced` isn't enough here: it needs a parked key, and a running handler's key isn't parked.
             Some(request)

@@ -87,7 +87,7 @@ pub(crate) async fn upsert(
         first = amended.latest.clone().map_or(First::Nothing, First::Is);
         let (unused, is_new) = match amended.value {
             Step::NeedsChunks => {
-                (arrived.letter, is_ready) = (arrived.letter.write_chunks(&at).await?, true);
+                (arrived, is_ready) = (arrived.write_chunks(&at).await?, true);
                 continue;
             }
             Step::MustExtend(request) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::HeaderMap;
 
 use crate::delivery::Trace;
-use crate::inbox::storage::request::Binding;
+use crate::inbox::storage::progress::Binding;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::request::RequestWriter;

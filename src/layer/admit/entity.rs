@@ -4,7 +4,7 @@ use http::request::Parts;
 
 use super::claim;
 use crate::document::read_key;
-use crate::inbox::half_done;
+use crate::inbox::change::half_done;
 use crate::layer::read::key::Event;
 use crate::layer::rejection::Rejection;
 use crate::layer::request::RequestWriter;

@@ -4,7 +4,7 @@ use futures_util::future::try_join_all;
 
 use super::decide::{Arrival, Candidate, Keys, Request, Snapshot};
 use crate::document::read_key;
-use crate::inbox::storage::records::Space;
+use crate::inbox::storage::records;
 use crate::inbox::storage::request::StoredRequest;
 use crate::inbox::storage::wait::WaitReason;
 use crate::layer::read::key::Event;
@@ -12,6 +12,7 @@ use crate::layer::request::lookup::Earlier;
 use crate::layer::request::{RequestWriter, identity};
 use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::Key;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::Status;
 use pushonce_core::store::{StoreError, Stored};
 
@@ -147,7 +148,8 @@ pub(super) async fn history(
 async fn has_rejected_value(writer: &RequestWriter, event: &Event, key: &Stored) -> Result<bool, StoreError> {
     let (history, arrived) = (KeyHistory::of(&key.record), writer.arrived(event));
     let ids = if arrived.by_value.is_some() { history.clone().into_requests() } else { Vec::new() };
-    let named = try_join_all(ids.iter().map(|id| Space::Requests.read(&writer.config().store, id))).await?;
+    let named =
+        try_join_all(ids.iter().map(|id| records::read(&writer.config().store, Space::Requests, id))).await?;
     Ok(named
         .iter()
         .flatten()

@@ -9,10 +9,10 @@ use http::{Extensions, Method, StatusCode};
 
 pub use self::validate::InvalidLayer;
 use super::options::{Options, PayloadCheck};
-use crate::__private::PushAuth;
 use crate::delivery::Field;
 use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::KeyRule;
+use crate::push_auth::PushAuth;
 use crate::sender::Patience;
 use crate::sizing::{Finding, Sizing};
 use crate::timer::queue::Queue;

@@ -1,13 +1,13 @@
 //! Checks a layer's options at startup.
 
 use super::{Config, Mode};
-use crate::__private::PushAuth;
 use crate::body::Limits;
 use crate::delivery::pointer;
 use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::{KeyRule, KeyRuleError};
 use crate::layer::options::Options;
 use crate::publish::InvalidTopic;
+use crate::push_auth::PushAuth;
 use crate::sizing::{Finding, InvalidSizing, Sizing};
 use pushonce_core::__private::env::Env;
 use pushonce_core::disabled::{Misplaced, disabled};

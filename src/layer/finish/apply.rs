@@ -11,18 +11,20 @@ use super::plan::{Plan, Write, plan};
 use super::replaced::end_replaced;
 use super::snapshot::{Request, Snapshot};
 use crate::follow::End;
-use crate::inbox::close::{delete_done, discard_stale, sweep};
-use crate::inbox::state::{Rerun, rerun};
-use crate::inbox::storage::letter::{DeadLetterState, Source};
+use crate::inbox::change::close::discard_stale;
+use crate::inbox::change::tidy::{delete_done, sweep};
+use crate::inbox::state::rerun::{Rerun, rerun};
 use crate::inbox::storage::marker::Marker;
-use crate::inbox::storage::records::{RequestRecord, Space};
-use crate::inbox::storage::request::{ClosedAs, StoredRequest};
+use crate::inbox::storage::progress::ClosedAs;
+use crate::inbox::storage::records::{self, RequestRecord};
+use crate::inbox::storage::request::{Source, StoredRequest};
 use crate::layer::read::key::Event;
 use crate::layer::request::marker::{UPDATE_TIMEOUT, marker_of, report_remarks, warn_outdated};
 use crate::layer::request::{KnownMarker, RequestWriter};
 use crate::layer::task_tracking;
 use pushonce_core::__private::{DEAD_LETTER_TTL, Mailbox};
 use pushonce_core::key::hidden;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::Lease;
 use pushonce_core::store::{BoxError, StoreError, Stored};
 use pushonce_core::task;
@@ -170,10 +172,9 @@ impl Executor {
             }
             (Write::FindAndDeleteMarker, Some(key), _) => {
                 // A dead letter may be stored under the marker's id. If so, `sweep` deletes it and the marker.
-                let marker = Marker::of_key(key);
-                match Space::Letters.read(store, &marker.id).await? {
-                    Some(older) if older.state != DeadLetterState::Discarded => drop(sweep(&older).await?),
-                    _ => marker.delete(store).await?,
+                match records::letter_of_key(store, key).await? {
+                    Some(older) if !older.is_tombstone() => drop(sweep(&older).await?),
+                    _ => Marker::of_key(key).delete(store).await?,
                 }
             }
             (Write::Mark, Some(key), _) => {
@@ -205,7 +206,9 @@ async fn delete_siblings(
     completed: Option<&Stored>,
 ) -> Result<(), StoreError> {
     for id in writer.siblings().iter().filter(|id| writer.record().is_none_or(|own| own.id != **id)) {
-        let Some(sibling) = Space::Requests.read(&writer.config().store, id).await? else { continue };
+        let Some(sibling) = records::read(&writer.config().store, Space::Requests, id).await? else {
+            continue;
+        };
         // `completed` saves a read of the key, but may be outdated: an operator can reset the key, and the sibling can then
         // arrive again. So use it only if the sibling last arrived before the completion. Otherwise `sweep` reads the key.
         let is_covered = completed.is_some_and(|key| {

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::inbox::close::{discard_stale, read_work_key, report_half_done};
-use crate::inbox::state::{EventState, assess};
-use crate::inbox::storage::letter::Source;
-use crate::inbox::storage::records::{RequestRecord, Space};
+use crate::inbox::change::close::{discard_stale, report_half_done};
+use crate::inbox::state::assess::assess;
+use crate::inbox::state::status::EventStatus;
+use crate::inbox::storage::records::{self, RequestRecord};
+use crate::inbox::storage::request::Source;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::timer::hasten::hasten;
 use pushonce_core::key::Key;
+use pushonce_core::key::spaces::Space;
 
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Users' log filters depend on this name.
@@ -29,10 +31,10 @@ pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_ti
                     .as_ref()
                     .is_none_or(|own| Some(&*own.entity) == event.entity().map(Key::text))
         };
-        let Some(request) = Space::Requests.read(&config.store, id).await?.filter(is_own) else {
+        let Some(request) = records::read(&config.store, Space::Requests, id).await?.filter(is_own) else {
             return Ok(());
         };
-        let key = read_work_key(&request).await?;
+        let key = request.read_work_key().await?;
         let parked =
             key.as_ref().and_then(|key| key.record.parked()).filter(|own| own.waiter == request.waiter());
         if let Some((parked, queue)) = parked.zip(config.queue()).filter(|_| request.is_pending()) {
@@ -40,9 +42,9 @@ pub(super) async fn end_replaced(config: &Config, event: &Event, id: &str, is_ti
             return hasten(&request, parked.timer, queue, |_| false, END_TIMEOUT).await;
         }
         // Discard the replaced event only if it has failed. If its handler rejected it on purpose, leave it to an operator.
-        let has_failed = match assess(key.as_ref(), Some(&request)).state {
-            EventState::Failing => key.as_ref().is_some_and(|key| key.may_run_for().is_none()),
-            state => state == EventState::DeadLettered && request.source == Source::Failures,
+        let has_failed = match assess(key.as_ref(), Some(&request)).status {
+            EventStatus::Failing => key.as_ref().is_some_and(|key| key.may_run_for().is_none()),
+            state => state == EventStatus::DeadLettered && request.source == Source::Failures,
         };
         // With equal versions (a tie), the failed event may really be the newer one, so keep it. Also keep it if the route
         // uses `follow`, because only a run can complete the event's task.

@@ -7,25 +7,21 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 
-use super::former::Spellings;
-use super::{isolation, per_route, version};
+use super::{per_route, version};
 use crate::delivery::{Delivery, Origin, Shape};
-use crate::document::read_key;
 use crate::follow::Follow;
-use crate::inbox::reopen::reopen_for_redriven;
-use crate::inbox::storage::records::ID_PREFIX;
-use crate::inbox::storage::request::{Binding, Overrides, StoredRequest};
-use crate::inbox::topic::address::{self, Role};
+use crate::inbox::storage::grant::Overrides;
+use crate::inbox::storage::progress::Binding;
+use crate::inbox::storage::request::StoredRequest;
 use crate::key_rule::CONTINUED_KEY;
 use crate::layer::config::Config;
 use crate::layer::options::PayloadCheck;
 use crate::layer::rejection::{Rejection, Unkeyed};
-use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY};
-use pushonce_core::__private::{EventVersion, NoWait, event_name};
-use pushonce_core::key::{Consumer, InvalidKey, Key, join, split};
+use pushonce_core::__private::{EventVersion, event_name};
+use pushonce_core::key::spaces::Space;
+use pushonce_core::key::{InvalidKey, Key, join, split};
 use pushonce_core::lease::{Entry, Lease, Note, RunError, Skip};
-use pushonce_core::store::record::{State, Verb};
-use pushonce_core::store::{StoreError, Stored};
+use pushonce_core::store::record::Verb;
 use pushonce_core::verbs::{Job, SERIALIZE_WAIT, Settings};
 
 /// A decoded delivery from any sender, with its keys.
@@ -53,6 +49,15 @@ pub(in crate::layer) struct Event {
     pub(in crate::layer) is_from_emulator: bool,
     /// False if the event doesn't run under the key that the current rule derives, as after a rule change or `--from-start`.
     pub(in crate::layer) has_derived_key: bool,
+}
+
+/// An event's key, and the other spellings under which its work may be stored.
+pub(in crate::layer) struct Spellings {
+    pub(in crate::layer) key: Key,
+    /// With a whole number as the sender wrote it, such as `5.0`.
+    pub(in crate::layer) as_written: Option<Key>,
+    /// Without the path that `keys_per_route` adds.
+    pub(in crate::layer) without_route: Vec<Key>,
 }
 
 impl Event {
@@ -151,11 +156,13 @@ impl Event {
         Ok(())
     }
 
+    /// Derives the event's key, or `None` if it runs without one. Sets `rejection` if only its version is missing or invalid.
     pub(in crate::layer) async fn derive_keys(
         &mut self,
         config: &Config,
         head: &Parts,
-    ) -> Result<(), Rejection> {
+        rejection: &mut Option<Rejection>,
+    ) -> Result<Option<Spellings>, Rejection> {
         if !config.fields.is_empty() {
             self.delivery = self.delivery.clone().with_fields(&config.fields, head);
         }
@@ -172,84 +179,26 @@ impl Event {
         }
         if matches!(self.delivery.origin(), Some(Origin::Handshake)) && lacks_part(config, &self.delivery)? {
             self.is_unguarded = true;
-            return Ok(());
+            return Ok(None);
         }
-        let Some(rule) = config.newest.as_ref().filter(|_| !config.is_disabled) else {
-            return self.derive_job(config, head).await;
-        };
-        // Derive the key even if the version is missing, so that the rejected request is stored with its key.
-        let version = Box::pin(version::read(config, rule, &self.delivery)).await;
-        let version = version.map(|version| self.version = Some(Box::new(version)));
-        Box::pin(self.derive_job(config, head)).await.and(version)
-    }
-
-    async fn derive_job(&mut self, config: &Config, head: &Parts) -> Result<(), Rejection> {
+        if let Some(rule) = config.newest.as_ref().filter(|_| !config.is_disabled) {
+            // Derive the key even if the version is missing, so that the rejected request is stored with its key.
+            match Box::pin(version::read(config, rule, &self.delivery)).await {
+                Ok(version) => self.version = Some(Box::new(version)),
+                Err(why) => *rejection = Some(why),
+            }
+        }
         let delivery = &self.delivery;
         let id = config.follow.as_deref().and_then(|follow| task_id(follow, delivery));
         self.task_id = id.map(str::to_owned);
-        let Some(spellings) = find_key(config, &head.method, delivery, id)? else {
+        let spellings = find_key(config, &head.method, delivery, id)?;
+        if spellings.is_none() {
             if !config.is_disabled {
                 self.keyless_job = entity_job(config, delivery, &delivery.note())?;
             }
             self.is_unguarded = true;
-            return Ok(());
-        };
-        let mut former = None;
-        if spellings.has_former() {
-            let _permit = Box::pin(config.store.admit()).await?;
-            self.is_admitted = true;
-            former = Box::pin(spellings.find_former(config, self, head)).await?;
-            // During a rollout, another instance may still derive the spelling of the sender.
-            if let Some(key) = spellings
-                .as_written
-                .filter(|_| former.is_none() && !config.is_deferred && !delivery.is_restored())
-            {
-                self.alias_job = Some(Box::new(job_under(config, delivery, key)?));
-            }
         }
-        let mut job = job_under(config, delivery, former.unwrap_or(spellings.key))?;
-        if let Some(entity) = job.entity.as_mut().filter(|_| head.extensions.get::<NoWait>().is_some()) {
-            entity.settings.wait = Duration::ZERO;
-        }
-        let is_isolated = isolation::applies_to(delivery) && continued_key(config, delivery).is_none();
-        let is_by_id = || id.is_none() && config.key.uses_message_id(delivery, None);
-        // A copy may have been stored without a key, so its replay must derive the key that its delivery would.
-        let is_redriven = delivery.attribute(REDRIVEN_FROM).is_some()
-            && (!delivery.is_restored() || (delivery.is_stored_replay() && is_by_id()))
-            && address::role_of_push(delivery) != Some(Role::PassedOn);
-        if is_isolated || is_redriven || id.is_some() {
-            let _permit = Box::pin(config.store.admit()).await?;
-            self.is_admitted = true;
-            if is_isolated {
-                let mut key =
-                    Box::pin(isolation::isolate(config, delivery, id, job.entry.key.clone())).await?;
-                if let Some(Origin::Client { id_with_credentials: Some(whole), .. }) = delivery.origin()
-                    && is_by_id()
-                    && let Ok(Some(other)) =
-                        find_key(config, &head.method, &delivery.clone().with_message_id(whole.clone()), id)
-                {
-                    key = Box::pin(isolation::choose_stored(config, key, other.key)).await?;
-                }
-                job.entry = Arc::new(Entry { store: config.store.clone(), key });
-            }
-            if is_redriven {
-                let is_by_id = is_by_id();
-                let original = match id {
-                    None => Box::pin(find_original_key(config, delivery, &job.entry.key)).await?,
-                    Some(_) => None,
-                };
-                match original {
-                    Some(key) => {
-                        let current = std::mem::replace(&mut job, job_under(config, delivery, key)?);
-                        self.alias_job = (!is_by_id).then(|| Box::new(current));
-                    }
-                    None if !is_by_id => Box::pin(reopen_for_redriven(&job.entry)).await?,
-                    None => {}
-                }
-            }
-        }
-        self.job = Some(job);
-        Ok(())
+        Ok(spellings)
     }
 }
 
@@ -264,7 +213,7 @@ pub(in crate::layer) fn task_id<'a>(follow: &dyn Follow, delivery: &'a Delivery)
 
 /// Returns the message's key, or `None` if it may run without one. Under `serialize`, even a message without a key needs an
 /// entity. Otherwise it could run concurrently with other messages of that entity.
-fn find_key(
+pub(in crate::layer) fn find_key(
     config: &Config,
     method: &Method,
     delivery: &Delivery,
@@ -352,83 +301,13 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
 }
 
-/// Returns the key under which this route handled the original of a redriven message. `None` means that the redriven message
-/// should run under `own`, the key that the current rule derives for it.
-async fn find_original_key(
-    config: &Config,
-    delivery: &Delivery,
-    own: &Key,
-) -> Result<Option<Key>, StoreError> {
-    let key_of = |consumer: &str, text: &str| {
-        Some(Key::new(Consumer::new(consumer).ok()?, text).ok()?.in_logs(config.key_in_logs))
-    };
-    let read = async |key: &Key| read_key(&config.store, key).await;
-    let named = delivery.attribute(REDRIVEN_KEY).and_then(|key| key.split_once(':'));
-    let named = named.and_then(|(consumer, text)| key_of(consumer, text));
-    if named.as_ref() == Some(own) {
-        return Ok(None);
-    }
-    // Any publisher could forge `REDRIVEN_KEY`, so trust the named key only if its record is marked as redriven.
-    let confirmed = match named {
-        Some(key) if read(&key).await?.is_some_and(|found| found.record.is_redriven()) => Some(key),
-        _ => None,
-    };
-    // If the redriven message has already run under the derived key (`own`), stay there to keep its result and its steps.
-    let own = read(own).await?.map(|found| found.record);
-    if own.as_ref().is_some_and(|record| record.state == State::Done) {
-        return Ok(None);
-    }
-    let mut has_own_steps = own.is_some_and(|record| !record.data.is_empty());
-    let is_ours = |key: &&Key| {
-        *key.consumer() == config.consumer && !per_route::is_of_other_route(delivery, key.text())
-    };
-    if let Some(key) = confirmed.as_ref().filter(is_ours) {
-        return Ok((!has_own_steps).then(|| key.clone()));
-    }
-    // A redrive that is repeated after a crash publishes a second copy, so all copies of a dead letter share a key, which
-    // takes the place of `own`. Pub/Sub's ids are numbers, so a forged attribute can't name the key of an ordinary message.
-    let is_own_copy = !has_own_steps
-        && config.key.uses_message_id(delivery, None)
-        && address::role_of_push(delivery) == Some(Role::Source);
-    let shared = delivery.attribute(REDRIVEN_FROM).filter(|_| is_own_copy).and_then(|from| {
-        let text = format!("{ID_PREFIX}{}", from.trim_start_matches(ID_PREFIX));
-        key_of(config.consumer.as_str(), &per_route::scoped(delivery, text.into()))
-    });
-    if let Some(key) = &shared
-        && let Some(Stored { record, .. }) = read(key).await?
-    {
-        if record.state == State::Done {
-            return Ok(shared);
-        }
-        has_own_steps = !record.data.is_empty();
-    }
-    // A redrive publishes to the topic, so the dead letter may be another subscription's. This route may then have handled
-    // the original message already. Look for a record under the original's message id.
-    let confirmed_id = confirmed.as_ref().map(|key| per_route::message_id_in(key.text()));
-    let ids = confirmed_id.into_iter().chain(delivery.attribute(REDRIVEN_FROM));
-    for id in ids.filter(|_| config.key.is_message_id()) {
-        let Some(key) = key_of(config.consumer.as_str(), &per_route::scoped(delivery, id.into())) else {
-            continue;
-        };
-        let is_confirmed = confirmed_id == Some(id);
-        let is_original = |found: Stored| match has_own_steps {
-            true => found.has_succeeded() && !found.is_past_ttl(),
-            false => is_confirmed || found.record.state == State::Done,
-        };
-        if read(&key).await?.is_some_and(is_original) {
-            return Ok(Some(key));
-        }
-    }
-    Ok(shared)
-}
-
 /// Strips the `consumer:` prefix from a full key. `None` if the key belongs to another consumer.
 fn text_of<'a>(config: &Config, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(config.consumer.as_str())?.strip_prefix(':').filter(|text| !text.is_empty())
 }
 
 /// Under `slices`, returns the key that has the finished steps. The previous slice put it in this message's attributes.
-fn continued_key<'a>(config: &Config, delivery: &'a Delivery) -> Option<&'a str> {
+pub(in crate::layer) fn continued_key<'a>(config: &Config, delivery: &'a Delivery) -> Option<&'a str> {
     config.next_slices.as_ref()?;
     text_of(config, delivery.attribute(CONTINUED_KEY)?)
         .filter(|text| !per_route::is_of_other_route(delivery, text))
@@ -442,5 +321,5 @@ fn new_job(config: &Config, key: Key, settings: Settings, digest: Option<[u8; 32
 
 /// Builds the key that locks an entity. It uses a reserved consumer name, so it can't collide with a message's key.
 pub fn entity_key(scope: &str, text: &str) -> Result<Key, InvalidKey> {
-    Key::new(Consumer::reserved("serialize"), join(&[scope.to_owned(), text.to_owned()]))
+    Space::Entities.key(join(&[scope.to_owned(), text.to_owned()]))
 }

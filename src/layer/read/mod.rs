@@ -1,12 +1,9 @@
-//! Reads a request: authenticates it, decodes its events, and derives their keys.
+//! Reads a request: authenticates it, decodes its events, and derives their keys. Nothing here writes to the store.
 
-mod former;
 pub(super) mod identity;
-mod isolation;
 pub(super) mod key;
 pub(super) mod per_route;
-pub(super) mod replay;
 pub(super) mod request;
+pub(super) mod stored;
 mod version;
-pub(super) mod wake;
 pub(super) mod wrong_sender;

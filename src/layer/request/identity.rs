@@ -15,9 +15,9 @@ use sha2::{Digest as _, Sha256};
 use crate::delivery::{Delivery, Field, Shape, path_params};
 use crate::document::time;
 use crate::inbox::storage::http::{Format, HttpRequest, full_uri, path_without_credentials};
-use crate::inbox::storage::letter::{DeadLetterEntry, Source};
+use crate::inbox::storage::progress::{Binding, Flags, Metadata, StoredVersion};
 use crate::inbox::storage::records::id_of;
-use crate::inbox::storage::request::{Binding, ByValue, Flags, Metadata, StoredRequest, StoredVersion};
+use crate::inbox::storage::request::{ByValue, Source, StoredRequest};
 use crate::layer::config::{Config, Mode};
 use crate::layer::options::PayloadCheck;
 use crate::layer::read::key::Event;
@@ -147,18 +147,6 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
         flags: Flags::new(binding, needs_own_payload(config, event)),
         ..Metadata::default()
     };
-    let letter = DeadLetterEntry {
-        consumer: Some(config.consumer.to_string()),
-        key: event.key().map(|key| key.text().to_owned()),
-        source_message_id: delivery.note().message.as_deref().map(str::to_owned),
-        subscription: delivery.subscription().map(str::to_owned),
-        attempts: delivery.attempt(),
-        published_at: delivery.publish_time(),
-        attributes: attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-        ordering_key: delivery.ordering_key().map(str::to_owned),
-        http: Some(Box::new(request)),
-        ..DeadLetterEntry::new(String::new(), Source::Unfinished, delivery.data().ok(), time(arrival))
-    };
     let entity = event.entity().map(Key::text).filter(|entity| entity.len() <= MAX_VALUE_BYTES);
     let version = entity.zip(event.version.as_ref()).map(|(entity, version)| {
         Box::new(StoredVersion {
@@ -168,7 +156,21 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
             has_task: event.task_id.is_some(),
         })
     });
-    let mut request = StoredRequest { meta, version, ..letter.into() }.with_value_digest();
+    let request = StoredRequest {
+        consumer: Some(config.consumer.to_string()),
+        key: event.key().map(|key| key.text().to_owned()),
+        source_message_id: delivery.note().message.as_deref().map(str::to_owned),
+        subscription: delivery.subscription().map(str::to_owned),
+        attempts: delivery.attempt(),
+        published_at: delivery.publish_time(),
+        attributes: attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        ordering_key: delivery.ordering_key().map(str::to_owned),
+        http: Some(Box::new(request)),
+        meta,
+        version,
+        ..StoredRequest::new(String::new(), Source::Unfinished, delivery.data().ok(), time(arrival))
+    };
+    let mut request = request.with_value_digest();
     let inputs =
         key_input_names(config).into_iter().filter_map(|name| Some((key_input(&request, &name)?, name)));
     request.meta.key_inputs = inputs.map(|(value, name)| (name, value)).collect();
@@ -253,7 +255,7 @@ fn key_input_names(config: &Config) -> Vec<String> {
 }
 
 /// Hashes the value of the header, attribute or query parameter `name`. `None` for a tombstone, which stores no values.
-fn key_input(letter: &DeadLetterEntry, name: &str) -> Option<String> {
+fn key_input(letter: &StoredRequest, name: &str) -> Option<String> {
     let request = letter.http.as_ref()?;
     let value = match name.strip_prefix('?') {
         Some(parameter) => request.query_pair(parameter),

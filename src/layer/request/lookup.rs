@@ -3,12 +3,12 @@
 use futures_util::future::try_join_all;
 
 use super::{RequestWriter, identity};
-use crate::inbox::close::read_work_key;
 use crate::inbox::storage::marker::Marker;
-use crate::inbox::storage::records::{RequestRecord, Space, id_of_key};
+use crate::inbox::storage::records::{self, RequestRecord, id_of_key};
 use crate::inbox::storage::request::StoredRequest;
 use crate::layer::read::key::Event;
 use pushonce_core::__private::{DEAD_LETTER_TTL, KeyHistory};
+use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::Status;
 use pushonce_core::store::record::State;
 use pushonce_core::store::{StoreError, Stored};
@@ -94,7 +94,9 @@ impl RequestWriter {
         mut places: Vec<(Space, String)>,
     ) -> Result<Vec<RequestRecord>, StoreError> {
         places.retain(|(_, id)| self.record().is_none_or(|own| own.id != *id));
-        let found = try_join_all(places.iter().map(|(space, id)| space.read(&self.config.store, id))).await?;
+        let found =
+            try_join_all(places.iter().map(|(space, id)| records::read(&self.config.store, *space, id)))
+                .await?;
         let ttl = self.config.settings.ttl;
         Ok(found.into_iter().flatten().filter(|found| identity::is_same(found, request, ttl)).collect())
     }
@@ -111,5 +113,5 @@ async fn is_done_elsewhere(others: &[RequestRecord]) -> Result<bool, StoreError>
     let Some(tombstone) = others.iter().find(|found| found.is_done() && found.needs_redirect()) else {
         return Ok(false);
     };
-    Ok(read_work_key(tombstone).await?.is_some_and(|key| key.has_succeeded() && !key.is_past_ttl()))
+    Ok(tombstone.read_work_key().await?.is_some_and(|key| key.has_succeeded() && !key.is_past_ttl()))
 }

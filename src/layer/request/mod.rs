@@ -17,10 +17,10 @@ use http::request::Parts;
 
 use self::alias::Alias;
 use self::identity::Head;
+use super::admit::replay::Restored;
 use super::config::Config;
 use super::read::identity::describe;
 use super::read::key::Event;
-use super::read::replay::Restored;
 use crate::inbox::storage::http::full_uri;
 use crate::inbox::storage::records::RequestRecord;
 use crate::inbox::storage::request::StoredRequest;

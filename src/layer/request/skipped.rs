@@ -4,16 +4,17 @@
 
 use super::RequestWriter;
 use crate::document::read_key;
-use crate::inbox::reopen::name_in_used_key;
-use crate::inbox::state::OTHER_EVENT;
-use crate::inbox::storage::letter::{DeadLetterState, Source};
-use crate::inbox::storage::records::{RequestRecord, Space, id_of};
-use crate::inbox::storage::request::{Binding, StoredRequest, restart_key};
+use crate::inbox::change::naming::name_in_used_key;
+use crate::inbox::state::rerun::OTHER_EVENT;
+use crate::inbox::storage::progress::{Binding, restart_key};
+use crate::inbox::storage::records::{self, RequestRecord, id_of};
+use crate::inbox::storage::request::{Source, StoredRequest};
 use crate::inbox::storage::upsert::{Merge, upsert};
 use crate::layer::read::key::Event;
 use crate::layer::read::per_route::without_route;
 use crate::layer::rejection::Rejection;
 use pushonce_core::__private::OtherWork;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::store::StoreError;
 
 const OTHER_PATH: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
@@ -37,8 +38,8 @@ impl RequestWriter {
         other: OtherWork,
     ) -> Result<(), Rejection> {
         let id = self.skipped_id(event, other);
-        let Some(at) =
-            Space::Requests.entry(&self.config.store, &id).filter(|_| self.config.stores_dead_letters())
+        let Some(at) = records::entry(&self.config.store, Space::Requests, &id)
+            .filter(|_| self.config.stores_dead_letters())
         else {
             return Err(Rejection::NotKept);
         };
@@ -53,18 +54,19 @@ impl RequestWriter {
                 .to_std()
                 .is_ok_and(|age| age >= self.config.settings.ttl)
         };
-        let merge = |found: StoredRequest| match found.state {
+        let merge = |found: StoredRequest| match () {
             // This may be the copy for which a redrive has closed the letter.
-            DeadLetterState::Redriven => Merge::Replace,
+            () if found.is_redriven() => Merge::Replace,
             // After the TTL, a new message is no copy of the event that an operator has dealt with.
-            DeadLetterState::Discarded
-                if is_old(&found) && found.source_message_id != request.source_message_id =>
+            () if found.is_tombstone()
+                && is_old(&found)
+                && found.source_message_id != request.source_message_id =>
             {
                 Merge::Replace
             }
             // Each copy restarts the retention.
-            _ if found.is_open() => Merge::Update(found),
-            _ => Merge::Leave,
+            () if found.is_open() => Merge::Update(found),
+            () => Merge::Leave,
         };
         let permit = self.config.store.admit().await?;
         let mut written = upsert(at.clone(), request.clone(), merge).await?;
@@ -87,7 +89,8 @@ impl RequestWriter {
         event: &Event,
         other: OtherWork,
     ) -> Result<(), StoreError> {
-        if Space::Requests.read(&self.config.store, &self.skipped_id(event, other)).await?.is_some() {
+        if records::read(&self.config.store, Space::Requests, &self.skipped_id(event, other)).await?.is_some()
+        {
             return self.delete_own_request().await;
         }
         self.list_under_usual_id(event, other).await

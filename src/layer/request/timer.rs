@@ -5,8 +5,7 @@
 use std::time::Duration;
 
 use super::RequestWriter;
-use crate::inbox::storage::letter::Source;
-use crate::inbox::storage::request::StoredRequest;
+use crate::inbox::storage::request::{Source, StoredRequest};
 use crate::inbox::storage::wait::{Awaited, OVERDUE_LEASES, Wait, WaitReason};
 use crate::layer::read::key::Event;
 use crate::timer::queue::{self, CREATE_TIMEOUT};

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use super::{RequestWriter, identity};
 use crate::document::{read_key, time};
-use crate::inbox::close::discard_unchanged;
-use crate::inbox::reopen::name_in_rejected_key;
-use crate::inbox::storage::letter::Source;
+use crate::inbox::change::close::discard_unchanged;
+use crate::inbox::change::naming::name_in_rejected_key;
 use crate::inbox::storage::payload::MAX_FIELD_BYTES;
-use crate::inbox::storage::records::Space;
-use crate::inbox::storage::request::{Binding, Closure, RequestState, StoredRequest};
+use crate::inbox::storage::progress::{Binding, Closure};
+use crate::inbox::storage::records;
+use crate::inbox::storage::request::{Source, StoredRequest};
 use crate::inbox::storage::upsert::{Merge, renew, upsert};
 use crate::inbox::storage::wait::Wait;
 use crate::layer::read::key::Event;
 use pushonce_core::__private::heartbeat_period;
 use pushonce_core::key::Key;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::store::StoreError;
 
 type Change<'a> = &'a (dyn Fn(&mut StoredRequest) + Send + Sync);
@@ -208,12 +209,11 @@ impl RequestWriter {
         let has_looked = event.key().is_some() && (is_dead_letter || probe.has_run());
         let was_discarded = self.record.as_ref().is_some_and(|record| record.is_discarded());
         self.write(event, change, |found| {
-            let closed_at = found.discarded_at.or(found.redriven.as_ref().map(|redriven| redriven.at));
             // `find_earlier` checked for a discard before the run, and found none that applies.
             let is_overridden = !found.is_discarded() || (has_looked && !was_discarded);
-            if !was_stored && closed_at < Some(arrival) && is_overridden {
+            if !was_stored && found.closed_at() < Some(arrival) && is_overridden {
                 Merge::Replace
-            } else if is_dead_letter && found.state() == RequestState::Closed(Closure::Withdrawn) {
+            } else if is_dead_letter && found.closure() == Some(Closure::Withdrawn) {
                 Merge::Update(found.close(Closure::Discarded))
             } else {
                 Merge::Leave
@@ -231,7 +231,7 @@ impl RequestWriter {
     ) -> Result<(), StoreError> {
         let (store, arrived) = (&self.config.store, self.arrived(event));
         let ids = identity::ids(arrived);
-        let places = ids.iter().filter_map(|id| Space::Requests.entry(store, id));
+        let places = ids.iter().filter_map(|id| records::entry(store, Space::Requests, id));
         let places: Vec<_> = self.record.iter().map(|known| known.at.clone()).chain(places).collect();
         let (count, mut written) = (places.len(), None);
         for (index, at) in places.into_iter().enumerate() {

@@ -6,7 +6,7 @@ use super::context::Run;
 use super::end::RunEnd;
 use super::handler::Unsuccessful;
 use super::republish::{InvalidMessage, RepublishError, copy_message, prove, publish};
-use crate::inbox::storage::letter::Source;
+use crate::inbox::storage::request::Source;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::publish::{MAX_VALUE_BYTES, Message};

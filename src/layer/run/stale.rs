@@ -8,7 +8,7 @@ use super::context::Run;
 use super::end::RunEnd;
 use super::give_up::give_up;
 use super::republish::RepublishError;
-use crate::inbox::storage::letter::Source;
+use crate::inbox::storage::request::Source;
 use pushonce_core::__private::Stale;
 use pushonce_core::chain::chain_about;
 use pushonce_core::lease::{NotOurs, Rejected};

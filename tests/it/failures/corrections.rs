@@ -2,7 +2,7 @@
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::inbox::{OpenFailure, ReplayOutcome, Source};
+use pushonce::inbox::{Depth, EventRow, ReplayOutcome, Source};
 use pushonce::key::IntoKey as _;
 use pushonce::layer::PayloadCheck;
 use pushonce::store::Force;
@@ -30,7 +30,7 @@ fn orders(layer: IdempotentLayer, runs: &Runs) -> Router {
 }
 
 /// Sends the wrong order and its correction, each with copies. Returns the correction's failure.
-async fn reject_and_correct(world: &World, app: &Router) -> OpenFailure {
+async fn reject_and_correct(world: &World, app: &Router) -> EventRow {
     let (log, _guard) = Log::capture();
     assert_eq!(message(app, &with_data("m1", WRONG)).await.result(), (200, "dead-lettered"));
     for (id, data) in [("m1", WRONG), ("m1-again", WRONG), ("m2", CORRECTED), ("m2", CORRECTED)] {
@@ -41,7 +41,7 @@ async fn reject_and_correct(world: &World, app: &Router) -> OpenFailure {
     assert_eq!((found.len(), mentions(&log, "another event has used its key")), (2, 1));
     assert_eq!(mentions(&log, "because it repeats a dead letter"), 2);
     let key = ("orders", "po-1").into_key().unwrap();
-    assert_eq!(world.inbox().failures_of(&key).await.unwrap().len(), 2);
+    assert_eq!(world.inbox().events_of(&key, Depth::Named).await.unwrap().events.len(), 2);
     found.retain(|failure| failure.request.as_ref().unwrap().source == Source::Duplicate);
     found.remove(0)
 }
@@ -93,7 +93,7 @@ async fn a_correction_runs_by_a_replay() {
         let (world, runs) = (World::new(), Runs::default());
         let app = orders(options(world.layer()), &runs);
         let failure = reject_and_correct(&world, &app).await;
-        assert!(failure.can_correct && failure.error.contains("--prefer-newest"), "{}", failure.error);
+        assert!(failure.can_correct && failure.detail.contains("--prefer-newest"), "{}", failure.detail);
 
         let replayed = world.inbox().replay(failure.request.unwrap().id).send(app).await.unwrap();
         assert_eq!((replayed.outcome, runs.count(), world.listed().await), (ReplayOutcome::Succeeded, 1, 0));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::routing::post;
-use pushonce::inbox::EventState;
+use pushonce::inbox::EventStatus;
 use pushonce::layer::PayloadCheck;
 use pushonce_testing::Push;
 use pushonce_testing::chaos::{Fault, On};
@@ -124,7 +124,7 @@ async fn an_unguarded_message_is_deleted_by_its_own_success() {
     let world = World::new();
     let app = app(Runs::default().answering(&[500, 200]), world.layer().allow_unguarded());
     send(&app, posted("{}")).await;
-    assert_eq!(world.failure().await.state, EventState::Failing);
+    assert_eq!(world.failure().await.status, EventStatus::Failing);
     assert_eq!(send(&app, posted("{}")).await.status, 200);
     assert_eq!(world.stored_bytes().await, 0);
 }

@@ -58,7 +58,7 @@ async fn a_redrive_resumes_on_any_day_of_the_retention() {
                 (EventStatus::DeadLettered, Some(&own)),
                 "{case}"
             );
-            assert!(failure.error.contains("a bug") && !failure.needs_from_start, "{case}: {failure:?}");
+            assert!(failure.detail.contains("a bug") && !failure.needs_from_start, "{case}: {failure:?}");
             assert_eq!(world.inbox().key_status(&own).await.unwrap(), Some(EventStatus::DeadLettered));
 
             let copy = redrive(&world).await.unwrap();

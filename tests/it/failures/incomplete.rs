@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use axum::response::Html;
 use axum::routing::{MethodRouter, post};
-use pushonce::inbox::{EventState, ReplayOutcome};
+use pushonce::inbox::{EventStatus, ReplayOutcome};
 use pushonce::key::IntoKey as _;
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::Force;
@@ -82,7 +82,7 @@ async fn an_at_most_once_run_is_replayed_only_after_a_reset() {
     let (world, shop) = (World::new(), Shop::default());
     let app = app(shop.route_with(Mistake::Ignores), world.layer().at_most_once().keep_requests());
     assert_eq!(push(&app, "m").await.result(), (500, "lost"));
-    assert_eq!(world.failure().await.state, EventState::Lost);
+    assert_eq!(world.failure().await.status, EventStatus::Lost);
     shop.fix();
     assert_eq!(replay_all(&app, &world.store).await[0].outcome, ReplayOutcome::Refused);
     let _ = world.inbox().reset(&("orders", "m").into_key().unwrap(), Force::No).await.unwrap();
@@ -118,7 +118,7 @@ async fn a_repeated_name_fails_a_run_even_if_its_error_is_ignored() {
         };
         let world = World::new();
         assert_eq!(push(&app(post(handler), world.layer()), "m").await.status, 500);
-        assert!(world.failure().await.error.contains("already used its name"));
+        assert!(world.failure().await.detail.contains("already used its name"));
     }
 }
 

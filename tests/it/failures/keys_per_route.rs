@@ -114,7 +114,7 @@ async fn the_remedy_runs_only_the_skipped_route() {
             let push = order().path(path).subscription(format!("projects/p/subscriptions{path}"));
             assert!(push.send(&routes.clone().route_layer(options(world.layer()))).await.acked());
         }
-        assert!(world.failure().await.error.contains("`pushonce replay --from-start ID`"));
+        assert!(world.failure().await.detail.contains("`pushonce replay --from-start ID`"));
         let fixed = routes.route_layer(options(world.layer()).keys_per_route().allow_replay());
         let replay = http("POST /mail", &[(GRANT_HEADER, &world.grant(true).await)], "");
         assert_eq!(send(&fixed, replay).await.status, 200, "{kind}");

@@ -136,7 +136,7 @@ async fn a_message_that_may_have_run_is_held_back_until_it_is_released() {
         assert_held_back(&world, &app, case).await;
         let (held_back, charges) = (world.failure().await, shop.charges.count());
         assert!(
-            held_back.error.contains(case) && charges == u32::from(!case.contains("TTL")),
+            held_back.detail.contains(case) && charges == u32::from(!case.contains("TTL")),
             "{held_back:?}"
         );
         let replay = world.inbox().replay(held_back.request.unwrap().id).path("/".parse().unwrap());
@@ -154,7 +154,7 @@ async fn a_letter_is_held_back_if_its_request_succeeds_by_a_retry_of_pub_sub() {
     shop.fix();
     assert_eq!(order().send(&app).await.status, 200);
     assert_held_back(&world, &app, "an equal message is done").await;
-    assert!(world.failure().await.error.starts_with("held back"));
+    assert!(world.failure().await.detail.starts_with("held back"));
     let replayed = world.inbox().replay(id).from_start().send(app).await.unwrap();
     assert_eq!(
         (replayed.outcome, shop.charges.count(), world.listed().await),

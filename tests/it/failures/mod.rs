@@ -19,13 +19,14 @@ mod shared_consumer;
 mod store_calls;
 mod topics;
 
+use pushonce_core::key::spaces::Space;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::routing::{MethodRouter, any};
 use pushonce::__private::letters::{GRANT_HEADER, Marker, issue_grant};
-use pushonce::inbox::{DeadLetterEntry, Inbox};
+use pushonce::inbox::{Inbox, Listed, StoredRequest};
 use pushonce::store::{Attempt, Backend as _, Filter, Page};
 use pushonce::{Ack, Delivery, Lease};
 
@@ -71,13 +72,13 @@ impl World {
         self.record(("orders", key)).await.unwrap().attempts()
     }
 
-    async fn letters(&self) -> Vec<DeadLetterEntry> {
+    async fn letters(&self) -> Vec<StoredRequest> {
         let page = Page { after: None, limit: 10_000 };
         let listed = Inbox::new(self.memory.clone()).letters(&page).await.unwrap();
         listed.found.into_iter().map(Result::unwrap).collect()
     }
 
-    async fn letter(&self) -> DeadLetterEntry {
+    async fn letter(&self) -> StoredRequest {
         let [letter] = <[_; 1]>::try_from(self.letters().await).unwrap();
         letter
     }
@@ -89,7 +90,11 @@ impl World {
 
     async fn markers(&self) -> usize {
         let page = Page { after: None, limit: 10_000 };
-        Marker::list(&self.memory.clone().into(), &page).await.unwrap().found.len()
+        Listed::<Marker>::read(&self.memory.clone().into(), Space::Markers.consumer(), &page)
+            .await
+            .unwrap()
+            .found
+            .len()
     }
 
     /// `Chaos` can't delete, so it leaves blank records, which have expired.

@@ -1,11 +1,12 @@
 //! A replay, and what can't start one.
 
+use pushonce_core::key::spaces::Space;
 use std::time::Duration;
 
 use axum::Router;
 use pushonce::__private::letters::{GRANT_HEADER, issue_grant};
 use pushonce::IdempotentLayer;
-use pushonce::key::{Consumer, Key, path_param};
+use pushonce::key::path_param;
 use pushonce::sender::{Stripe, header};
 use pushonce::store::Force;
 
@@ -128,7 +129,7 @@ async fn a_grant_is_secret_single_use_and_short_lived() {
     let (shop, app) = failed(&world).await;
     let (used, expired) = (world.grant(false).await, world.grant(false).await);
     let id = world.letter().await.id;
-    let record = world.record(Key::new(Consumer::reserved("inbox"), &id).unwrap()).await.unwrap();
+    let record = world.record(Space::Requests.key(&id).unwrap()).await.unwrap();
     let letter: serde_json::Value = serde_json::from_slice(&record.data).unwrap();
     let id = &*format!("inbox.{id}");
     let read_from_the_store = format!("{id}.{}", letter["grants"][0]["hash"].as_str().unwrap());

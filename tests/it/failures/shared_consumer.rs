@@ -2,7 +2,7 @@
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::inbox::{Depth, EventStatus, Inbox, OpenFailure};
+use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox};
 use pushonce::{IdempotentLayer, Outcome, Store};
 use pushonce_testing::support::log::Log;
 use pushonce_testing::{ManualTimer, Push, replay_all};
@@ -30,7 +30,7 @@ fn order(id: &str, path: &str) -> Push {
     Push::json(&json!({ "id": "po-1" })).id(id).path(path)
 }
 
-async fn failures(store: &Store) -> Vec<OpenFailure> {
+async fn failures(store: &Store) -> Vec<EventRow> {
     Inbox::new(store).failures().await.unwrap().found
 }
 
@@ -59,14 +59,14 @@ async fn the_skipped_event_is_logged_and_listed_once_even_after_a_restart() {
                 Inbox::new(&store).events_of(skipped.key.as_ref().unwrap(), Depth::Named).await.unwrap();
             // Only a key that is done already can name the event that it skips.
             if is_spaced {
-                assert_eq!(named.summary().unwrap().status, EventStatus::DeadLettered, "{case}");
+                assert_eq!(named.row().unwrap().status, EventStatus::DeadLettered, "{case}");
             }
             assert_eq!(
                 (skipped.status, skipped.needs_from_start),
                 (EventStatus::DeadLettered, true),
                 "{case}"
             );
-            assert!(skipped.error.contains("a consumer name of its own"), "{case}: {}", skipped.error);
+            assert!(skipped.detail.contains("a consumer name of its own"), "{case}: {}", skipped.detail);
             let logged = events(&log, "shared-consumer");
             assert!(matches!(&logged[..], [line] if line.field("key") == "shop:po-1"), "{case}: {logged:?}");
         }

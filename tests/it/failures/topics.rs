@@ -43,7 +43,7 @@ pub(super) async fn receive(world: &World, push: Push) -> String {
     let (head, body) = push.request::<bytes::Bytes>().into_parts();
     let letter =
         letters::parse(&Delivery::decode(&head.headers, body).unwrap(), SystemTime::now().into()).unwrap();
-    letters::receive(&letters::Origins::new(&world.store), letter).await.unwrap().0.id
+    letters::store_letter(&letters::Origins::new(&world.store), letter).await.unwrap().entry().id.clone()
 }
 
 #[tokio::test]

@@ -149,7 +149,7 @@ async fn a_crashed_run_names_its_last_step() {
     let stuck = app(post(handler), world.layer().keep_requests());
     let _run = gate.send(&stuck, Push::empty().id("m").request()).await;
     clock.advance(HOUR);
-    assert_eq!(world.failure().await.error, "the run crashed or was killed after the step `charge`");
+    assert_eq!(world.failure().await.detail, "the run crashed or was killed after the step `charge`");
 
     push(&app(post(two_steps), world.other_instance().layer().keep_requests()), "m").await;
     let crash = world.record(key("m")).await.unwrap().attempts().remove(0);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use pushonce::__private::entity_key;
-use pushonce::inbox::{Inbox, OpenFailure, ReplayOutcome};
+use pushonce::inbox::{EventRow, Inbox, ReplayOutcome};
 use pushonce::key::{attribute, json_pointer, publish_time};
 use pushonce::sender::IdempotencyKey;
 use pushonce::store::{Force, Reset};
@@ -85,7 +85,7 @@ impl Sync {
         self.writes.lock().unwrap().join(" ")
     }
 
-    async fn failures(&self) -> Vec<OpenFailure> {
+    async fn failures(&self) -> Vec<EventRow> {
         Inbox::new(self.world.memory.clone()).scan(|_| ()).await.unwrap().found
     }
 
@@ -200,7 +200,7 @@ async fn a_stale_event_whose_run_timed_out_is_listed() {
     assert_eq!(message(&slow, &event("a", "1")).await.status, 504);
     sync.expect(Handler::Works, "b", "2", RAN).await;
     sync.expect(Handler::Works, "a", "1", LISTED).await;
-    assert!(sync.failures().await[0].error.contains("may have overwritten"));
+    assert!(sync.failures().await[0].detail.contains("may have overwritten"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,7 +210,7 @@ async fn a_half_done_event_is_listed_until_an_operator_overrides_that() {
         sync.expect(Handler::FailsAfterStep, "a", "1", (500, "failed")).await;
         sync.expect(Handler::Works, "b", newer, RAN).await;
         sync.expect(Handler::Works, "a", "1", LISTED).await;
-        assert!(sync.failures().await[0].error.contains("half done"), "{:?}", sync.failures().await);
+        assert!(sync.failures().await[0].detail.contains("half done"), "{:?}", sync.failures().await);
         assert_eq!(sync.replay(false).await, ReplayOutcome::Refused);
         assert!(!sync.writes().contains('a'));
         assert_eq!(sync.replay(true).await, ReplayOutcome::Succeeded);
@@ -262,7 +262,7 @@ async fn a_run_that_was_overtaken_is_listed() {
         sync.world.chaos.heal();
         assert_eq!(running.await.unwrap().outcome(), "dead-lettered");
         let [failure] = &sync.failures().await[..] else { panic!("one failure") };
-        assert!(failure.error.contains("may have overwritten"), "{failure:?}");
+        assert!(failure.detail.contains("may have overwritten"), "{failure:?}");
     }
 }
 
@@ -388,12 +388,14 @@ async fn a_copy_that_is_published_later_keeps_its_original_time() {
     let body = json!({ "message": at("d", 4, forwarded) }).to_string();
     let delivery = Delivery::decode(&http::HeaderMap::new(), body.into()).unwrap();
     let letter = pushonce::__private::letters::parse(&delivery, std::time::SystemTime::now().into()).unwrap();
-    let (letter, _) = pushonce::__private::letters::receive(
+    let letter = pushonce::__private::letters::store_letter(
         &pushonce::__private::letters::Origins::new(&world.store),
         letter,
     )
     .await
-    .unwrap();
+    .unwrap()
+    .entry()
+    .clone();
     for (from, expected) in [(&*letter.id, STALE), ("unknown", (422, "unkeyed"))] {
         let copy = at("e", 5, json!({ "po": "1", "pushonce-redriven-from": from }));
         assert_eq!(message(&plain, &copy).await.result(), expected);

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use pushonce::key::{Key, KeyRule, attribute, form_field, header, message_id, path_param, query_param};
+use pushonce::key::{KeyRule, attribute, form_field, header, message_id, path_param, query_param};
 use pushonce::sender::{self, EventGrid, IdempotencyKey, enqueue, enqueue_with_attributes};
 use pushonce::{IdempotentLayer, Lease, Store};
-use pushonce_core::key::Consumer;
+use pushonce_core::key::spaces::Space;
 use pushonce_testing::Push;
 use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::support::log::Log;
@@ -91,7 +91,7 @@ async fn each_event_of_a_batch_gets_the_tenant_for_its_key_and_entity() {
             assert!(world.state(&format!("1.{tenant}|1.{id}")).await.is_some());
         }
     }
-    assert!(world.record(Key::new(Consumer::reserved("serialize"), "6.orders|1.s").unwrap()).await.is_some());
+    assert!(world.record(Space::Entities.key("6.orders|1.s").unwrap()).await.is_some());
 }
 
 #[tokio::test]

@@ -75,8 +75,8 @@ async fn a_signal_wakes_its_handler_and_its_value_goes_with_the_success() {
     let app = started(shop.app(shop.world.layer().timers(), 0));
     assert_eq!(push(&app, "m").await.result(), WAITING);
     let waiting = shop.inbox.waiting().await.unwrap().remove(0);
-    assert_eq!((waiting.reason, waiting.step.as_deref()), (WaitReason::Signal, Some("paid")));
-    assert_eq!((waiting.due_at - waiting.request.received_at).num_days(), 3);
+    assert_eq!((waiting.wait.unwrap().0, waiting.step.as_deref()), (WaitReason::Signal, Some("paid")));
+    assert_eq!((waiting.due_at().unwrap() - waiting.since.unwrap()).num_days(), 3);
 
     assert_eq!(shop.pay("m", "s3cr3t").await, Signalled::Sent);
     sleep(SECOND / 10).await;
@@ -125,7 +125,7 @@ async fn a_signal_outlasts_a_long_sleep_before_its_wait() {
     for _ in 0..20 {
         sleep(14 * DAY).await;
         shop.world.memory.purge_expired(usize::MAX).await.unwrap();
-        let id = shop.inbox.waiting().await.unwrap().pop().map(|waiting| waiting.request.id);
+        let id = shop.inbox.waiting().await.unwrap().pop().and_then(|waiting| waiting.id);
         let id = id.unwrap_or(shop.inbox.requests_of(&[key("m")]).await.unwrap().remove(0).id);
         shop.inbox.replay(id).send(app.clone()).await.unwrap();
     }
@@ -232,7 +232,7 @@ async fn the_limits_fit_one_record() {
             Signalled::Late
         );
     }
-    let error = shop.inbox.failures().await.unwrap().found.remove(0).error;
+    let error = shop.inbox.failures().await.unwrap().found.remove(0).detail;
     assert!(error.contains("limited to 100 names") && !error.contains("has not confirmed"), "{error}");
 }
 
@@ -246,10 +246,10 @@ async fn a_value_of_another_type_fails_with_a_remedy_and_is_not_quoted() {
     timer.signal(&key("m"), "paid", "s3cr3t").await;
     let failure = shop.inbox.failures().await.unwrap().found.remove(0);
     assert!(
-        failure.error.contains("is no `u64`") && failure.error.contains("--step paid --force"),
+        failure.detail.contains("is no `u64`") && failure.detail.contains("--step paid --force"),
         "{failure:?}"
     );
-    assert!(!failure.error.contains("s3cr3t") && mentions(&log, "s3cr3t") == 0);
+    assert!(!failure.detail.contains("s3cr3t") && mentions(&log, "s3cr3t") == 0);
 
     let _ = shop.inbox.rerun_step(&key("m"), "paid", Force::Yes).await.unwrap();
     assert_eq!(shop.inbox.signal(&key("m"), "paid", &7).await.unwrap(), Signalled::Sent);
@@ -316,7 +316,7 @@ async fn two_waits_at_once_are_refused() {
     let app = app(post(handler), shop.world.layer().timers());
     ManualTimer::new(&app);
     assert_eq!(push(&app, "m").await.status, 500);
-    assert!(shop.inbox.failures().await.unwrap().found[0].error.contains("send one signal"));
+    assert!(shop.inbox.failures().await.unwrap().found[0].detail.contains("send one signal"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -578,7 +578,10 @@ async fn a_replaced_event_that_no_wake_has_closed_is_stale_and_a_listing_removes
     }
     for _ in 0..2 {
         let waiting = shop.inbox.waiting().await.unwrap();
-        assert_eq!(waiting.iter().map(|waiting| waiting.key.text()).collect::<Vec<_>>(), ["moved"]);
+        assert_eq!(
+            waiting.iter().map(|waiting| waiting.key.as_ref().unwrap().text()).collect::<Vec<_>>(),
+            ["moved"]
+        );
         assert_eq!(shop.inbox.key_status(&key("first")).await.unwrap(), Some(EventStatus::Stale));
         assert_eq!([shop.pay("first", "v").await, shop.pay("first", "v").await], [Signalled::Late; 2]);
         assert!(shop.inbox.failures().await.unwrap().found.is_empty());
@@ -601,6 +604,6 @@ async fn a_replaced_event_whose_timer_is_lost_is_stale_and_needs_no_replay() {
             (failure.status, shop.inbox.key_status(&key(name)).await.unwrap()),
             (status, Some(status))
         );
-        assert_eq!(failure.error.contains("replay it"), status == EventStatus::Stuck, "{}", failure.error);
+        assert_eq!(failure.detail.contains("replay it"), status == EventStatus::Stuck, "{}", failure.detail);
     }
 }

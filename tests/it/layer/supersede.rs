@@ -119,7 +119,7 @@ async fn without_the_option_it_is_a_dead_letter_whose_replay_spares_the_newer_ev
     book(&app, "b", 3).await;
     sleep(2 * HOUR).await;
     let letter = world.failures().await.remove(0);
-    assert!(letter.error.contains("`supersede`"), "{}", letter.error);
+    assert!(letter.detail.contains("`supersede`"), "{}", letter.detail);
     world.inbox().replay(letter.request.unwrap().id).allow_stale().send(app).await.unwrap();
     sleep(2 * HOUR).await;
     assert_eq!(

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::routing::post;
 use http::StatusCode;
 use pushonce::__private::letters::GRANT_HEADER;
-use pushonce::inbox::{Cancelled, EventState, Inbox, ReplayOutcome, WaitReason};
+use pushonce::inbox::{Cancelled, EventStatus, Inbox, ReplayOutcome, WaitReason};
 use pushonce::key::attribute;
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::{self, IdempotencyKey};
@@ -75,10 +75,10 @@ async fn a_sleep_ends_on_time_and_skips_the_finished_steps() {
     assert_eq!(push(&app, "m").await.result(), WAITING);
     let [waiting] = &trial.world.inbox().waiting().await.unwrap()[..] else { panic!() };
     assert_eq!(
-        (&waiting.key, waiting.reason, waiting.step.as_deref()),
+        (waiting.key.as_ref().unwrap(), waiting.wait.unwrap().0, waiting.step.as_deref()),
         (&key("m"), WaitReason::Sleep, Some("trial"))
     );
-    assert_eq!((waiting.due_at - waiting.request.received_at).num_seconds(), 3600);
+    assert_eq!((waiting.due_at().unwrap() - waiting.since.unwrap()).num_seconds(), 3600);
     assert_eq!(failures(&trial.world).await, []);
     let letters = Inbox::new(&trial.world.store).letters(&Page { after: None, limit: 10 }).await.unwrap();
     assert!(letters.found.is_empty());
@@ -143,7 +143,7 @@ async fn a_sleeper_that_a_newer_event_has_overtaken_is_listed_and_not_run() {
     }
     sleep(2 * HOUR).await;
     assert_eq!(trial.effects(), [("welcome", 0), ("welcome", 100), ("remind", 3700)]);
-    assert_eq!(failures(&trial.world).await, [EventState::DeadLettered]);
+    assert_eq!(failures(&trial.world).await, [EventStatus::DeadLettered]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,7 +163,7 @@ async fn retry_after_acks_and_runs_again_then_even_from_inside_a_step() {
     };
     let app = started(app(post(handler), trial.world.layer().timers()));
     assert_eq!(push(&app, "m").await.result(), WAITING);
-    assert_eq!(trial.world.inbox().waiting().await.unwrap()[0].reason, WaitReason::RetryAfter);
+    assert_eq!(trial.world.inbox().waiting().await.unwrap()[0].wait.unwrap().0, WaitReason::RetryAfter);
     sleep(3 * HOUR).await;
     assert_eq!((trial.effects(), runs.count()), (vec![("charge", 0), ("call", 7200)], 3));
 }
@@ -185,14 +185,14 @@ async fn a_deferred_event_is_retried_with_backoff_until_it_is_a_dead_letter() {
         let app = started(app(runs.answering(&[500]), layer));
         assert_eq!((push(&app, "m").await.result(), runs.count()), (WAITING, 0));
         sleep(SECOND / 4).await;
-        assert_eq!(failures(&trial.world).await, [EventState::Failing]);
+        assert_eq!(failures(&trial.world).await, [EventStatus::Failing]);
         sleep(100 * SECOND).await;
         assert!((3..=8).contains(&runs.count()), "{}", runs.count());
         for _ in 0..48 {
             tokio::time::advance(HOUR).await;
             sleep(20 * SECOND).await;
         }
-        assert_eq!((runs.count(), failures(&trial.world).await), (expected, vec![EventState::DeadLettered]));
+        assert_eq!((runs.count(), failures(&trial.world).await), (expected, vec![EventStatus::DeadLettered]));
         assert_eq!(timers(&trial.world).await, []);
     }
 }
@@ -225,7 +225,15 @@ async fn an_operator_runs_a_sleeper_now_or_cancels_it() {
     for id in ["hurried", "paid"] {
         push(&app, id).await;
     }
-    let id = inbox.waiting_for(&key("hurried")).await.unwrap().unwrap().request.id;
+    let id = inbox
+        .waiting()
+        .await
+        .unwrap()
+        .into_iter()
+        .find(|row| row.key == Some(key("hurried")))
+        .unwrap()
+        .id
+        .unwrap();
     inbox.replay(&id).send(app.clone()).await.unwrap();
     assert_eq!(trial.effects().len(), 2, "a plain replay doesn't end a sleep");
     assert_eq!(inbox.replay(&id).now().send(app.clone()).await.unwrap().outcome, ReplayOutcome::Succeeded);
@@ -255,7 +263,7 @@ async fn a_cancel_stops_an_event_that_sleeps_beside_later_work() {
     let app = started(trial.app(layer(), DAY));
     let id = inbox.failures().await.unwrap().found.remove(0).request.unwrap().id;
     inbox.replay(&id).from_start().send(app.clone()).await.unwrap();
-    assert_eq!(inbox.waiting_for(&key("k")).await.unwrap().unwrap().request.id, id);
+    assert_eq!(inbox.waiting().await.unwrap().remove(0).id.unwrap(), id);
     assert_eq!(inbox.cancel(&key("k")).await.unwrap(), Cancelled::Unfinished);
     assert_eq!(inbox.cancel(&key("k")).await.unwrap(), Cancelled::AlreadyDone);
     assert!(inbox.waiting().await.unwrap().is_empty());
@@ -273,7 +281,7 @@ async fn an_event_whose_timer_is_lost_is_stuck_and_a_replay_recovers_it() {
     trial.world.memory.forget(&timers(&trial.world).await[0]);
     sleep(2 * HOUR).await;
     let failure = trial.world.failure().await;
-    assert!(failure.state == EventState::Stuck && failure.error.contains("timer"), "{failure:?}");
+    assert!(failure.status == EventStatus::Stuck && failure.detail.contains("timer"), "{failure:?}");
     assert!(trial.world.inbox().waiting().await.unwrap().is_empty());
     trial.world.inbox().replay(&failure.request.as_ref().unwrap().id).send(app).await.unwrap();
     assert_eq!(trial.effects(), [("welcome", 0), ("remind", 7200)]);
@@ -285,7 +293,7 @@ async fn no_client_can_wake_a_request() {
     let app = started(trial.app(trial.world.layer().deferred(), HOUR));
     push(&app, "m").await;
     sleep(SECOND).await;
-    let request = trial.world.inbox().waiting().await.unwrap().remove(0).request;
+    let request = trial.world.inbox().requests_of(&[key("m")]).await.unwrap().remove(0);
     let timer = timers(&trial.world).await[0].text().rsplit(':').next().unwrap().to_owned();
     let known = format!("wake.{}.{}.{timer}", request.id, request.received_at.timestamp_micros());
     for token in [format!("{known}."), format!("{known}.guess"), "wake.".to_owned()] {
@@ -418,7 +426,7 @@ async fn a_failed_step_keeps_the_run_from_sleeping_unless_it_is_accepted() {
         assert_eq!(push(&app, "m").await.result(), expected, "{case}");
         let failures = trial.world.failures().await;
         assert_eq!(failures.len(), usize::from(case != "accepted"));
-        assert!(failures.iter().all(|failure| failure.error.contains("mail is down")), "{failures:?}");
+        assert!(failures.iter().all(|failure| failure.detail.contains("mail is down")), "{failures:?}");
     }
 }
 
@@ -459,7 +467,7 @@ async fn the_longest_of_several_delays_counts() {
     let app = started(app(post(handler), trial.world.layer().timers()));
     push(&app, "m").await;
     let waiting = trial.world.inbox().waiting().await.unwrap().remove(0);
-    assert_eq!((waiting.due_at - waiting.request.received_at).num_seconds(), 3600);
+    assert_eq!((waiting.due_at().unwrap() - waiting.since.unwrap()).num_seconds(), 3600);
 }
 
 #[tokio::test(start_paused = true)]
@@ -469,7 +477,7 @@ async fn a_replay_to_a_new_path_moves_the_later_timers() {
     ManualTimer::new(&old);
     push(&old, "m").await;
     let moved = started(Router::new().nest("/new", old));
-    let id = trial.world.inbox().waiting().await.unwrap().remove(0).request.id;
+    let id = trial.world.inbox().waiting().await.unwrap().remove(0).id.unwrap();
     trial.world.inbox().replay(id).path("/new".parse().unwrap()).send(moved).await.unwrap();
     sleep(2 * HOUR).await;
     assert_eq!(trial.effects(), [("welcome", 0), ("remind", 3600)]);
@@ -487,7 +495,7 @@ async fn a_deferred_event_with_a_refused_payload_is_listed_for_that() {
         sleep(SECOND).await;
     }
     let failure = trial.world.failure().await;
-    assert!(runs.count() == 1 && failure.error.contains("another payload"), "{failure:?}");
+    assert!(runs.count() == 1 && failure.detail.contains("another payload"), "{failure:?}");
 }
 
 #[tokio::test(start_paused = true)]

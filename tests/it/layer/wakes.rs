@@ -1,5 +1,6 @@
 //! Wakes under load and behind middleware, with the in-process timer and with a fake of Cloud Tasks.
 
+use pushonce_core::key::spaces::Space;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,8 +14,8 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use pushonce::__private::letters::GRANT_HEADER;
 use pushonce::__private::timer::{Queue, Timer};
-use pushonce::inbox::EventState;
-use pushonce::key::{Consumer, Key, attribute};
+use pushonce::inbox::EventStatus;
+use pushonce::key::{Key, attribute};
 use pushonce::store::{Backend as _, BoxError, BoxFuture, Filter, Page};
 use pushonce::timer::{Wake, mark_wakes};
 use pushonce::{Ack, Delivery, IdempotentLayer, Lease, sender};
@@ -93,8 +94,8 @@ async fn burst(app: &Router, count: usize, entity: &str) -> Vec<String> {
     ids
 }
 
-pub(super) async fn failures(world: &World) -> Vec<EventState> {
-    world.failures().await.iter().map(|failure| failure.state).collect()
+pub(super) async fn failures(world: &World) -> Vec<EventStatus> {
+    world.failures().await.iter().map(|failure| failure.status).collect()
 }
 
 /// The keys of the live timers. This store can't delete, so it blanks the others.
@@ -102,8 +103,7 @@ pub(super) async fn timers(world: &World) -> Vec<Key> {
     let filter = Filter { prefix: "pushonce-timers:".into(), state: None };
     let listing = world.memory.list(&filter, &Page { after: None, limit: 1000 }).await.unwrap();
     let live = listing.found.iter().filter(|found| !found.stored.as_ref().unwrap().record.data.is_empty());
-    live.map(|found| Key::new(Consumer::reserved("timers"), &found.key[filter.prefix.len()..]).unwrap())
-        .collect()
+    live.map(|found| Space::Timers.key(&found.key[filter.prefix.len()..]).unwrap()).collect()
 }
 
 fn warnings(log: &Log) -> Vec<String> {
@@ -195,7 +195,7 @@ async fn a_backlog_is_no_failure_while_it_drains() {
         }
         let [last] = &inbox.waiting().await.unwrap()[..] else { panic!("{nap:?}") };
         assert_eq!(
-            inbox.status(&last.request.id).await.unwrap(),
+            inbox.status(last.id.as_ref().unwrap()).await.unwrap(),
             Some(pushonce::inbox::EventStatus::Waiting)
         );
 
@@ -203,7 +203,11 @@ async fn a_backlog_is_no_failure_while_it_drains() {
             world.memory.forget(&timer);
         }
         sleep(11 * MINUTE).await;
-        assert_eq!((runs.count(), failures(&world).await), (5, vec![EventState::Stuck]), "its timer is lost");
+        assert_eq!(
+            (runs.count(), failures(&world).await),
+            (5, vec![EventStatus::Stuck]),
+            "its timer is lost"
+        );
     }
 }
 
@@ -346,10 +350,11 @@ async fn the_timer_of_a_moved_route_ends_once_its_event_is_closed_or_has_another
     burst(&old, 3, "").await;
     let moved = started(Router::new().nest("/new", old));
     let waiting = inbox.waiting().await.unwrap();
-    let replay = |index: usize| inbox.replay(&waiting[index].request.id).path("/new".parse().unwrap());
+    let replay =
+        |index: usize| inbox.replay(waiting[index].id.as_ref().unwrap()).path("/new".parse().unwrap());
     replay(0).send(moved.clone()).await.unwrap();
     replay(1).now().send(moved.clone()).await.unwrap();
-    inbox.cancel(&waiting[2].key).await.unwrap();
+    inbox.cancel(waiting[2].key.as_ref().unwrap()).await.unwrap();
     sleep(2 * HOUR).await;
     assert_eq!((timers(&world).await, mentions(&log, "has not reached its route")), (vec![], 0));
 }
@@ -361,7 +366,7 @@ async fn the_task_of_a_moved_route_ends_once_its_event_has_another() {
     push(&old, "m").await;
     let (moved, task) = (Router::new().nest("/new", old).layer(from_fn(mark_wakes)), tasks.take().remove(0));
     assert_eq!(wake(&moved, &task).await.status, 404);
-    let id = inbox.waiting().await.unwrap().remove(0).request.id;
+    let id = inbox.waiting().await.unwrap().remove(0).id.unwrap();
     inbox.replay(id).path("/new".parse().unwrap()).send(moved.clone()).await.unwrap();
     assert_eq!(wake(&moved, &task).await.result(), (204, "skipped"));
 

@@ -2,14 +2,14 @@
 
 use std::convert::Infallible;
 
-use pushonce::inbox::{EventStatus, Inbox, OpenFailure};
+use pushonce::inbox::{EventRow, EventStatus, Inbox};
 use pushonce::store::BoxError;
 use pushonce_testing::Push;
 
 use crate::fixture::secs;
 use crate::one_transaction::fixture::*;
 
-async fn only_failure(world: &World) -> OpenFailure {
+async fn only_failure(world: &World) -> EventRow {
     let [failure] = Inbox::new(&world.store).failures().await.unwrap().found.try_into().unwrap();
     assert_eq!(failure.status, EventStatus::Incomplete);
     failure
@@ -41,7 +41,7 @@ async fn a_step_is_listed_with_the_remedy_whatever_the_handler_does_with_its_err
         assert_eq!((answer.status.as_u16(), outcome), (200, Some("incomplete")), "{handling}");
         let failure = only_failure(&world).await;
         assert_eq!(failure.step.as_deref(), Some("mail"));
-        for text in [failure.error, answer.error.unwrap()] {
+        for text in [failure.detail, answer.error.unwrap()] {
             assert!(text.contains("`run_step_in_transaction`"), "{text}");
         }
         assert_eq!(world.sql.effects().len(), 1);
@@ -75,7 +75,7 @@ async fn any_other_error_is_listed() {
         Err::<(), BoxError>("the mail server is down".into())
     });
     assert_eq!(Push::empty().send(&app).await.status, 200);
-    let error = only_failure(&world).await.error;
+    let error = only_failure(&world).await.detail;
     assert!(error.contains("after its commit") && error.contains("the mail server is down"), "{error}");
 }
 
@@ -89,5 +89,5 @@ async fn a_step_before_a_rollback_is_an_ordinary_failure() {
     assert_eq!(Push::empty().send(&app).await.status, 500);
     let listed = Inbox::new(&world.store).scan(drop).await.unwrap().found;
     assert_eq!(listed[0].status, EventStatus::Failing);
-    assert!(!listed[0].error.contains("by hand"), "{}", listed[0].error);
+    assert!(!listed[0].detail.contains("by hand"), "{}", listed[0].detail);
 }

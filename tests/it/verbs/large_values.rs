@@ -1,12 +1,13 @@
 //! Steps at and beyond their limits.
 
+use pushonce_core::key::spaces::Space;
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
 use pushonce::Lease;
 use pushonce::error::StepError;
 use pushonce::guard::RunError;
-use pushonce::key::{Consumer, IntoKey as _, Key};
+use pushonce::key::{IntoKey as _, Key};
 use pushonce::store::{Backend as _, BoxError, Filter, Page, StoreError, Stored};
 use pushonce_testing::chaos::{Fault, On};
 use serde::Serialize;
@@ -43,7 +44,7 @@ where
 async fn chunks(world: &World) -> Vec<(Key, Stored)> {
     let all = world.memory.list(&Filter::default(), &Page::default()).await.unwrap().found.into_iter();
     all.filter_map(|found| {
-        let key = Key::new(Consumer::reserved("chunks"), found.key.strip_prefix("pushonce-chunks:")?);
+        let key = Space::Chunks.key(found.key.strip_prefix("pushonce-chunks:")?);
         Some((key.unwrap(), found.stored.unwrap()))
     })
     .collect()

@@ -7,13 +7,13 @@ mod offer;
 mod reset;
 
 use pushonce::Store;
-use pushonce::inbox::{Cancelled, EventStatus, KeyEvents, Source, Summary, WaitReason};
+use pushonce::inbox::{Cancelled, EventRow, EventStatus, KeyEvents, Source, WaitReason};
 use pushonce::key::Key;
 use pushonce::store::{Step, Stored};
 use serde::Serialize;
 
 pub(crate) use self::offer::{Offer, quote};
-use crate::event_row::{awaited_signal, can_replay};
+use crate::event_row::awaited_signal;
 
 const MAX_NAMED_STEPS: usize = 10;
 const REDRIVE_REACH: &str =
@@ -72,7 +72,7 @@ type Refusal = (String, Vec<Action>);
 #[derive(Debug, Default)]
 pub(crate) struct Case {
     pub(crate) key: Option<Key>,
-    pub(crate) event: Option<Summary>,
+    pub(crate) event: Option<EventRow>,
     pub(crate) record: Option<Stored>,
     pub(crate) steps: Vec<Step>,
     /// What a cancel finds, or has found.
@@ -97,7 +97,7 @@ fn refuse(why: impl Into<String>, instead: impl Into<Vec<Action>>) -> Result<Eff
 
 impl Case {
     /// Without its key's record, which only a reset needs.
-    pub(crate) fn of_event(event: &Summary) -> Self {
+    pub(crate) fn of_event(event: &EventRow) -> Self {
         Self { key: event.key.clone(), event: Some(event.clone()), has_others: true, ..Self::default() }
     }
 
@@ -113,7 +113,7 @@ impl Case {
         Self {
             sleeper: holder.filter(|_| is_asleep),
             key: Some(key.clone()),
-            event: found.summary().cloned(),
+            event: found.row().cloned(),
             record: found.stored.clone(),
             steps,
             found: Some(predict_cancel(found)),
@@ -158,7 +158,7 @@ impl Case {
         }
     }
 
-    fn replay(&self, action: &Action, event: &Summary) -> Result<Effect, Refusal> {
+    fn replay(&self, action: &Action, event: &EventRow) -> Result<Effect, Refusal> {
         let is_due = event.wait.is_none_or(|(_, due_at)| due_at <= chrono::Utc::now());
         match (event.status, action) {
             (EventStatus::Incomplete, _) if !event.is_open => refuse(
@@ -175,26 +175,22 @@ impl Case {
             ),
             (EventStatus::Lost, _) => refuse("it is at-most-once, and its run has begun", [KEEP_STEPS]),
             _ if !event.is_open => refuse(UNSTORED, self.reset_if_closed()),
-            _ if !can_replay(event) => refuse("no replay can reach its handler", [Action::Redrive]),
-            _ if lacks_key(event) => {
+            _ if !event.can_replay() => refuse("no replay can reach its handler", [Action::Redrive]),
+            _ if event.lacks_key => {
                 refuse("it has no key, so it can't run until its route's rule finds one", [Action::Discard])
             }
             (EventStatus::Stale, _) => refuse("a newer event has replaced it", [Action::Discard]),
-            _ if is_overtaken(event) => refuse("a newer event has begun", [Action::Discard]),
-            (_, Action::ReplayAsCorrection)
-                if event.failure.as_ref().is_some_and(|failure| failure.can_correct) =>
-            {
-                effect(
-                    "runs it in place of the unfinished event with its key",
-                    "It keeps the results of that event's finished steps, even a declined charge.",
-                    None,
-                )
-            }
+            _ if event.is_overtaken => refuse("a newer event has begun", [Action::Discard]),
+            (_, Action::ReplayAsCorrection) if event.can_correct => effect(
+                "runs it in place of the unfinished event with its key",
+                "It keeps the results of that event's finished steps, even a declined charge.",
+                None,
+            ),
             (_, Action::ReplayAsCorrection) => refuse("its key has no unfinished event to correct", []),
-            (_, Action::ReplayFromStart) if is_other_event(event) => {
+            (_, Action::ReplayFromStart) if event.is_other_event => {
                 effect("runs it as other work, with idempotency keys of its own", "", None)
             }
-            _ if is_other_event(event) => refuse(
+            _ if event.is_other_event => refuse(
                 "another event has used its key",
                 [Action::ReplayAsCorrection, Action::ReplayFromStart],
             ),
@@ -205,7 +201,7 @@ impl Case {
                 "it is held back, because it may repeat work",
                 [Action::ReplayFromStart, Action::Discard],
             ),
-            _ if needs_from_start(event) => {
+            _ if event.needs_from_start => {
                 refuse("the record of its steps is gone", [Action::ReplayFromStart])
             }
             _ if self.steps.iter().any(Step::lacks_value) => {
@@ -256,7 +252,7 @@ impl Case {
         let event = self.event.as_ref();
         let consequence = match (self.found, event.map(|event| event.status)) {
             // Its key may have newer work, which the operator has not named.
-            (None, _) if event.is_some_and(needs_from_start) => {
+            (None, _) if event.is_some_and(|event| event.needs_from_start) => {
                 return refuse("its key has expired or belongs to later work", [Action::Discard]);
             }
             (Some(Cancelled::AlreadyDone), _) | (None, Some(EventStatus::Done)) => {
@@ -292,8 +288,8 @@ impl Case {
 const ERASE: Action = Action::Erase { forgets: false };
 const KEEP_STEPS: Action = Action::Reset { is_forced: false, steps: StepChange::Keep };
 
-fn discard(event: &Summary) -> Result<Effect, Refusal> {
-    let (consequence, resend) = match (event.status, source_of(event)) {
+fn discard(event: &EventRow) -> Result<Effect, Refusal> {
+    let (consequence, resend) = match (event.status, event.source()) {
         (status, _)
             if !event.is_open && status <= EventStatus::Waiting && status != EventStatus::Incomplete =>
         {
@@ -312,13 +308,13 @@ fn discard(event: &Summary) -> Result<Effect, Refusal> {
             "No timer runs it, and a copy is skipped. Another event with its key would resume after its steps.",
             Some(Resend::Skipped),
         ),
-        (EventStatus::Failing | EventStatus::Stuck, _) if is_overtaken(event) => {
+        (EventStatus::Failing | EventStatus::Stuck, _) if event.is_overtaken => {
             ("Its sender's retry can list it again, unless you also use `pushonce cancel`.", None)
         }
         (EventStatus::Failing | EventStatus::Stuck, _) if event.key.is_none() => {
             ("Its sender's retry lists it again, until the sender gives up.", None)
         }
-        (EventStatus::Failing | EventStatus::Stuck, _) if needs_from_start(event) => {
+        (EventStatus::Failing | EventStatus::Stuck, _) if event.needs_from_start => {
             ("Its sender may still retry it.", None)
         }
         (EventStatus::Failing | EventStatus::Stuck, _) => {
@@ -333,11 +329,11 @@ fn discard(event: &Summary) -> Result<Effect, Refusal> {
     effect("deletes its request, so that it can't be replayed or redriven", consequence, resend)
 }
 
-fn redrive(event: &Summary) -> Result<Effect, Refusal> {
-    let request = event.failure.as_ref().and_then(|failure| failure.request.as_ref());
+fn redrive(event: &EventRow) -> Result<Effect, Refusal> {
+    let request = event.request.as_deref();
     let is_dead_letter = event.status <= EventStatus::Incomplete && event.status != EventStatus::Lost;
     match request.filter(|request| request.route().is_none() || request.subscription.is_some()) {
-        Some(_) if is_overtaken(event) => refuse("a newer event has begun", [Action::Discard]),
+        Some(_) if event.is_overtaken => refuse("a newer event has begun", [Action::Discard]),
         Some(request)
             if is_dead_letter
                 || (!request.can_replay()
@@ -349,37 +345,16 @@ fn redrive(event: &Summary) -> Result<Effect, Refusal> {
     }
 }
 
-fn source_of(event: &Summary) -> Option<Source> {
-    Some(event.failure.as_ref()?.request.as_ref()?.source)
-}
-
 /// Whether a replay or a redrive has found that a message which Pub/Sub gave up on may have run.
-fn is_held_back(event: &Summary) -> bool {
-    let request = event.failure.as_ref().and_then(|failure| failure.request.as_ref());
-    request.is_some_and(|it| {
+fn is_held_back(event: &EventRow) -> bool {
+    event.request.as_ref().is_some_and(|it| {
         it.source == Source::Attempts && it.reason.as_ref().is_some_and(|why| why.starts_with("held back"))
     })
 }
 
-fn is_other_event(event: &Summary) -> bool {
-    event.failure.as_ref().is_some_and(|failure| failure.is_other_event)
-}
-
-fn is_overtaken(event: &Summary) -> bool {
-    event.failure.as_ref().is_some_and(|failure| failure.is_overtaken)
-}
-
-pub(crate) fn needs_from_start(event: &Summary) -> bool {
-    event.failure.as_ref().is_some_and(|failure| failure.needs_from_start)
-}
-
-fn lacks_key(event: &Summary) -> bool {
-    event.failure.as_ref().is_some_and(|failure| failure.lacks_key)
-}
-
 fn predict_cancel(found: &KeyEvents) -> Cancelled {
     let Some(stored) = &found.stored else { return Cancelled::NotBegun };
-    let is_waiting = found.summary().is_some_and(|event| event.wait.is_some());
+    let is_waiting = found.row().is_some_and(|event| event.wait.is_some());
     match found.own.as_ref().map(|own| own.status) {
         Some(EventStatus::Done | EventStatus::Cancelled | EventStatus::Incomplete)
             if !stored.record.is_rejected() =>

@@ -5,11 +5,8 @@ use pushonce::store::Status;
 use pushonce_core::__private::HELD_BACK;
 use serde::Serialize;
 
-use super::{
-    Action, Case, ERASE, Effect, KEEP_STEPS, StepChange, UNSTORED, is_other_event, is_overtaken, lacks_key,
-    needs_from_start,
-};
-use crate::event_row::{awaited_signal, can_replay};
+use super::{Action, Case, ERASE, Effect, KEEP_STEPS, StepChange, UNSTORED};
+use crate::event_row::awaited_signal;
 use crate::key_text::display;
 
 /// A stuck key can't show whether its run has crashed, or has succeeded while the store was down.
@@ -49,26 +46,25 @@ impl Case {
     /// Those to suggest, and those for a button. Each counts only if the case allows it.
     fn candidates(&self) -> (Vec<Action>, Vec<Action>) {
         let Some(event) = &self.event else { return (Vec::new(), vec![ERASE]) };
-        let rerun = match needs_from_start(event) || super::is_held_back(event) {
-            _ if !can_replay(event) => Action::Redrive,
+        let rerun = match event.needs_from_start || super::is_held_back(event) {
+            _ if !event.can_replay() => Action::Redrive,
             true => Action::ReplayFromStart,
             false => Action::Replay,
         };
         let mut rerun = Some(self.repairs()).filter(|repairs| !repairs.is_empty()).unwrap_or(vec![rerun]);
-        let is_other_work = event.failure.as_ref().is_some_and(|failure| failure.is_of_other_route);
         match event.status {
-            _ if is_other_event(event) => (
+            _ if event.is_other_event => (
                 vec![Action::ReplayAsCorrection, Action::ReplayFromStart, Action::Discard],
                 vec![Action::Redrive],
             ),
-            _ if is_other_work => (vec![Action::Discard], vec![KEEP_STEPS]),
+            _ if event.is_of_other_route => (vec![Action::Discard], vec![KEEP_STEPS]),
             // A replay would only wait behind the other event, and a cancel would end that one too.
             status if self.other_sleeper().is_some() => (
                 Vec::from_iter(status.needs_attention().then_some(Action::Discard)),
                 vec![Action::Discard, Action::Cancel],
             ),
             EventStatus::Failing | EventStatus::Stuck => {
-                rerun.push(if self.key.is_none() || needs_from_start(event) {
+                rerun.push(if self.key.is_none() || event.needs_from_start {
                     Action::Discard
                 } else {
                     Action::Cancel
@@ -100,7 +96,7 @@ impl Case {
 
     /// The request of another event that holds this one's key while it sleeps or waits.
     fn other_sleeper(&self) -> Option<&String> {
-        let event = self.event.as_ref().filter(|event| event.is_open && !needs_from_start(event))?;
+        let event = self.event.as_ref().filter(|event| event.is_open && !event.needs_from_start)?;
         self.sleeper.as_ref().filter(|_| self.sleeper != event.id)
     }
 
@@ -110,7 +106,7 @@ impl Case {
         let is_waiting =
             |stored| matches!(Status::of(stored), Status::Held { .. }) && stored.record.parked().is_some();
         let reset = |steps| Action::Reset { is_forced: self.record.as_ref().is_some_and(is_waiting), steps };
-        let event = self.event.as_ref().filter(|event| !needs_from_start(event));
+        let event = self.event.as_ref().filter(|event| !event.needs_from_start);
         let failed = event.and_then(|event| event.step.as_ref());
         match self
             .steps
@@ -136,11 +132,10 @@ impl Case {
                 "another event with its key is waiting, and that one's success closes this one: see `pushonce show {other}`"
             ));
         }
-        let event = self.event.as_ref()?;
-        let failure = event.failure.as_ref()?;
-        let is_behind = failure.request.as_ref().is_some_and(|request| request.source == Source::Duplicate);
+        let event = self.event.as_ref().filter(|event| event.is_failure())?;
+        let is_behind = event.source() == Some(Source::Duplicate);
         Some(match event.status {
-            _ if failure.is_of_other_route => format!(
+            _ if event.is_of_other_route => format!(
                 "a request to another path has used its key. If that was other work under the same layer, add \
                  `.keys_per_route()`, and then `pushonce replay --from-start {0}` runs it on its own route alone. Otherwise \
                  rename a route, and send this event to its own path: `pushonce show {0} --data -` prints its data. A \
@@ -148,21 +143,21 @@ impl Case {
                  rename the other, and reset the key first",
                 event.id.as_deref()?
             ),
-            _ if failure.error.contains(HELD_BACK) => "a replay of this event alone lets the new step run. If that is a \
+            _ if event.detail.contains(HELD_BACK) => "a replay of this event alone lets the new step run. If that is a \
                 finished step renamed, its work happens twice".to_owned(),
-            _ if failure.can_correct => "as a correction, it keeps the results of finished steps, even a declined charge"
+            _ if event.can_correct => "as a correction, it keeps the results of finished steps, even a declined charge"
                 .to_owned(),
-            _ if failure.is_other_event => "an event with another type or other data has used its key. If both must run, add \
+            _ if event.is_other_event => "an event with another type or other data has used its key. If both must run, add \
                 what tells them apart to the key rule. If this is a copy, name the members that count with `compare`"
                 .to_owned(),
             EventStatus::Lost => "check downstream, and run it again only if it had no effect".to_owned(),
             EventStatus::Incomplete if !event.is_open => "its steps aren't kept, so do the missing one by hand".to_owned(),
             EventStatus::Stuck if !event.is_open => format!("{UNRECORDED}. Otherwise {UNSTORED}"),
             _ if !event.is_open => UNSTORED.to_owned(),
-            status if status != EventStatus::Stale && is_overtaken(event) => "a newer event of its entity has begun, so a replay \
+            status if status != EventStatus::Stale && event.is_overtaken => "a newer event of its entity has begun, so a replay \
                 needs --allow-stale, and can overwrite newer state".to_owned(),
-            _ if lacks_key(event) => "it can be replayed once its route has a rule that finds its key".to_owned(),
-            _ if is_behind && !failure.needs_from_start => "it came after a rejected event with its key. If it is a correction, \
+            _ if event.lacks_key => "it can be replayed once its route has a rule that finds its key".to_owned(),
+            _ if is_behind && !event.needs_from_start => "it came after a rejected event with its key. If it is a correction, \
                 it keeps the results of finished steps, even a declined charge: to change those, send it under a new key"
                 .to_owned(),
             EventStatus::Stuck if self.key.is_some() => UNRECORDED.to_owned(),
@@ -176,7 +171,9 @@ impl Case {
         let target = match action {
             Action::Redrive => id,
             Action::Signal(_) | Action::Reset { .. } | Action::Cancel | Action::Erase { .. } => key,
-            _ if self.has_others || self.event.as_ref().is_some_and(is_other_event) => id.or(key),
+            _ if self.has_others || self.event.as_ref().is_some_and(|event| event.is_other_event) => {
+                id.or(key)
+            }
             _ => key.or(id),
         };
         let (mut words, mut operands) = (arguments(action), Vec::from_iter(target));

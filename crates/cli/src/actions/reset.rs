@@ -1,12 +1,9 @@
 //! What a reset will do to a key and its steps, or why it is refused.
 
-use pushonce::inbox::EventStatus;
+use pushonce::inbox::{EventRow, EventStatus};
 use pushonce::store::Status;
 
-use super::{
-    Action, Case, ERASE, Effect, Refusal, Resend, StepChange, effect, name_steps, needs_from_start, refuse,
-};
-use crate::event_row::can_replay;
+use super::{Action, Case, ERASE, Effect, Refusal, Resend, StepChange, effect, name_steps, refuse};
 use crate::output::format_duration;
 
 impl Case {
@@ -49,23 +46,24 @@ impl Case {
             status => matches!(status, Status::Held { .. }) && !is_waiting,
         };
         let status = event.map(|event| event.status);
-        let (next, resend) =
-            match event.filter(|event| event.status <= EventStatus::Stale).is_some_and(can_replay) {
-                _ if is_waiting => ("Its timer still wakes it.", None),
-                _ if status == Some(EventStatus::Stale) => ("A copy of it is still skipped as stale.", None),
-                _ if is_running => (
-                    "Its next delivery runs, so the work may run twice at the same time.",
-                    Some(Resend::Runs),
-                ),
-                true if !event.is_some_and(needs_from_start) => (
-                    "It runs with its next delivery, or with `pushonce replay` if its route allows that.",
-                    Some(Resend::Runs),
-                ),
-                _ => (
-                    "It runs with its next delivery, so if its message was acked, send it again.",
-                    Some(Resend::Runs),
-                ),
-            };
+        let (next, resend) = match event
+            .filter(|event| event.status <= EventStatus::Stale)
+            .is_some_and(EventRow::can_replay)
+        {
+            _ if is_waiting => ("Its timer still wakes it.", None),
+            _ if status == Some(EventStatus::Stale) => ("A copy of it is still skipped as stale.", None),
+            _ if is_running => {
+                ("Its next delivery runs, so the work may run twice at the same time.", Some(Resend::Runs))
+            }
+            true if !event.is_some_and(|event| event.needs_from_start) => (
+                "It runs with its next delivery, or with `pushonce replay` if its route allows that.",
+                Some(Resend::Runs),
+            ),
+            _ => (
+                "It runs with its next delivery, so if its message was acked, send it again.",
+                Some(Resend::Runs),
+            ),
+        };
         let steps = match (&self.kept_steps(change)[..], change) {
             ([], _) if stored.has_succeeded() => {
                 "That run repeats every step, because a success or a cancel deletes their record.".to_owned()

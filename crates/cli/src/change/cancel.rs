@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
-use pushonce::inbox::{Depth, EventStatus, Inbox, Summary};
+use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox};
 use pushonce::key::Key;
 
 use super::task::OpenTask;
@@ -85,7 +85,7 @@ impl Cancel {
             return Ok(true);
         }
         let found = Inbox::new(store).events_of(key, Depth::Search).await?;
-        if found.summary().is_some() {
+        if found.row().is_some() {
             return Ok(true);
         }
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
@@ -123,7 +123,7 @@ impl Cancel {
 }
 
 /// Refuses an event for itself, whatever its key has.
-fn refuse_event(event: &Summary) -> Option<Change> {
+fn refuse_event(event: &EventRow) -> Option<Change> {
     Some(Change::of_event(event).refused(&Case::of_event(event).plan(&Action::Cancel).err()?))
 }
 
@@ -131,7 +131,7 @@ fn refuse_event(event: &Summary) -> Option<Change> {
 async fn cancel(
     store: &Store,
     key: &Key,
-    (depth, selected): (Depth, Vec<Summary>),
+    (depth, selected): (Depth, Vec<EventRow>),
     is_dry_run: bool,
 ) -> Result<Change, BoxError> {
     let (inbox, is_named) = (Inbox::new(store), selected.is_empty());
@@ -153,7 +153,7 @@ async fn cancel(
     for event in before.events.iter().filter(|event| event.is_open && event.status <= EventStatus::Stale) {
         let is_closed = match (&event.id, is_dry_run) {
             (Some(id), false) => inbox.close_if_cancelled(id).await?,
-            _ => event.failure.as_ref().is_none_or(|failure| !failure.needs_from_start),
+            _ => !event.needs_from_start,
         };
         if let Some(index) = tasks.iter().position(|(_, id)| is_closed && Some(*id) == event.id.as_ref()) {
             tasks.swap_remove(index).0.end(store).await?;
@@ -185,7 +185,7 @@ async fn name_unfinished_runs(inbox: &Inbox, key: &Key) -> Result<String, BoxErr
     let mut sentences = Vec::new();
     for run in inbox.other_runs(key).await? {
         let found = inbox.events_of(&run, Depth::Named).await?;
-        if found.summary().is_some_and(|event| event.status < EventStatus::Stale) {
+        if found.row().is_some_and(|event| event.status < EventStatus::Stale) {
             let name = quote(&display(run.consumer().as_str(), run.text()));
             sentences.push(format!(" Another route still runs this message: `pushonce cancel {name}`."));
         }

@@ -3,7 +3,7 @@
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
-use pushonce::inbox::{Depth, DiscardError, Discarded, Inbox, Summary};
+use pushonce::inbox::{Depth, DiscardError, Discarded, EventRow, Inbox};
 
 use super::task::OpenTask;
 use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
@@ -51,7 +51,7 @@ impl Discard {
 pub(crate) async fn into_events(
     store: &Store,
     targets: Vec<Target>,
-) -> Result<Vec<Result<Summary, Change>>, BoxError> {
+) -> Result<Vec<Result<EventRow, Change>>, BoxError> {
     let (inbox, mut events) = (Inbox::new(store), Vec::new());
     let keys: Vec<_> = targets
         .iter()
@@ -80,13 +80,13 @@ pub(crate) async fn into_events(
             let found = inbox.events_of(&key, Depth::Named).await?;
             let unknown =
                 || Change::of_key(&key, &found).with(Outcome::Refused, "the store has nothing about it.");
-            events.push(found.summary().cloned().ok_or_else(unknown));
+            events.push(found.row().cloned().ok_or_else(unknown));
         }
     }
     Ok(events)
 }
 
-async fn discard(store: &Store, event: &Summary, is_dry_run: bool) -> Result<Change, BoxError> {
+async fn discard(store: &Store, event: &EventRow, is_dry_run: bool) -> Result<Change, BoxError> {
     let (inbox, change) = (Inbox::new(store), Change::of_event(event));
     let planned = Case::of_event(event).plan(&Action::Discard);
     let Some(id) = &event.id else { return Ok(change.refused(&planned.err().unwrap_or_default())) };

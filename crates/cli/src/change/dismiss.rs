@@ -34,10 +34,9 @@ pub(crate) struct Dismiss {
 impl Dismiss {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let (inbox, mut refusals, mut findings) =
-            (Inbox::new(&store).without_sweeping(), Vec::new(), Vec::new());
+        let (inbox, mut refusals, mut findings) = (Inbox::new(&store), Vec::new(), Vec::new());
         if self.all {
-            findings = self.filter.failures_and_findings(&inbox).await?.1;
+            findings = self.filter.failures(&inbox).await?.findings;
             if findings.is_empty() {
                 let text = if self.store.json { "" } else { "No finding matches.\n" }.to_owned();
                 return Ok(refuse_unknown_consumer(&store, &self.filter)

@@ -149,7 +149,7 @@ fn earlier_keys(erased: &Erased) -> Vec<String> {
 }
 
 async fn count_keyless(store: &Store) -> Result<usize, BoxError> {
-    let failures = Inbox::new(store).without_sweeping().failures().await?.found;
+    let failures = Inbox::new(store).failures().await?.found;
     Ok(failures.iter().filter(|failure| failure.key.is_none()).count())
 }
 

@@ -12,7 +12,7 @@ use std::io::{self, Write as _};
 use clap::Args;
 use futures_util::{Stream, TryStreamExt as _};
 use pushonce::Store;
-use pushonce::inbox::{EventStatus, Inbox, KeyEvents, Summary};
+use pushonce::inbox::{EventRow, EventStatus, Inbox, KeyEvents};
 use pushonce::key::Key;
 use serde::Serialize;
 
@@ -65,9 +65,9 @@ impl Selection {
             (true, true) => return Err("--all needs a filter, such as --consumer or --status".into()),
             (true, false) => {}
         }
-        let inbox = Inbox::new(store).without_sweeping();
+        let inbox = Inbox::new(store);
         let mut found = match self.filter.statuses.is_empty() {
-            true => self.filter.failures(&inbox).await?,
+            true => self.filter.failures(&inbox).await?.found,
             false => {
                 let events = self.filter.events(&inbox, usize::MAX, sample_size(args)).await?;
                 if events.has_unread_keys && self.filter.statuses.contains(&EventStatus::Running) {
@@ -139,12 +139,12 @@ impl Change {
         Self {
             consumer: Some(key.consumer().to_string()),
             key: Some(key.text().to_owned()),
-            previous_status: found.summary().map(|event| event.status.name()),
+            previous_status: found.row().map(|event| event.status.name()),
             ..Self::refusal((display(key.consumer().as_str(), key.text()), String::new()))
         }
     }
 
-    fn of_event(event: &Summary) -> Self {
+    fn of_event(event: &EventRow) -> Self {
         Self {
             consumer: event.consumer.clone(),
             key: event.key.as_ref().map(|key| key.text().to_owned()),

@@ -1,7 +1,7 @@
 //! Ends the task of an event that an operator closes, if no run will do that any more.
 
 use pushonce::Store;
-use pushonce::inbox::{EventStatus, Inbox, Summary};
+use pushonce::inbox::{EventRow, EventStatus, Inbox};
 use pushonce::layer::{End, Follow as _, Wanted};
 use pushonce_submit::Tasks;
 
@@ -14,7 +14,7 @@ pub(super) struct OpenTask {
 
 impl OpenTask {
     /// Call it before the event is closed, which erases the attribute that names its task.
-    pub(super) async fn of(store: &Store, event: &Summary) -> Result<Option<Self>, BoxError> {
+    pub(super) async fn of(store: &Store, event: &EventRow) -> Result<Option<Self>, BoxError> {
         use EventStatus::{Failing, Stale, Stuck, Waiting};
         let is_stale = event.status == Stale;
         let is_acked = event.is_final && matches!(event.status, Waiting | Failing | Stuck);

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::try_join_all;
 use pushonce::store::record::{State, Verb};
 use pushonce::store::{Record, Status, Store, Stored, Swap, Version};
+use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::random;
 use pushonce_core::time::micros;
@@ -33,7 +34,7 @@ const CLOCKS: &str = "synchronize the clocks of the store's servers and of this 
 
 /// No handler can have this consumer.
 pub(super) fn consumer() -> Consumer {
-    Consumer::reserved("doctor")
+    Space::Doctor.consumer()
 }
 
 pub(super) async fn check_create(store: &Store) -> Checked {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
-use pushonce::inbox::Finding;
+use pushonce::inbox::{EventRow, Finding};
 use serde::Serialize;
-use serde_json::{Value, json};
 
-use super::failure::Failure;
-use super::pattern::{Shared, pattern};
+use crate::event_row::is_replayed_in_bulk;
 use crate::output::format_time;
+use crate::pattern::{Shared, pattern};
 use crate::rows::Row;
 
 const FINDING: &str = "finding";
@@ -18,7 +17,7 @@ const FINDING: &str = "finding";
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Group {
     consumer: Option<String>,
-    kind: Value,
+    kind: &'static str,
     event_status: Option<&'static str>,
     step: Option<String>,
     error: String,
@@ -30,12 +29,20 @@ pub(super) struct Group {
     last_at: Option<DateTime<Utc>>,
 }
 
-impl From<Failure> for Group {
-    fn from(failure: Failure) -> Self {
-        let replayable = failure.can_replay().into();
-        let Failure { consumer, kind, status, step, error, pattern, since, last_at, .. } = failure;
-        let (kind, event_status) = (json!(kind), Some(status.name()));
-        Self { consumer, kind, event_status, step, error, pattern, count: 1, replayable, since, last_at }
+impl From<EventRow> for Group {
+    fn from(event: EventRow) -> Self {
+        Self {
+            kind: event.failed_as.unwrap_or(event.status).name(),
+            event_status: Some(event.status.name()),
+            pattern: pattern(&event.detail, event.key.as_ref()),
+            count: 1,
+            replayable: is_replayed_in_bulk(&event).into(),
+            consumer: event.consumer,
+            step: event.step,
+            error: event.detail,
+            since: event.since,
+            last_at: event.last_at,
+        }
     }
 }
 
@@ -43,7 +50,7 @@ impl From<Finding> for Group {
     fn from(Finding { key, step, detail, found_at, .. }: Finding) -> Self {
         Self {
             consumer: Some(key.consumer().to_string()),
-            kind: json!(FINDING),
+            kind: FINDING,
             event_status: None,
             step: Some(step),
             pattern: pattern(&detail, Some(&key)),
@@ -57,13 +64,17 @@ impl From<Finding> for Group {
 }
 
 /// The groups, newest first.
-pub(super) fn group(failures: Vec<Failure>, findings: Vec<Finding>) -> Vec<Group> {
+pub(super) fn group(failures: Vec<EventRow>, findings: Vec<Finding>) -> Vec<Group> {
     let mut groups = BTreeMap::new();
-    let failures = failures.into_iter().map(|one| (Some((one.kind, one.status)), Group::from(one)));
-    for (kind, one) in failures.chain(findings.into_iter().map(|one| (None, Group::from(one)))) {
+    for one in failures.into_iter().map(Group::from).chain(findings.into_iter().map(Group::from)) {
         // A finding's text names its step, which differs for each key if the name has a random part.
-        let step = one.step.clone().filter(|_| kind.is_some());
-        let name = (one.consumer.clone(), kind, step, one.pattern.clone());
+        let step = one.step.clone().filter(|_| one.event_status.is_some());
+        let name = (
+            one.consumer.clone(),
+            one.event_status.map(|status| (one.kind, status)),
+            step,
+            one.pattern.clone(),
+        );
         let first = || (Group { count: 0, replayable: 0, ..one.clone() }, Shared::default());
         let (group, shared) = groups.entry(name).or_insert_with(first);
         shared.add(&one.error);

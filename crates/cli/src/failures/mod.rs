@@ -1,20 +1,16 @@
 //! `pushonce failures`.
 
-pub(crate) mod failure;
-pub(crate) mod finding;
 mod group;
-pub(crate) mod pattern;
 
 use clap::Args;
-use pushonce::inbox::{EventStatus, Inbox};
+use pushonce::inbox::{EventStatus, Inbox, Listing};
 
-use self::failure::Failure;
 use crate::actions::FORWARDED;
 use crate::filter::Filter;
 use crate::rows::print_rows;
 use crate::store::StoreArgs;
 use crate::target::refuse_unknown_consumer;
-use crate::{BoxError, Output};
+use crate::{BoxError, Output, finding};
 
 /// Pub/Sub never gives up on a message earlier.
 const MIN_DELIVERY_ATTEMPTS: u32 = 5;
@@ -44,17 +40,18 @@ Exit codes: 0 success, even if there are failures; 1 the consumer is unknown; 2 
 impl Failures {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let (failures, findings) = self.filter.failures_and_findings(&Inbox::new(&store)).await?;
+        let inbox = Inbox::new(&store);
+        let listing = self.filter.failures(&inbox).await?;
+        inbox.tidy(&listing).await;
+        let Listing { found: failures, findings, .. } = listing;
         let has_findings = !findings.is_empty();
         let may_be_forwarded = failures.iter().any(|event| {
-            let Some(failure) = &event.failure else { return false };
-            let may_be_push = failure.request.as_ref().is_none_or(|request| request.subscription.is_some());
+            let may_be_push = event.request.as_ref().is_none_or(|request| request.subscription.is_some());
             event.status == EventStatus::Failing
                 && may_be_push
-                && failure.retry_at.is_none()
-                && failure.runs >= MIN_DELIVERY_ATTEMPTS
+                && event.wait.is_none()
+                && event.runs >= MIN_DELIVERY_ATTEMPTS
         });
-        let failures = Failure::all(failures);
         let groups = group::group(failures, findings);
         if groups.is_empty()
             && let Some(refusal) = refuse_unknown_consumer(&store, &self.filter).await?

@@ -13,10 +13,10 @@ use futures_util::stream::{self, StreamExt as _};
 use google_cloud_gax::error::rpc::Code;
 use http::HeaderMap;
 use pushonce::__private::letters::{self, Origins};
+use pushonce::inbox::{Received, receiver};
 use pushonce::pubsub::dead_letter::{CONSUMER, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
 use pushonce::{Delivery, Store};
 use pushonce_submit::Tasks;
-use pushonce_submit::dead_letter::{Received, receiver};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -183,7 +183,7 @@ impl Receive {
         let delivery = Delivery::decode(&HeaderMap::new(), pushed.to_string().into())?;
         let (outcome, key, entry) = if self.dry_run {
             let entry = letters::parse(&delivery, Utc::now())?;
-            ("would-store", letters::find_key(origins, &entry).await?, entry)
+            ("would-store", origins.key_of(&entry).await?, entry)
         } else {
             match receiver(store)
                 .in_command(origins.clone())

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use pushonce::Store;
-use pushonce::inbox::{DeadLetterEntry, DeadLetterState, Inbox, Source};
+use pushonce::inbox::{Inbox, Source, StoredRequest};
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::store::{BoxFuture, Page, StoreError};
 use pushonce_submit::publish::CloudPubSub;
@@ -153,7 +153,7 @@ async fn select_all(store: &Store, subscription: &str) -> Result<Selection, BoxE
         for entry in listed.found {
             match entry {
                 Err(error) => selection.unreadable = Some(error),
-                Ok(entry) if entry.state != DeadLetterState::Kept => {}
+                Ok(entry) if !entry.is_open() => {}
                 // A function's failed event has no other way back, and may have no retries.
                 Ok(entry) if entry.source == Source::Unfinished && entry.can_replay() => {}
                 Ok(entry) if is_from_subscription(&entry, subscription) => {
@@ -207,7 +207,7 @@ async fn find_id(args: &StoreArgs, store: &Store, text: &str) -> Result<String, 
 }
 
 /// Whether the dead letter is from this subscription: `projects/p/subscriptions/s`, or `s`.
-pub(crate) fn is_from_subscription(entry: &DeadLetterEntry, name: &str) -> bool {
+pub(crate) fn is_from_subscription(entry: &StoredRequest, name: &str) -> bool {
     let full = entry.subscription.as_deref().unwrap_or_default();
     [full, short_name(full)].contains(&trim_name(name))
 }

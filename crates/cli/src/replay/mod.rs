@@ -16,7 +16,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::uri::PathAndQuery;
 use pushonce::__private::letters::Origins;
 use pushonce::Store;
-use pushonce::inbox::{Depth, EventStatus, Inbox, ReplayOutcome as Outcome};
+use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox, ReplayOutcome as Outcome};
 use tokio::time::{Instant, sleep_until};
 
 use self::endpoint::Endpoint;
@@ -24,9 +24,8 @@ use self::report::{Report, describe};
 use self::select::{Target, check_one_path, ids_that_share_a_key, prefer_newest};
 use self::service::{Client, ServiceArgs, SuppliedArgs};
 use crate::actions::{Action, Case, Effect, FORWARDED};
-use crate::failures::failure::{Failure, Kind, shorten};
 use crate::filter::Filter;
-use crate::output::{line, unless_closed};
+use crate::output::{line, shorten, unless_closed};
 use crate::queue::{Queue, Queued};
 use crate::store::StoreArgs;
 use crate::target::{self, refuse_unknown_consumer};
@@ -140,7 +139,7 @@ impl Replay {
         let store = self.store.open()?;
         let service =
             (!self.dry_run).then(|| self.service.clone().or_local(&self.store).connect()).transpose()?;
-        let inbox = if self.dry_run { Inbox::new(&store).without_sweeping() } else { Inbox::new(&store) };
+        let inbox = Inbox::new(&store);
         self.supplied.apply(inbox.replay("")).map(drop)?;
         let (origins, (mut targets, mut skipped)) =
             (Origins::new(&store), Box::pin(self.select(&store, &inbox)).await?);
@@ -289,7 +288,7 @@ impl Replay {
             return Ok(Report::of(id, key, replayed));
         };
         let found = inbox.events_of(key, Depth::Named).await?;
-        let status = found.summary().map(|event| event.status);
+        let status = found.row().map(|event| event.status);
         let (outcome, detail) = match status {
             Some(status @ (EventStatus::Cancelled | EventStatus::Stale)) => {
                 (Outcome::AlreadyDone, Some(format!("it is {status}")))
@@ -303,7 +302,7 @@ impl Replay {
         Ok(Report::new(id, Some(key), outcome, detail))
     }
 
-    fn summarize(&self, Totals { counts, held_back }: &Totals, skipped: &[Failure]) -> String {
+    fn summarize(&self, Totals { counts, held_back }: &Totals, skipped: &[EventRow]) -> String {
         let counts = counts.iter().map(|(outcome, count)| format!("{count} {}", describe(*outcome)));
         let counts: Vec<_> =
             counts.chain((*held_back > 0).then(|| format!("{held_back} held back"))).collect();
@@ -317,9 +316,9 @@ impl Replay {
     }
 }
 
-fn describe_skipped(skipped: &[Failure], are_all: bool) -> String {
+fn describe_skipped(skipped: &[EventRow], are_all: bool) -> String {
     let more = if are_all { "" } else { " more" };
-    let incomplete = skipped.iter().filter(|failure| failure.kind == Kind::Incomplete).count();
+    let incomplete = skipped.iter().filter(|failure| failure.status == EventStatus::Incomplete).count();
     let other_events = skipped.iter().filter(|failure| failure.is_other_event).count();
     let without_request = skipped.len() - incomplete - other_events;
     let skipped = (without_request > 0).then(|| {

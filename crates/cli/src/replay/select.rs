@@ -4,12 +4,11 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use pushonce::__private::letters::Marker;
 use pushonce::Store;
-use pushonce::inbox::{DeadLetterEntry, Depth, Inbox, Summary, Waiting};
+use pushonce::inbox::{Depth, EventRow, Inbox, StoredRequest};
 use pushonce::key::Key;
 
 use super::Replay;
-use crate::actions::needs_from_start;
-use crate::failures::failure::Failure;
+use crate::event_row::is_replayed_in_bulk;
 use crate::filter::Filter;
 use crate::lookup::Reach;
 use crate::queue::Queued;
@@ -64,10 +63,7 @@ pub(super) fn ids_that_share_a_key(targets: &[Target]) -> HashSet<String> {
 pub(super) async fn prefer_newest(inbox: &Inbox, targets: Vec<Target>) -> Result<Vec<Target>, BoxError> {
     let (mut chosen, mut decided) = (Vec::new(), HashSet::new());
     // An event from before the key's current work is not closed by that success, so it keeps its own replay.
-    let is_current = |event: &Summary| {
-        event.is_open
-            && (!needs_from_start(event) || event.failure.as_ref().is_some_and(|failure| failure.can_correct))
-    };
+    let is_current = |event: &EventRow| event.is_open && (!event.needs_from_start || event.can_correct);
     for target in targets {
         let may_yield = !target.is_chosen && inbox.event(&target.id).await?.as_ref().is_some_and(is_current);
         match target.key.clone().filter(|_| may_yield) {
@@ -78,7 +74,7 @@ pub(super) async fn prefer_newest(inbox: &Inbox, targets: Vec<Target>) -> Result
                     events = inbox.events_of(&key, Depth::All).await?.events;
                 }
                 // The retry of a corrected event arrives after its correction, but is older.
-                let is_standing = |event: &Summary| !event.failure.as_ref().is_some_and(|it| it.is_corrected);
+                let is_standing = |event: &EventRow| !event.is_corrected;
                 let newest =
                     events.into_iter().filter(is_current).max_by_key(is_standing).and_then(|event| event.id);
                 chosen.push(Target {
@@ -95,7 +91,7 @@ pub(super) async fn prefer_newest(inbox: &Inbox, targets: Vec<Target>) -> Result
 }
 
 impl Target {
-    fn of(request: &DeadLetterEntry) -> Self {
+    fn of(request: &StoredRequest) -> Self {
         Self {
             id: request.id.clone(),
             key: request.named_key(),
@@ -123,18 +119,25 @@ impl Replay {
         &self,
         store: &Store,
         inbox: &Inbox,
-    ) -> Result<(Vec<Target>, Vec<Failure>), BoxError> {
+    ) -> Result<(Vec<Target>, Vec<EventRow>), BoxError> {
         if !self.all {
             return Ok((self.select_named(store, inbox).await?, Vec::new()));
         }
         let (mut requests, mut skipped) = (Vec::new(), Vec::new());
-        for failure in self.filter.failures(inbox).await?.into_iter().filter_map(|event| event.failure) {
+        let listing = self.filter.failures(inbox).await?;
+        if !self.dry_run {
+            inbox.tidy(&listing).await;
+        }
+        for failure in listing.found {
             // Another event under a used key runs only if the operator has singled it out.
             let is_wanted = (self.prefer_newest && failure.can_correct)
                 || (self.from_start && !self.filter.details.is_empty());
-            let (request, failure) = (failure.request.clone(), Failure::from(*failure));
-            match request.filter(|_| failure.can_replay() && (is_wanted || !failure.is_other_event)) {
-                Some(request) => requests.push(Target::of(&request)),
+            match failure
+                .request
+                .as_ref()
+                .filter(|_| is_replayed_in_bulk(&failure) && (is_wanted || !failure.is_other_event))
+            {
+                Some(request) => requests.push(Target::of(request)),
                 None => skipped.push(failure),
             }
         }
@@ -165,8 +168,7 @@ impl Replay {
                 }
                 target::Target::Event(event) => {
                     // Without a request, it is the event that has completed its key.
-                    let request =
-                        event.failure.as_ref().and_then(|failure| failure.request.as_ref()).map(Target::of);
+                    let request = event.request.as_deref().map(Target::of);
                     let (is_done, id) = (event.id.is_none(), event.id.or(event.event_id).unwrap_or_default());
                     targets.push(Target {
                         id,
@@ -196,11 +198,11 @@ impl Replay {
         path: &str,
         failures: &[Target],
     ) -> Result<Vec<Target>, BoxError> {
-        let convert = |Waiting { key, request, .. }| {
-            let path = request.route().map(|(_, path)| path.to_owned());
-            Target { id: request.id, key: Some(key), is_done_unless_stored: true, path, ..Target::default() }
+        let convert = |EventRow { id, key, path, .. }| {
+            Some(Target { id: id?, key, is_done_unless_stored: true, path, ..Target::default() })
         };
-        let mut waiting = inbox.next_waiting(self.filter.consumer.as_deref(), usize::MAX, convert).await?;
+        let waiting = inbox.next_waiting(self.filter.consumer.as_deref(), usize::MAX).await?;
+        let mut waiting: Vec<_> = waiting.into_iter().filter_map(convert).collect();
         let old = failures.iter().find_map(|failure| failure.path.as_deref()).filter(|old| *old != path);
         let listed: HashSet<_> = failures.iter().map(|failure| &failure.id).collect();
         waiting.retain(|target| {

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pushonce::Store;
-use pushonce::inbox::{Depth, Inbox, Summary};
+use pushonce::inbox::{Depth, Inbox};
 
 use self::page::{Extras, Page};
 use self::request::{is_stdout, write_data};
-use crate::event_row::{EventRow, FIELDS};
+use crate::event_row::{FIELDS, Printed};
 use crate::key_text::{entity_named, full_readings};
 use crate::lookup::{Hits, Lookup, Reach};
 use crate::near_miss::find_near_miss;
@@ -136,7 +136,7 @@ impl Show {
         let (inbox, mut rows) = (Inbox::new(store), Vec::new());
         for key in hits.similar.keys() {
             let found = inbox.events_of(key, Depth::Named).await?;
-            rows.extend(found.summary().cloned().map(<EventRow as From<Summary>>::from));
+            rows.extend(found.row().cloned().map(Printed::from));
         }
         if !self.store.json {
             let table = print_rows(false, &rows, "")?.text;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use pushonce::Store;
-use pushonce::inbox::{Depth, EventStatus, Inbox, KeyEvents, Source, Summary};
+use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox, KeyEvents, Source};
 use pushonce::key::Key;
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
@@ -11,8 +11,8 @@ use super::record::KeyReport;
 use super::request::LetterReport;
 use super::signals::SignalReport;
 use crate::actions::{Case, Offer, quote};
-use crate::event_row::{EventRow, name_of};
-use crate::failures::finding::FindingRow;
+use crate::event_row::{Printed, name_of};
+use crate::finding::FindingRow;
 use crate::key_text::display;
 use crate::output::format_time;
 use crate::target::Target;
@@ -42,7 +42,7 @@ pub(crate) struct Page {
     is_partial: bool,
     pub(crate) record: Option<KeyReport>,
     pub(crate) request: Option<LetterReport>,
-    other_events: Vec<EventRow>,
+    other_events: Vec<Printed>,
     findings: Vec<FindingRow>,
     note: Option<String>,
     actions: Vec<Offer>,
@@ -59,7 +59,7 @@ pub(crate) struct Page {
 
 #[derive(Debug)]
 enum Subject {
-    Event(Box<EventRow>),
+    Event(Box<Printed>),
     /// A key that has no status.
     Key(Key),
 }
@@ -84,12 +84,12 @@ impl Serialize for Subject {
 #[derive(Serialize)]
 pub(super) struct Partial<'a> {
     #[serde(flatten)]
-    row: &'a EventRow,
+    row: &'a Printed,
     is_partial: bool,
 }
 
 impl<'a> Partial<'a> {
-    pub(super) fn of(row: &'a EventRow) -> Self {
+    pub(super) fn of(row: &'a Printed) -> Self {
         Self { row, is_partial: true }
     }
 }
@@ -110,13 +110,13 @@ impl Page {
                 (Box::pin(inbox.events_of(key, depth)).await?, SignalReport::all(store, key).await?);
             findings = FindingRow::all(inbox.findings_of(key).await?);
         }
-        let event = if let Target::Event(event) = target { Some(*event) } else { found.summary().cloned() };
+        let event = if let Target::Event(event) = target { Some(*event) } else { found.row().cloned() };
         let id = event.as_ref().and_then(|event| event.id.clone());
         let mut record = None;
         if let Some(key) = &key
             && let Some(report) = KeyReport::read(store, key, extras.values).await?
         {
-            record = Some(report.with_event(found.summary(), std::mem::take(&mut signals)));
+            record = Some(report.with_event(found.row(), std::mem::take(&mut signals)));
         }
         let mut case = match &key {
             Some(key) => Case::of_key(store, key, &found).await,
@@ -124,13 +124,10 @@ impl Page {
         };
         case.has_others = found.events.iter().any(|other| other.is_open && other.id != id);
         case.event.clone_from(&event);
-        let is_correction = |other: &&Summary| {
-            let request = other
-                .failure
-                .as_ref()
-                .filter(|failure| failure.can_correct || !failure.needs_from_start)
-                .and_then(|failure| failure.request.as_ref());
-            other.id != id && request.is_some_and(|request| request.source == Source::Duplicate)
+        let is_correction = |other: &&EventRow| {
+            other.id != id
+                && other.source() == Some(Source::Duplicate)
+                && (other.can_correct || !other.needs_from_start)
         };
         let corrections = found.events.iter().filter(is_correction).map(Case::of_event).filter_map(|other| {
             Some(format!(
@@ -152,7 +149,7 @@ impl Page {
             None => None,
         };
         let other_events =
-            found.events.into_iter().filter(|event| event.id != id).map(EventRow::from).collect();
+            found.events.into_iter().filter(|event| event.id != id).map(Printed::from).collect();
         Ok(Some(Self {
             subject,
             is_partial: false,
@@ -175,7 +172,7 @@ impl Page {
         };
         let status =
             event.map_or_else(|| NO_STATUS.to_owned(), |event| format!("{}: {}", event.status, event.detail));
-        let failure = event.and_then(|event| event.failure.as_ref());
+        let failure = event.filter(|event| event.is_failure());
         let dismiss = (name.as_deref().filter(|_| !self.findings.is_empty())).map(|key| {
             format!(
                 "check what has happened downstream. `pushonce dismiss {}` then removes the finding",
@@ -199,7 +196,7 @@ impl Page {
                 "running",
                 failure.filter(|failure| failure.is_running).map(|_| "another attempt has begun".to_owned()),
             ),
-            ("retry", failure.and_then(|failure| failure.retry_at).map(|at| format_time(Some(at)))),
+            ("retry", failure.and_then(EventRow::due_at).map(|at| format_time(Some(at)))),
         ];
         lines.extend(self.request.iter().flat_map(LetterReport::lines));
         let is_other_work =
@@ -207,7 +204,7 @@ impl Page {
         // The record's steps and attempts are then not this event's.
         lines.extend(self.record.iter().filter(|_| !is_other_work).flat_map(KeyReport::lines));
         lines.extend(self.early_signals.iter().map(|signal| ("signal", Some(signal.description()))));
-        lines.extend(self.other_events.iter().map(|EventRow { event, .. }| {
+        lines.extend(self.other_events.iter().map(|Printed { event, .. }| {
             let sent_as = event.event_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
             let id = event.id.as_deref().unwrap_or_default();
             ("other event", Some(format!("{id}{sent_as}, {}: {}", event.status, event.detail)))

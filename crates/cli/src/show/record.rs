@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use pushonce::Store;
-use pushonce::inbox::{EventStatus, Summary};
+use pushonce::inbox::{EventRow, EventStatus};
 use pushonce::key::{Consumer, Key};
 use pushonce::store::record::{Ended, Progress, Receipt, State, Verb};
 use pushonce::store::{Inspected, Status, Step, StoreError, Stored, Version};
@@ -145,7 +145,7 @@ impl KeyReport {
     }
 
     /// Takes its status from the event that stands for the key.
-    pub(crate) fn with_event(mut self, event: Option<&Summary>, signals: Vec<SignalReport>) -> Self {
+    pub(crate) fn with_event(mut self, event: Option<&EventRow>, signals: Vec<SignalReport>) -> Self {
         for step in &mut self.steps {
             step.wait = step.describe_wait(event.and_then(awaited_signal), event.map(|event| event.status));
         }
@@ -167,7 +167,7 @@ impl KeyReport {
             age: found.age.saturating_sub(record.aged),
         };
         let named = Consumer::new(consumer).and_then(|consumer| Key::new(consumer, key));
-        let own = named.ok().and_then(|key| Summary::of_key(&key, &stored));
+        let own = named.ok().and_then(|key| EventRow::of_key(&key, &stored));
         Self {
             event_status: own.as_ref().map(|own| own.status.name()),
             consumer: consumer.to_owned(),

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use chrono::SecondsFormat;
-use pushonce::inbox::DeadLetterEntry;
+use pushonce::inbox::StoredRequest;
 use serde::Serialize;
 
 use crate::output::{format_time, refuse, unless_closed};
@@ -16,7 +16,7 @@ use crate::{BoxError, Output};
 #[derive(Debug, Serialize)]
 pub(crate) struct LetterReport {
     #[serde(flatten)]
-    pub(crate) entry: DeadLetterEntry,
+    pub(crate) entry: StoredRequest,
     #[serde(skip)]
     pub(crate) data: Option<Bytes>,
     whole: bool,
@@ -32,12 +32,12 @@ pub(crate) struct LetterReport {
 }
 
 impl LetterReport {
-    pub(crate) fn new(entry: DeadLetterEntry, has_headers: bool) -> Self {
+    pub(crate) fn new(entry: StoredRequest, has_headers: bool) -> Self {
         let data = entry.data.clone();
         Self { data, ..if has_headers { Self::with_request(entry) } else { Self::of(entry) } }
     }
 
-    pub(crate) fn of(entry: DeadLetterEntry) -> Self {
+    pub(crate) fn of(entry: StoredRequest) -> Self {
         let (whole, route) =
             (entry.has_data(), entry.route().map(|(method, path)| format!("{method} {path}")));
         let omitted = entry.omitted().to_vec();
@@ -52,7 +52,7 @@ impl LetterReport {
         }
     }
 
-    fn with_request(entry: DeadLetterEntry) -> Self {
+    fn with_request(entry: StoredRequest) -> Self {
         // Most senders write UTF-8.
         let decode = |value: &str| {
             let bytes = value.chars().filter_map(|byte| u8::try_from(byte).ok()).collect();

@@ -8,7 +8,7 @@ use super::InvalidKey;
 /// The longest name of a consumer, in characters.
 const CONSUMER_LIMIT: usize = 64;
 /// The prefix of pushonce's own consumers, for example that of `serialize`.
-const RESERVED: &str = "pushonce-";
+pub(super) const RESERVED: &str = "pushonce-";
 
 /// A named handler: part of every key, log line and metric.
 ///
@@ -41,8 +41,8 @@ impl Consumer {
         &self.0
     }
 
-    /// A consumer of pushonce itself. [`new`](Self::new) rejects its name.
-    pub fn reserved(space: &str) -> Self {
+    /// A consumer of pushonce itself. Other crates get one only from a [`Space`](super::spaces::Space).
+    pub(crate) fn reserved(space: &str) -> Self {
         Self(format!("{RESERVED}{space}").into())
     }
 

@@ -1,35 +1,72 @@
-//! The key spaces of `pushonce-submit`, and the names of their objects in a bucket.
+//! The key spaces of pushonce's own records, and the names of a task's objects in a bucket.
 
 use sha2::{Digest as _, Sha256};
 
-use super::{Consumer, hex};
+use super::{Consumer, InvalidKey, Key, hex};
 
-/// A key space of `pushonce-submit`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Space {
-    /// Idempotency keys. The text of a key is its scope and the client's key, [joined](super::join).
-    Idempotency,
-    /// Tasks. The text of a key is the task's id.
-    Tasks,
+macro_rules! spaces {
+    ($($space:ident = $name:literal,)*) => {
+        /// A kind of record that pushonce stores for itself. `src/inbox/README.md` describes each.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Space {
+            $(#[doc = concat!("The consumer `pushonce-", $name, "`.")] $space,)*
+        }
+
+        impl Space {
+            /// Every key space.
+            pub const ALL: &[Self] = &[$(Self::$space),*];
+
+            /// The name of its consumer, without `pushonce-`. It is stored, so it must never change.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$space => $name,)*
+                }
+            }
+        }
+    };
+}
+
+spaces! {
+    Activity = "activity",
+    Backlog = "backlog",
+    Chunks = "chunks",
+    Consumers = "consumers",
+    Doctor = "doctor",
+    Entities = "serialize",
+    Idempotency = "idempotency",
+    Letters = "dead-letters",
+    Links = "last-attempts",
+    Locks = "redrive",
+    Markers = "failures",
+    Requests = "inbox",
+    Restarts = "restarts",
+    Signals = "signals",
+    Startup = "startup",
+    Subscriptions = "subscriptions",
+    Tasks = "tasks",
+    Tenants = "tenants",
+    Timers = "timers",
+    Uncertain = "uncertain",
 }
 
 impl Space {
     /// The space whose consumer has this name.
     pub fn of(consumer: &str) -> Option<Self> {
-        [Self::Idempotency, Self::Tasks].into_iter().find(|space| space.consumer().as_str() == consumer)
-    }
-
-    /// The name of the space, and of the folder for its objects.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Idempotency => "idempotency",
-            Self::Tasks => "tasks",
-        }
+        let name = consumer.strip_prefix(super::consumer::RESERVED)?;
+        Self::ALL.iter().copied().find(|space| space.name() == name)
     }
 
     /// The consumer of all keys in the space.
     pub fn consumer(self) -> Consumer {
         Consumer::reserved(self.name())
+    }
+
+    /// The key with this text in the space.
+    ///
+    /// # Errors
+    /// [`InvalidKey`] if the text is blank.
+    pub fn key(self, text: impl AsRef<str>) -> Result<Key, InvalidKey> {
+        Key::new(self.consumer(), text)
     }
 }
 

@@ -13,8 +13,9 @@ use tokio::time::timeout;
 
 use super::{Amend, Entry, First};
 use crate::chain::chain;
+use crate::key::spaces::Space;
 use crate::key::spaces::hash;
-use crate::key::{Consumer, Key, hex};
+use crate::key::{Key, hex};
 use crate::random::{self, Id};
 use crate::store::budget::Transfer;
 use crate::store::record::{DATA_LIMIT, Record, State, Verb};
@@ -153,7 +154,7 @@ impl Blob {
     /// The start of the keys of all chunks, or of those of one owner.
     pub fn key_prefix(owner: Option<&Key>) -> String {
         let owner = owner.map(|owner| hash(&owner.in_full())).unwrap_or_default();
-        format!("{}:{owner}", Consumer::reserved("chunks"))
+        format!("{}:{owner}", Space::Chunks.consumer())
     }
 
     /// What the name of a chunk contains if it was [written for](Self::write_for) this key.
@@ -172,8 +173,7 @@ impl Blob {
 
     fn entry(self, owner: &Entry, index: usize) -> Result<Entry, StoreError> {
         let name = format!("{}-{}-{index}", hash(&owner.key.in_full()), self.id);
-        let key = Key::new(Consumer::reserved("chunks"), name)
-            .map_err(|error| StoreError::refused(error.to_string()))?;
+        let key = Space::Chunks.key(name).map_err(|error| StoreError::refused(error.to_string()))?;
         Ok(Entry { store: owner.store.clone(), key })
     }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use super::machine::Stamp;
 use super::{MAX_ATTEMPTS, pause};
 use crate::key::Key;
+use crate::key::spaces::Space;
 use crate::meter::{Operation, Trip, TripEnd};
 use crate::random;
 use crate::store::record::Record;
@@ -22,6 +23,15 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// One of pushonce's own records.
+    ///
+    /// # Errors
+    /// [`StoreError::Refused`] if the text is blank.
+    pub fn in_space(store: &Store, space: Space, text: impl AsRef<str>) -> Result<Self, StoreError> {
+        let key = space.key(text).map_err(|error| StoreError::refused(error.to_string()))?;
+        Ok(Self { store: store.clone(), key })
+    }
+
     /// Identifies the key among all stores of this process.
     pub(crate) fn id(&self) -> (usize, &Key) {
         (self.store.address(), &self.key)

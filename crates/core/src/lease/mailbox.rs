@@ -17,8 +17,9 @@ use serde_json::value::RawValue;
 
 use super::{Amend, Entry, First, MAX_ATTEMPTS, Status, pause, stable_hash};
 use crate::history::{KeyHistory, event_name};
+use crate::key::Key;
+use crate::key::spaces::Space;
 use crate::key::spaces::hash;
-use crate::key::{Consumer, Key};
 use crate::store::record::{Record, State, Verb};
 use crate::store::{Store, StoreError, Stored};
 use crate::time::{duration_micros, micros};
@@ -142,7 +143,8 @@ pub struct Mailbox {
 
 impl Mailbox {
     pub fn of(store: &Store, key: &Key) -> Result<Self, StoreError> {
-        let name = Key::new(Consumer::reserved("signals"), hash(&key.in_full()))
+        let name = Space::Signals
+            .key(hash(&key.in_full()))
             .map_err(|error| StoreError::refused(error.to_string()))?;
         let entry = |key| Entry { store: store.clone(), key };
         Ok(Self { at: entry(name), key: entry(key.clone()) })

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::record::{Record, State, Verb};
 use super::{Store, StoreError, Stored};
 use crate::chain::chain;
-use crate::key::{Consumer, Key};
+use crate::key::Consumer;
+use crate::key::spaces::Space;
 use crate::lease::{Amend, Entry, First};
 use crate::random;
 use crate::time::{duration_micros, micros};
@@ -125,6 +126,6 @@ fn decode(stored: Option<&Stored>) -> BTreeMap<String, History> {
 }
 
 fn entry(store: &Store, shard: u8) -> Result<Entry, StoreError> {
-    let key = Key::new(Consumer::reserved("activity"), shard.to_string());
+    let key = Space::Activity.key(shard.to_string());
     Ok(Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? })
 }

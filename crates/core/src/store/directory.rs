@@ -10,7 +10,8 @@ use std::time::Duration;
 use super::record::{Record, State, Verb};
 use super::{Store, StoreError, Stored};
 use crate::chain::chain;
-use crate::key::{Consumer, Key};
+use crate::key::Consumer;
+use crate::key::spaces::Space;
 use crate::lease::{Amend, Entry, First};
 use crate::measure::CONSUMERS;
 use crate::sync::lock;
@@ -84,6 +85,6 @@ fn decode(stored: Option<&Stored>) -> Names {
 }
 
 fn entry(store: &Store) -> Result<Entry, StoreError> {
-    let key = Key::new(Consumer::reserved("consumers"), "all");
+    let key = Space::Consumers.key("all");
     Ok(Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? })
 }

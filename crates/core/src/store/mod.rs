@@ -37,7 +37,7 @@ pub use self::budget::Reserved;
 pub use self::handle::Store;
 pub use self::members::Members;
 pub use self::memory::Memory;
-pub use self::page::{Filter, Found, Listing, Page};
+pub use self::page::{Filter, Found, Listing, Page, Pages};
 pub use self::record::Record;
 pub use self::transaction::{Commits, Completes};
 use crate::key::Key;

@@ -1,8 +1,9 @@
 //! Lists the records of a store page by page, for operators.
 
 use super::record::State;
-use super::{Record, StoreError, Stored};
+use super::{Record, Store, StoreError, Stored};
 use crate::key::range_of;
+use crate::retry::retry;
 
 /// Which records to list. The default is all, but a store may leave out the chunks of large values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,6 +71,37 @@ impl Default for Page {
     /// The first page, of a hundred.
     fn default() -> Self {
         Self { after: None, limit: 100 }
+    }
+}
+
+/// Reads a list page by page, with a few tries for each page.
+#[derive(Debug)]
+pub struct Pages<'a> {
+    store: &'a Store,
+    filter: Filter,
+    next: Option<Page>,
+}
+
+impl<'a> Pages<'a> {
+    /// Each page looks at up to `limit` records.
+    pub fn new(store: &'a Store, filter: Filter, limit: usize) -> Self {
+        Self { store, filter, next: Some(Page { after: None, limit }) }
+    }
+
+    /// Whether the last page has been read.
+    pub fn is_done(&self) -> bool {
+        self.next.is_none()
+    }
+
+    /// The records of the next page, or `None` after the last.
+    ///
+    /// # Errors
+    /// [`StoreError`]. The next call reads the same page again.
+    pub async fn next(&mut self) -> Result<Option<Vec<Found>>, StoreError> {
+        let Some(page) = &self.next else { return Ok(None) };
+        let listing = retry(StoreError::is_transient, || self.store.list(&self.filter, page)).await?;
+        self.next = listing.next.map(|after| Page { after: Some(after), limit: page.limit });
+        Ok(Some(listing.found))
     }
 }
 

@@ -11,7 +11,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Backend, Store, StoreError, directory};
 use crate::chain::chain;
-use crate::key::{Consumer, Key};
+use crate::key::Consumer;
+use crate::key::spaces::Space;
 use crate::outcome::Outcome;
 use crate::sync::lock;
 use crate::{random, task};
@@ -149,7 +150,7 @@ pub async fn probe(limit: Duration) -> bool {
 async fn attempt(store: Store, state: Readiness, grant_deadline: Instant) {
     const FAILS: &str = "the startup probe fails until the store responds: check its URL, the network and the service's roles";
     let ask = async {
-        match Key::new(Consumer::reserved("startup"), "probe") {
+        match Space::Startup.key("probe") {
             Ok(key) if state == Readiness::NeedsRead => store.read(&key).await.map(drop),
             _ => store.check().await,
         }
@@ -189,6 +190,7 @@ pub(super) async fn check_until_granted(store: &Store, limit: Duration) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::key::Key;
     use crate::store::{BoxFuture, Record, Stored, Swap, Version};
 
     /// A fake whose check fails with this error until this time.

@@ -122,7 +122,7 @@ pub trait Subject: Send + Sync + 'static {
     /// The reserved key space in which the tests run, for a store that keeps such keys apart. Default: a
     /// normal consumer's.
     #[doc(hidden)]
-    fn space(&self) -> Option<&'static str> {
+    fn space(&self) -> Option<pushonce_core::key::spaces::Space> {
         None
     }
 

@@ -35,7 +35,7 @@ impl Trial {
     pub(super) fn new(subject: Arc<dyn Subject>, store: Store) -> Self {
         let run = format!("law-{}", random::id());
         let (consumer, scope) = match subject.space() {
-            Some(space) => (Consumer::reserved(space), Some(run)),
+            Some(space) => (space.consumer(), Some(run)),
             // This name is always valid.
             None => (Consumer::new(run).unwrap_or_default(), None),
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use pushonce::inbox::{DeadLetterState, Inbox, Source};
+use pushonce::inbox::{Inbox, Source};
 use pushonce::store::{Backend as _, Filter, Memory, Page, Status};
 use serde_json::Value;
 
@@ -77,7 +77,7 @@ impl World {
         let (requests, _) = read_raw(&self.memory).await;
         let book = &mut *self.book();
         let (now, account) = (book.now(), &mut book.accounts[row.event]);
-        if found.as_ref().is_none_or(|found| found.state == DeadLetterState::Discarded) {
+        if found.as_ref().is_none_or(|found| found.is_tombstone()) {
             (account.settled_at, account.was_discarded) = (Some(now), true);
             // Another's rejection may have made it look like a dead letter, until a concurrent run took the key.
             let is_acked = found.as_ref().is_some_and(|found| found.source != Source::Unfinished);

@@ -82,8 +82,10 @@ impl World {
             Some(Plant::ForwardIsNotLinked) => letters::Origins::without_scan(&cli.store()),
             _ => letters::Origins::new(&cli.store()),
         };
-        let (letter, _) = letters::receive(&origins, entry).await.unwrap();
-        let listed = Inbox::new(cli.store()).failures().await.unwrap().found;
+        let letter = letters::store_letter(&origins, entry).await.unwrap().entry().clone();
+        let listed = Inbox::new(cli.store()).failures().await.unwrap();
+        Inbox::new(cli.store()).tidy(&listed).await;
+        let listed = listed.found;
 
         let mut book = self.book();
         if letter.published_at != published_at {

@@ -33,13 +33,14 @@ pub(super) struct Options {
 /// The state of each listed request, by its id.
 pub(super) async fn list(store: &Store, has_timers: bool) -> Option<BTreeMap<String, String>> {
     let failures = Inbox::new(store).failures().await.ok()?;
+    Inbox::new(store).tidy(&failures).await;
     assert!(failures.unreadable.is_empty(), "{:?}", failures.unreadable);
     let rows = failures
         .found
         .into_iter()
         .filter_map(|failure| Some((failure.request?.id, failure.status.name().to_owned())));
     let waiting = if has_timers { Inbox::new(store).waiting().await.ok()? } else { Vec::new() };
-    Some(waiting.into_iter().map(|waiting| (waiting.request.id, "waiting".to_owned())).chain(rows).collect())
+    Some(waiting.into_iter().map(|waiting| (waiting.id.unwrap(), "waiting".to_owned())).chain(rows).collect())
 }
 
 /// The outcome, and what the operator is told that the request lacks.

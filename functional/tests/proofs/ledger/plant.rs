@@ -3,6 +3,7 @@
 use pushonce::key::{Consumer, Key};
 use pushonce::store::record::{Progress, State};
 use pushonce::store::{Backend as _, Listing, Record};
+use pushonce_core::key::spaces::Space;
 use serde_json::Value;
 
 use super::audit::{RawRequest, read_raw};
@@ -84,7 +85,7 @@ impl Plant {
     /// After the book has seen the tombstone.
     pub(super) fn after_discard(self, process: &Process, id: &str) {
         if self == Self::DiscardForgets {
-            process.memory.forget(&Key::new(Consumer::reserved("inbox"), id).unwrap());
+            process.memory.forget(&Space::Requests.key(id).unwrap());
         }
     }
 
@@ -107,7 +108,7 @@ impl Plant {
 
 async fn forget(process: &Process, is_wanted: impl Fn(&RawRequest) -> bool) {
     for request in read_raw(&process.memory).await.0.into_iter().filter(is_wanted) {
-        let space = request.name.strip_prefix("pushonce-").and_then(|name| name.split_once(':')).unwrap().0;
-        process.memory.forget(&Key::new(Consumer::reserved(space), &request.id).unwrap());
+        let space = Space::of(request.name.split_once(':').unwrap().0).unwrap();
+        process.memory.forget(&space.key(&request.id).unwrap());
     }
 }

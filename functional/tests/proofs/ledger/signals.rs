@@ -186,18 +186,19 @@ impl World {
         }
         let waiting = Inbox::new(Arc::new(self.process(None, 0)).store()).waiting().await.unwrap();
         let mut book = self.book();
-        for waiting in waiting.iter().filter(|waiting| waiting.reason == WaitReason::Signal) {
-            let (event, now) = (events[&waiting.request.id], book.now());
+        for waiting in waiting.iter().filter(|waiting| waiting.wait.unwrap().0 == WaitReason::Signal) {
+            let key = waiting.key.as_ref().unwrap().text();
+            let (event, now) = (events[waiting.id.as_ref().unwrap()], book.now());
             let mut tasks = book.tasks.iter().chain(&book.lost_tasks);
             // Any event with its key may finish the work.
-            let has_key = |event: usize| book.accounts[event].keys.contains(waiting.key.text());
+            let has_key = |event: usize| book.accounts[event].keys.contains(key);
             // If another event has taken the signal already, its next timer continues that work.
-            let is_taken = matches!(book.signals.branches.get(waiting.key.text()), Some(Some(_)));
+            let is_taken = matches!(book.signals.branches.get(key), Some(Some(_)));
             let is_due = tasks
                 .any(|task| has_key(task.event) && (task.at <= now || (is_taken && task.event != event)));
             let account = &book.accounts[event];
             // Under a key of its own, it doesn't get the signals to the key that it is listed with.
-            if !is_due && account.restarted_at.is_none() && book.signals.has_confirmed(waiting.key.text()) {
+            if !is_due && account.restarted_at.is_none() && book.signals.has_confirmed(key) {
                 book.violate(Invariant::HasTimer, event, "is not woken by its signal");
             }
             book.seen.insert("listed signal".to_owned());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pushonce::__private::letters::{self, Origins, PushFormat};
 use pushonce::Store;
-use pushonce::inbox::{DeadLetterEntry, DeadLetterState, Inbox, ReplayOutcome, Source};
+use pushonce::inbox::{Inbox, ReplayOutcome, Source, StoredRequest};
 use pushonce::publish::{self, PublishError, Publisher};
 use pushonce::pubsub::dead_letter::REDRIVEN_TO;
 use pushonce::store::{BoxError, BoxFuture, Page};
@@ -74,7 +74,7 @@ impl World {
             let Some(message) = self.state().topic.dead_letters.first().cloned() else { return Ok(()) };
             if self.plant != Some(Plant::LostLetter) || !self.chance(0.3) {
                 let entry = letters::parse(&message.as_dead_letter(), self.now())?;
-                let (entry, _) = letters::receive(&origins, entry).await?;
+                let entry = letters::store_letter(&origins, entry).await?.entry().clone();
                 self.log(format!("  received #{} as {}, key {:?}", message.id, entry.id, entry.key));
             }
             self.state().topic.dead_letters.remove(0);
@@ -84,7 +84,9 @@ impl World {
     async fn replay(&self, store: &Store) -> Result<(), BoxError> {
         let (inbox, origins) = (Inbox::new(store), Origins::new(store));
         origins.join_requests().await?;
-        for failure in inbox.failures().await?.found {
+        let listing = inbox.failures().await?;
+        inbox.tidy(&listing).await;
+        for failure in listing.found {
             let Some(request) = failure.request else { continue };
             let (number, redrives) = (route_of(&request), self.state().redrives);
             let route = self.state().routes[number];
@@ -154,11 +156,11 @@ impl World {
     }
 }
 
-fn route_of(request: &DeadLetterEntry) -> usize {
+fn route_of(request: &StoredRequest) -> usize {
     request.subscription.as_ref().and_then(|name| name.rsplit('-').next()?.parse().ok()).unwrap()
 }
 
-async fn open_letters(store: &Store, route: usize) -> Result<Vec<DeadLetterEntry>, BoxError> {
+async fn open_letters(store: &Store, route: usize) -> Result<Vec<StoredRequest>, BoxError> {
     let (mut page, mut letters) = (Page::default(), Vec::new());
     loop {
         let listed = Inbox::new(store).letters(&page).await?;
@@ -169,7 +171,7 @@ async fn open_letters(store: &Store, route: usize) -> Result<Vec<DeadLetterEntry
         }
     }
     letters.retain(|letter| {
-        (letter.state, letter.subscription.as_ref()) == (DeadLetterState::Kept, Some(&subscription(route)))
+        (letter.is_open(), letter.subscription.as_ref()) == (true, Some(&subscription(route)))
             && !matches!(letter.source, Source::Unfinished | Source::Duplicate)
     });
     Ok(letters)

@@ -1,9 +1,10 @@
 //! The simulated store: one versioned map with its own clock, and an unreliable connection for each instance.
 
+use pushonce_core::key::spaces::Space;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::key::{Consumer, Key};
+use pushonce::key::Key;
 use pushonce::store::{Backend, BoxFuture, Record, Standing, StoreError, Stored, Swap, Version};
 use tokio::time::Instant;
 
@@ -103,7 +104,7 @@ impl World {
                 };
                 if is_chunk(key) {
                     inner.ledger.chunk_written(key, standing, next);
-                } else if !["failures", "inbox"].map(Consumer::reserved).contains(key.consumer()) {
+                } else if ![Space::Markers, Space::Requests].map(Space::consumer).contains(key.consumer()) {
                     // The failure index has no leases.
                     inner.ledger.written(key, standing, next, by, sent, now);
                 }

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use functional::listing::all_pages;
 use http::{Request, StatusCode};
-use pushonce::__private::letters::receive;
+use pushonce::__private::letters::store_letter;
 use pushonce::key::{IntoKey as _, json_pointer};
 use pushonce::sender::{IdempotencyKey, header};
 use pushonce::store::Filter;
@@ -120,7 +120,11 @@ async fn receive_dead_letter(store: &Store, order: &str) {
     let (head, body) = push.into_parts();
     let delivery = Delivery::decode(&head.headers, body).unwrap();
     let letter = pushonce::__private::letters::parse(&delivery, chrono::Utc::now()).unwrap();
-    let (letter, _) = receive(&pushonce::__private::letters::Origins::new(store), letter).await.unwrap();
+    let letter = store_letter(&pushonce::__private::letters::Origins::new(store), letter)
+        .await
+        .unwrap()
+        .entry()
+        .clone();
     // Its attributes stay, and it has no marker any more.
     drop(pushonce::inbox::Inbox::new(store).discard(&letter.id).await.unwrap());
 }

@@ -1,5 +1,6 @@
 //! What the commands of the last release say about the rows of each release, and its flags. `routes.rs` has the flags of a route.
 
+use pushonce_core::key::spaces::Space;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use functional::process::{Process, free_port, plain};
 use functional::programs::program;
 use functional::sql::{Server as _, TestDb};
 use functional::supplier::Supplier;
-use pushonce::key::{Consumer, Key};
 use pushonce::store::Backend as _;
 use pushonce::store::record::{Record, State, Verb};
 use serde_json::{Value, json};
@@ -196,7 +196,7 @@ async fn a_scan_reports_the_ledger_of_uncertain_keys() {
     for (name, entry) in ["a", "b"].into_iter().zip(LEDGER) {
         let blank = Record::blank(Verb::Lock, Duration::ZERO, Duration::from_secs(3600));
         let record = Record { state: State::Done, data: entry.into(), ..blank };
-        let key = Key::new(Consumer::reserved("uncertain"), name).unwrap();
+        let key = Space::Uncertain.key(name).unwrap();
         functional::sql::written(db.store().swap(&key, None, &record).await.unwrap());
     }
     let scan = async || run("pushonce", &["list", "--scan"], &[("PUSHONCE_STORE", &db.url)]).await.stderr;

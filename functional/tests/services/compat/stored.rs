@@ -68,7 +68,7 @@ async fn old_records_are_honoured<DB: Server>() {
     assert_eq!((&refused["status"], &refused["effects"]), (&json!(409), &json!([])));
 
     let letters = Inbox::new(shop.store).letters(&Page::default()).await.unwrap().found;
-    let whole: Vec<_> = letters.into_iter().map(|letter| letter.unwrap().is_whole()).collect();
+    let whole: Vec<_> = letters.into_iter().map(|letter| letter.unwrap().data.is_some()).collect();
     assert_eq!(whole, [true; 3], "two dead letters keep their ids, and the refused request is stored");
     functional::report::test(DB::SHORT, "old_records_are_honoured");
 }

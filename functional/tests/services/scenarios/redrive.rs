@@ -7,7 +7,7 @@ use axum::Router;
 use axum::routing::post;
 use functional::listing::all_pages;
 use functional::{local_server, wait};
-use pushonce::inbox::{DeadLetterEntry, DeadLetterState, Inbox, Redriven, Source};
+use pushonce::inbox::{Inbox, Redriven, Source, StoredRequest};
 use pushonce::publish::Publisher;
 use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer};
 use pushonce_submit::dead_letter::receiver;
@@ -85,12 +85,12 @@ impl<'a> World<'a> {
     }
 
     /// Waits for the only dead letter, which can arrive after its task has failed.
-    async fn only(&self) -> DeadLetterEntry {
+    async fn only(&self) -> StoredRequest {
         let listed = wait::poll(SOON, POLL, async || {
             let list = async |page| self.letters.letters(&page).await.map(|it| (it.found, it.next)).unwrap();
             let listed = all_pages(list).await;
             let is_received =
-                |it: &Result<DeadLetterEntry, _>| it.as_ref().is_ok_and(|it| it.message_id.is_some());
+                |it: &Result<StoredRequest, _>| it.as_ref().is_ok_and(|it| it.message_id.is_some());
             listed.iter().any(is_received).then_some(listed)
         });
         let listed = listed.await.expect("no dead letter has come");
@@ -99,11 +99,11 @@ impl<'a> World<'a> {
     }
 
     /// Runs the task from its failure to its success, and returns the dead letter.
-    async fn plays(&self) -> DeadLetterEntry {
+    async fn plays(&self) -> StoredRequest {
         let id = self.submit().await;
         self.await_task(id, TaskState::Failed).await;
         let entry = self.only().await;
-        assert_eq!(entry.state, DeadLetterState::Kept);
+        assert!(entry.is_open());
         assert_eq!(entry.attributes["task-id"], id.to_string());
 
         self.repaired.store(true, Ordering::SeqCst);

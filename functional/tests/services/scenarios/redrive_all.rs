@@ -259,7 +259,7 @@ async fn a_large_store_is_asked_by_its_index_and_scanned_without_one() {
     let letter = letters::parse(&Delivery::decode(&head.headers, body).unwrap(), Utc::now()).unwrap();
     for has_index in [true, false] {
         let counting = Arc::new(Counting { store: it.site.store(), has_index, listed: AtomicUsize::new(0) });
-        let key = letters::find_key(&Origins::new(&counting.clone().into()), &letter).await.unwrap();
+        let key = Origins::new(&counting.clone().into()).key_of(&letter).await.unwrap();
         let listed = counting.listed.load(Ordering::Relaxed);
         assert_eq!((key.unwrap().to_string().as_str(), listed < 1700), ("a:1", has_index), "{listed}");
     }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use functional::temp_dir::TempDir;
-use pushonce::inbox::{DeadLetterState, Inbox};
+use pushonce::inbox::Inbox;
 use pushonce::store::{self, Page};
 use pushonce_submit::dead_letter::receiver;
 use pushonce_testing::Push;
@@ -69,7 +69,7 @@ async fn a_redrive_uses_an_emulator_only_if_asked() {
     let expected = "pushonce: PUBSUB_EMULATOR_HOST names an emulator at localhost:8085: unset it to use Google \
                     Cloud, or add --emulator\n";
     assert_eq!((code, &*printed), (Some(2), expected));
-    assert_eq!(kept().await.state, DeadLetterState::Kept);
+    assert!(kept().await.is_open());
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use pushonce::Store;
 use std::sync::Arc;
 
-use pushonce::inbox::{DeadLetterState, Discarded, NotKept, RedriveError, Redriven};
+use pushonce::inbox::{Discarded, NotKept, RedriveError, Redriven};
 use pushonce_submit::dead_letter::{Received, receiver};
 use pushonce_testing::chaos::{Chaos, Fault, On};
 
@@ -28,7 +28,7 @@ async fn an_unmarked_redrive_is_reported_and_repaired() {
     let failed = letters.redrive(&id).to(&publisher, TOPIC).await;
     let Err(RedriveError::NotMarked { message_id, .. }) = &failed else { panic!("{failed:?}") };
     assert_eq!((&**message_id, topics.count()), ("1", 1));
-    assert_eq!(shown(&letters, &id).await.state, DeadLetterState::Kept);
+    assert!(shown(&letters, &id).await.is_open());
     chaos.heal();
     assert_eq!(published(letters.redrive(&id).to(&publisher, TOPIC).await.unwrap()).message_id, "2");
     assert!(matches!(letters.redrive(&id).to(&publisher, TOPIC).await, Ok(Redriven::Before(_))));
@@ -97,7 +97,7 @@ async fn an_outage_neither_acks_nor_publishes() {
     letters.show(&id).await.unwrap_err();
     assert_eq!(topics.count(), 0);
     chaos.heal();
-    assert_eq!(shown(&letters, &id).await.state, DeadLetterState::Kept);
+    assert!(shown(&letters, &id).await.is_open());
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use pushonce::Store;
 use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
 
-use pushonce::inbox::{DeadLetterEntry, Inbox, Redriven, Republished};
+use pushonce::inbox::{Inbox, Redriven, Republished, StoredRequest};
 use pushonce::key::Key;
 use pushonce::publish::Publisher;
 use pushonce::store::record::{Id, Progress, Record};
@@ -66,7 +66,7 @@ pub(crate) fn plain(store: Store) -> Inbox {
 }
 
 /// Lists all dead letters, in pages.
-pub(crate) async fn all(letters: &Inbox) -> Vec<DeadLetterEntry> {
+pub(crate) async fn all(letters: &Inbox) -> Vec<StoredRequest> {
     let mut page = Page { after: None, limit: 2 };
     let mut all = Vec::new();
     let deadline = Deadline::until("the listing ends");
@@ -83,7 +83,7 @@ pub(crate) async fn all(letters: &Inbox) -> Vec<DeadLetterEntry> {
     all
 }
 
-pub(crate) async fn shown(letters: &Inbox, id: &str) -> DeadLetterEntry {
+pub(crate) async fn shown(letters: &Inbox, id: &str) -> StoredRequest {
     letters.show(id).await.unwrap().expect("the dead letter is kept")
 }
 

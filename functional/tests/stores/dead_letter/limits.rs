@@ -1,11 +1,11 @@
 //! Size limits of dead letters, and how long they are kept.
 
 use pushonce::Store;
-use pushonce::key::{Consumer, Key};
+use pushonce_core::key::spaces::Space;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pushonce::inbox::{DeadLetterState, Discarded, Inbox, RedriveError};
+use pushonce::inbox::{Discarded, Inbox, RedriveError};
 use pushonce::store::{Memory, Swap};
 use pushonce_submit::dead_letter::{Received, receiver};
 use pushonce_testing::{ManualClock, Push};
@@ -35,7 +35,7 @@ async fn a_dead_letter_of_any_size_is_kept_and_redriven() {
         published(letters.redrive(&id).to(&publisher, &topic).await.unwrap());
         let message = topics.messages().pop().unwrap();
         assert!(message.data == vec![0xff; bytes] && message.attributes.len() == attributes, "{bytes}");
-        assert_eq!(all(&letters).await[0].state, DeadLetterState::Redriven);
+        assert!(all(&letters).await[0].is_redriven());
     }
 }
 
@@ -45,7 +45,7 @@ async fn an_older_entry_without_its_data_is_completed_by_the_redelivery() {
     let (letters, (_, publisher)) = (Inbox::new(&store), fake_topic());
     let id = keep(&store, &large(100_000)).await;
     // As release 0.1.0 has written it.
-    let key = Key::new(Consumer::reserved("dead-letters"), &id).unwrap();
+    let key = Space::Letters.key(&id).unwrap();
     let mut stored = store.read(&key).await.unwrap().unwrap();
     let mut entry: serde_json::Value = serde_json::from_slice(&stored.record.data).unwrap();
     entry.as_object_mut().unwrap().remove("chunks").unwrap();
@@ -54,7 +54,7 @@ async fn an_older_entry_without_its_data_is_completed_by_the_redelivery() {
     let redriven = letters.redrive(&id).to(&publisher, TOPIC).await;
     assert!(matches!(redriven, Err(RedriveError::TooLarge { bytes: 100_000, .. })), "{redriven:?}");
     keep(&store, &large(100_000)).await;
-    assert!(letters.show(&id).await.unwrap().unwrap().is_whole());
+    assert!(letters.show(&id).await.unwrap().unwrap().data.is_some());
 }
 
 #[tokio::test]

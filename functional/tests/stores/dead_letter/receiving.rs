@@ -1,6 +1,6 @@
 //! Receiving and listing dead letters, and recognizing copies.
 
-use pushonce::inbox::{DeadLetterState, Source};
+use pushonce::inbox::Source;
 use pushonce_submit::dead_letter::{Received, receiver};
 use pushonce_testing::Push;
 
@@ -28,7 +28,7 @@ async fn a_dead_letter_is_kept_listed_and_shown(site: &Site) {
     assert_eq!(listed, [shown(&letters, &forwarded).await, shown(&letters, &rejected).await]);
 
     let [forwarded, rejected] = &listed[..] else { unreachable!() };
-    assert_eq!((forwarded.source, forwarded.state), (Source::Attempts, DeadLetterState::Kept));
+    assert_eq!((forwarded.source, forwarded.is_open()), (Source::Attempts, true));
     assert_eq!(forwarded.subscription.as_deref(), Some("projects/p/subscriptions/orders-push"));
     assert_eq!((forwarded.attempts, forwarded.message_id.as_deref()), (Some(10), Some("d-1")));
     assert_eq!(forwarded.published_at.unwrap().to_rfc3339(), "2026-01-02T11:22:33.044+00:00");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use pushonce::inbox::{DeadLetterState, Discarded, RedriveError, Redriven};
+use pushonce::inbox::{Discarded, RedriveError, Redriven};
 use pushonce_submit::dead_letter::{Received, receiver};
 
 use crate::dead_letter::fixture::{
@@ -44,7 +44,7 @@ async fn a_dead_letter_is_redriven_once(site: &Site) {
     assert_eq!(message.attributes, attributes);
 
     let entry = shown(&letters, &id).await;
-    assert_eq!((entry.state, entry.redriven.as_ref()), (DeadLetterState::Redriven, Some(&republished)));
+    assert_eq!((entry.is_redriven(), entry.redriven.as_ref()), (true, Some(&republished)));
     for again in [letters.redrive(&id), letters.redrive(&id).dry_run()] {
         let again = again.to(&publisher, "projects/p/topics/others").await.unwrap();
         assert_eq!(again, Redriven::Before(republished.clone()));
@@ -81,7 +81,7 @@ async fn a_discarded_dead_letter_is_not_redriven(site: &Site) {
     let (topics, publisher) = fake_topic();
     let id = keep(&store, &forwarded("d-1")).await;
     let Discarded::Discarded(entry) = letters.discard(&id).await.unwrap() else { panic!("not discarded") };
-    assert_eq!((entry.state, entry.data.as_ref()), (DeadLetterState::Discarded, None));
+    assert_eq!((entry.is_tombstone(), entry.data.as_ref()), (true, None));
     assert!(entry.discarded_at.is_some_and(|at| at >= entry.received_at));
     assert_eq!(letters.discard(&id).await.unwrap(), Discarded::Discarded(entry.clone()), "again");
     for redrive in [letters.redrive(&id), letters.redrive(&id).dry_run()] {
@@ -127,7 +127,7 @@ async fn a_rejected_key_is_reset_before_its_message_is_published(site: &Site) {
         .unwrap();
     assert!(matches!(refused, Err(RedriveError::Held { .. })), "{refused:?}");
     assert_eq!(topics.count(), 1);
-    assert_eq!(shown(&letters, &id).await.state, DeadLetterState::Kept);
+    assert!(shown(&letters, &id).await.is_open());
 }
 
 async fn a_redriven_message_can_be_rejected_again(site: &Site) {
@@ -152,7 +152,7 @@ async fn a_redriven_message_can_be_rejected_again(site: &Site) {
     let key = rejected_key(&store, "po-1").await;
     let received = receive(&letter("d-3").publish_time(at(1))).await;
     let Received::Kept(entry) = received else { panic!("{received:?}") };
-    assert_eq!((&entry.id, entry.state, &entry.redriven), (&id, DeadLetterState::Kept, &None));
+    assert_eq!((&entry.id, entry.is_open(), &entry.redriven), (&id, true, &None));
     assert_eq!(entry.message_id.as_deref(), Some("d-3"));
     assert_eq!(all(&letters).await, [entry]);
     let second = published(letters.redrive(&id).to(&publisher, TOPIC).await.unwrap());

@@ -1,6 +1,7 @@
 //! Object storage: a real S3 server (`PUSHONCE_TEST_S3`), `object_store`'s memory, and a fake Google Cloud Storage.
 
 use pushonce::Store;
+use pushonce_core::key::spaces::Space;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ enum Server {
 struct OnBucket {
     server: Server,
     store: Arc<Bucket>,
-    space: Option<&'static str>,
+    space: Option<Space>,
 }
 
 impl OnBucket {
@@ -55,7 +56,7 @@ impl OnBucket {
     }
 
     /// The same in a key space that has its own folder.
-    fn within(self, space: &'static str) -> Self {
+    fn within(self, space: Space) -> Self {
         Self { space: Some(space), ..self }
     }
 }
@@ -75,7 +76,7 @@ impl Subject for OnBucket {
         })
     }
 
-    fn space(&self) -> Option<&'static str> {
+    fn space(&self) -> Option<Space> {
         self.space
     }
 
@@ -107,11 +108,11 @@ mod s3 {
 }
 
 mod s3_idempotency_keys {
-    pushonce_testing::laws!(super::OnBucket::s3().await.within("idempotency"));
+    pushonce_testing::laws!(super::OnBucket::s3().await.within(super::Space::Idempotency));
 }
 
 mod s3_tasks {
-    pushonce_testing::laws!(super::OnBucket::s3().await.within("tasks"));
+    pushonce_testing::laws!(super::OnBucket::s3().await.within(super::Space::Tasks));
 }
 
 mod object_store_memory {
@@ -119,11 +120,11 @@ mod object_store_memory {
 }
 
 mod object_store_memory_idempotency_keys {
-    pushonce_testing::laws!(super::OnBucket::memory().within("idempotency"));
+    pushonce_testing::laws!(super::OnBucket::memory().within(super::Space::Idempotency));
 }
 
 mod object_store_memory_tasks {
-    pushonce_testing::laws!(super::OnBucket::memory().within("tasks"));
+    pushonce_testing::laws!(super::OnBucket::memory().within(super::Space::Tasks));
 }
 
 mod fake_gcs_server {
@@ -131,9 +132,9 @@ mod fake_gcs_server {
 }
 
 mod fake_gcs_server_idempotency_keys {
-    pushonce_testing::laws!(super::OnBucket::fake_gcs().await.within("idempotency"));
+    pushonce_testing::laws!(super::OnBucket::fake_gcs().await.within(super::Space::Idempotency));
 }
 
 mod fake_gcs_server_tasks {
-    pushonce_testing::laws!(super::OnBucket::fake_gcs().await.within("tasks"));
+    pushonce_testing::laws!(super::OnBucket::fake_gcs().await.within(super::Space::Tasks));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use functional::sql::TestDb;
-use pushonce::inbox::{EventState, Inbox};
+use pushonce::inbox::{EventStatus, Inbox};
 use pushonce::key::IntoKey as _;
 use pushonce::store::Force;
 use pushonce::{Ack, IdempotentLayer, Lease, Store};
@@ -60,7 +60,7 @@ async fn an_ignored_step_prevents_the_commit() {
     assert_eq!((Push::empty().send(&app).await.status.as_u16(), count(&pool).await), (500, 0));
     let listed = Inbox::new(&store).failures().await.unwrap().found;
     assert!(
-        listed[0].state == EventState::Failing && listed[0].error.contains("a step has not finished"),
+        listed[0].status == EventStatus::Failing && listed[0].detail.contains("a step has not finished"),
         "{listed:?}"
     );
 }

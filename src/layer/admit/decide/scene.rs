@@ -1,5 +1,6 @@
 //! Runs the real layer to produce the records that `tests.rs` passes to `decide`.
 
+use pushonce_core::key::spaces::Space;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -11,7 +12,7 @@ use tokio::sync::Notify;
 use tower::ServiceExt as _;
 
 use crate::document::read_key;
-use crate::inbox::storage::records::Space;
+use crate::inbox::storage::records;
 use crate::inbox::storage::request::StoredRequest;
 use crate::key::{IntoKey as _, Key};
 use crate::layer::PayloadCheck;
@@ -121,8 +122,9 @@ impl Scene {
     }
 
     async fn read_request(&self, id: &str) -> Option<StoredRequest> {
-        let (found, _) = Space::Requests.list(&self.store, &Page { after: None, limit: 10 }).await.unwrap();
-        let mut requests = found.into_iter().map(|found| found.unwrap().request);
+        let page = self.store.list(&records::filter(Space::Requests), &Page::default()).await.unwrap();
+        let mut requests =
+            page.found.into_iter().filter_map(|it| Some(records::decode(&self.store, it)?.unwrap().request));
         requests.find(|request| request.is_open() && request.source_message_id.as_deref() == Some(id))
     }
 

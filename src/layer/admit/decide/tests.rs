@@ -61,7 +61,7 @@ impl Case {
 
     /// Calls `decide`, and returns the text of the table's cell. If the decision is `Bind`, it calls `decide` again.
     fn outcome(&self) -> String {
-        // These cases are impossible: a route without timers has no wakes, and `read_wake` acks the wake of a dead letter.
+        // These cases are impossible: a route without timers has no wakes, and `accept_wake` acks the wake of a dead letter.
         if matches!(self.arrival.trigger, Trigger::Wake { .. })
             && (self.request.is_given_up() || !self.route.has_timers)
         {

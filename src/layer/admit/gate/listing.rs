@@ -1,7 +1,7 @@
 //! Lists an event that the gate has not admitted, if it would otherwise be lost.
 
 use super::Gate;
-use crate::inbox::storage::letter::Source;
+use crate::inbox::storage::request::Source;
 use crate::layer::admit::decide::{Keys, Listing, Paths, RequestPath, Snapshot, decide_listing};
 use crate::layer::admit::{consumer_collision, entity};
 use crate::layer::rejection::{Acked, NotRun, Rejection, ReplayRefusal};

@@ -12,12 +12,12 @@ use super::decide::{
     Arrival, Candidate, CurrentRuleKey, Decision, Keys, Policy, Request, Snapshot, Target, Trigger, decide,
 };
 use super::{claim, consumer_collision, entity, load};
-use crate::inbox::reopen::reopen_for_replay;
-use crate::inbox::storage::request::Binding;
+use crate::inbox::change::reopen::reopen_for_replay;
+use crate::inbox::storage::progress::Binding;
 use crate::inbox::storage::restarts::Restarts;
+use crate::layer::admit::replay::Restored;
 use crate::layer::config::Config;
 use crate::layer::read::key::{Event, job_under};
-use crate::layer::read::replay::Restored;
 use crate::layer::rejection::{Acked, NotRun, Rejection, ReplayRefusal, ServiceDown};
 use crate::layer::request::lookup::named_requests;
 use crate::layer::request::timer::{self, PreparedTimer};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Admitted, Gate};
-use crate::inbox::storage::request::Binding;
+use crate::inbox::storage::progress::Binding;
 use crate::layer::read::identity::separate_key;
 use crate::layer::read::key::job_under;
 use crate::layer::rejection::{Acked, NotRun};

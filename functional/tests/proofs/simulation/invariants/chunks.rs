@@ -1,7 +1,8 @@
 //! The rules of large values, checked at every write.
 
-use pushonce::key::{Consumer, Key};
+use pushonce::key::Key;
 use pushonce::store::record::Record;
+use pushonce_core::key::spaces::Space;
 use pushonce_core::store::record::DATA_LIMIT;
 use serde::Deserialize;
 
@@ -15,7 +16,7 @@ pub(crate) struct Segment {
 }
 
 pub(crate) fn is_chunk(key: &Key) -> bool {
-    *key.consumer() == Consumer::reserved("chunks")
+    *key.consumer() == Space::Chunks.consumer()
 }
 
 /// The segments that a record names. It skips the values after them, which would take most of a schedule's time.
