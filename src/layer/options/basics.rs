@@ -2,20 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{Explicit, IdempotentLayer, Options, PayloadCheck};
-use crate::body::Limits;
-use crate::extract::BODY_LIMIT;
-use crate::inbox::storage::subscriptions::KnownNames;
+use super::{IdempotentLayer, Options};
 use crate::key_rule::KeyRule;
 use crate::layer::any_body::AnyBody;
 use crate::layer::config::{Config, InvalidLayer};
-use crate::layer::warnings::Warnings;
 use crate::sender::Sender;
 use crate::sizing::Sizing;
 use pushonce_core::__private::env::Env;
-use pushonce_core::key::KeyInLogs;
 use pushonce_core::store::Store;
-use pushonce_core::store::record::Verb;
 use pushonce_core::verbs::Settings;
 
 /// Cloud Run's default request timeout is 300 s, and a handler that outlives its request loses its CPU.
@@ -105,46 +99,6 @@ impl IdempotentLayer {
     /// `PushAuthLayer` or your own authentication. It also ignores `PUSHONCE_DISABLED`, and isn't checked against the
     /// subscription's retry policy.
     pub fn without_env(consumer: impl AsRef<str>, store: impl Into<Store>) -> Self {
-        let options = Options {
-            consumer_name: consumer.as_ref().to_owned(),
-            sender: None,
-            reads_env: false,
-            store: store.into(),
-            settings: Settings::new(Verb::Lock),
-            subscription: Ok(None),
-            key: KeyRule::default(),
-            serialize: None,
-            newest: None,
-            supersedes: false,
-            methods: Vec::new(),
-            duplicate_status: None,
-            explicit: Explicit::default(),
-            warnings: Warnings::default(),
-            allow_unguarded: false,
-            is_strict: true,
-            shares_consumer: false,
-            has_keys_per_route: false,
-            check: PayloadCheck::default(),
-            compared: Vec::new(),
-            subscriptions: KnownNames::default(),
-            key_in_logs: KeyInLogs::default(),
-            limits: Limits::of("`body_limit`", BODY_LIMIT),
-            hooks: Vec::new(),
-            follow: None,
-            dead_letters: None,
-            next_slices: None,
-            keeps_requests: false,
-            gives_up: true,
-            stored_fields: Vec::new(),
-            omitted_fields: Vec::new(),
-            max_failures: None,
-            allows_replay: true,
-            replay_lookups: Arc::default(),
-            timers: None,
-            concurrency: None,
-            is_deferred: false,
-            stores_errors: true,
-        };
-        Self { options }
+        Self { options: Options::new(consumer.as_ref(), store.into()) }
     }
 }

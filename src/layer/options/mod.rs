@@ -1,4 +1,4 @@
-//! `IdempotentLayer` and its options. Their defaults are in `basics.rs`.
+//! `IdempotentLayer` and its options with their defaults. Each setter is in the file of its task.
 
 // Rustdoc lists the setters in the order of these modules. The blank lines keep rustfmt from sorting the modules.
 mod basics;
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use http::{Method, StatusCode};
 
 use crate::body::Limits;
+use crate::extract::BODY_LIMIT;
 use crate::follow::Follow;
 use crate::inbox::storage::subscriptions::KnownNames;
 use crate::key_rule::KeyRule;
@@ -34,6 +35,7 @@ use crate::timer::route::RouteTimers;
 use pushonce_core::key::KeyInLogs;
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::Store;
+use pushonce_core::store::record::Verb;
 use pushonce_core::verbs::Settings;
 
 /// What happens to a message whose key was used with another payload. Without a check, it is acked, kept and listed.
@@ -121,6 +123,49 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    fn new(consumer: &str, store: Store) -> Self {
+        Self {
+            consumer_name: consumer.to_owned(),
+            sender: None,
+            reads_env: false,
+            store,
+            settings: Settings::new(Verb::Lock),
+            subscription: Ok(None),
+            key: KeyRule::default(),
+            serialize: None,
+            newest: None,
+            supersedes: false,
+            methods: Vec::new(),
+            duplicate_status: None,
+            explicit: Explicit::default(),
+            warnings: Warnings::default(),
+            allow_unguarded: false,
+            is_strict: true,
+            shares_consumer: false,
+            has_keys_per_route: false,
+            check: PayloadCheck::default(),
+            compared: Vec::new(),
+            subscriptions: KnownNames::default(),
+            key_in_logs: KeyInLogs::default(),
+            limits: Limits::of("`body_limit`", BODY_LIMIT),
+            hooks: Vec::new(),
+            follow: None,
+            dead_letters: None,
+            next_slices: None,
+            keeps_requests: false,
+            gives_up: true,
+            stored_fields: Vec::new(),
+            omitted_fields: Vec::new(),
+            max_failures: None,
+            allows_replay: true,
+            replay_lookups: Arc::default(),
+            timers: None,
+            concurrency: None,
+            is_deferred: false,
+            stores_errors: true,
+        }
+    }
+
     pub(in crate::layer) fn rules(&self) -> impl Iterator<Item = &KeyRule> {
         std::iter::once(&self.key).chain(&self.serialize).chain(&self.newest)
     }
