@@ -2,6 +2,7 @@
 
 pub(crate) mod attributes;
 mod cloud_event;
+mod context;
 mod error;
 mod field;
 pub(crate) mod json;
@@ -14,6 +15,7 @@ pub(crate) mod unwrapped;
 mod wrapped;
 
 pub use self::cloud_event::CloudEvent;
+pub(crate) use self::context::Origin;
 pub use self::error::{BadData, Refused};
 pub(crate) use self::error::{GZIP, describe_mismatch, is_gzip};
 pub(crate) use self::field::{Field, path_params};
@@ -29,10 +31,10 @@ use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use http::HeaderMap;
 use http::header::{CONTENT_TYPE, USER_AGENT};
-use http::request::Parts;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::canonical;
+use crate::delivery::context::Context;
 use crate::delivery::json::{Fields, object};
 use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
@@ -89,45 +91,7 @@ struct Inner {
     message: Message,
     event: Option<CloudEvent>,
     data: OnceLock<Result<Bytes, BadData>>,
-    origin: Option<Box<Origin>>,
-    /// The values of the request that the layer's rules read.
-    fields: Vec<(Field, String)>,
-    period: Option<Box<str>>,
-    /// The path that the route puts before its keys, under `keys_per_route`.
-    route: Option<Box<str>>,
-    /// Set if a replay delivers a dead letter of a topic: when that was stored. It is admitted like Pub/Sub's next attempt.
-    letter_received_at: Option<DateTime<Utc>>,
-}
-
-/// What a sender knows about an event that a key rule must not drop. No request can set it.
-#[derive(Clone)]
-pub(crate) enum Origin {
-    /// A client of an API.
-    Client {
-        caller: Option<String>,
-        /// The former id of this request, under which it may be stored, if that differs.
-        former_id: Option<String>,
-        /// The id with the credentials of its query, under which it may be stored too.
-        id_with_credentials: Option<Arc<str>>,
-    },
-    /// A forced run of Cloud Scheduler, which has the headers of the next tick.
-    ForcedRun,
-    /// An authenticated request without an id. It runs unguarded unless the rule finds a key.
-    #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
-    Unidentified,
-    /// A signed request that checks the endpoint. Its sender needs the handler's response.
-    #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
-    Handshake,
-    /// A command or a button of Slack, which is never retried, and acked only by 200. It has an id if it is to be deferred.
-    #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
-    Command,
-    /// A modal or an option lookup of Slack, which needs the handler's response.
-    #[cfg_attr(not(feature = "webhooks"), expect(dead_code, reason = "only webhooks send these"))]
-    Dialog,
-    /// A stored request that an operator runs again, and when it first arrived.
-    Replay { received_at: DateTime<Utc> },
-    /// The same for a timer.
-    Wake { received_at: DateTime<Utc> },
+    context: Context,
 }
 
 impl Delivery {
@@ -150,35 +114,29 @@ impl Delivery {
         } else {
             (Shape::Bare, None, Message::bare(body.clone()))
         };
-        Ok(Self(Arc::new(Inner {
-            shape,
-            body,
-            message,
-            event,
-            data: OnceLock::new(),
-            origin: None,
-            fields: Vec::new(),
-            period: None,
-            route: None,
-            letter_received_at: None,
-        })))
+        Ok(Self::of(shape, body, message, event))
     }
 
     /// An event of another sender, for your own [`Sender`](crate::sender::Sender). `id` must be the same in each retry.
     /// The handler gets `data` as the body of its request.
     pub fn new(id: Option<impl Into<Arc<str>>>, data: Bytes) -> Self {
         let message = Message { id: id.map(Into::into), ..Message::bare(data.clone()) };
+        Self::of(Shape::Event, data, message, None)
+    }
+
+    /// A request whose body is its data.
+    pub(crate) fn bare(body: Bytes) -> Self {
+        Self::of(Shape::Bare, body.clone(), Message::bare(body), None)
+    }
+
+    fn of(shape: Shape, body: Bytes, message: Message, event: Option<CloudEvent>) -> Self {
         Self(Arc::new(Inner {
-            shape: Shape::Event,
-            body: data,
+            shape,
+            body,
             message,
-            event: None,
+            event,
             data: OnceLock::new(),
-            origin: None,
-            fields: Vec::new(),
-            period: None,
-            route: None,
-            letter_received_at: None,
+            context: Context::default(),
         }))
     }
 
@@ -215,57 +173,10 @@ impl Delivery {
         }))
     }
 
-    /// A request whose body is its data.
-    pub(crate) fn bare(body: Bytes) -> Self {
-        let mut delivery = Self::new(None::<&str>, body);
-        Arc::make_mut(&mut delivery.0).shape = Shape::Bare;
-        delivery
-    }
-
     /// Whether this is an envelope with neither data nor attributes.
     pub(crate) fn is_empty_envelope(&self) -> bool {
         matches!(&self.0.message.payload, Payload::Base64(data) if data.is_empty())
             && self.attributes().next().is_none()
-    }
-
-    /// The same delivery with these values of its request, for key rules.
-    pub(crate) fn with_fields(mut self, fields: &[Field], head: &Parts) -> Self {
-        let has_form = fields.iter().any(|field| matches!(field, Field::Form(_)));
-        let data = if has_form { self.glance().unwrap_or_default() } else { Bytes::new() };
-        let values = fields.iter().filter_map(|field| Some((field.clone(), field.read(head, &data)?)));
-        Arc::make_mut(&mut self.0).fields = values.collect();
-        self
-    }
-
-    pub(crate) fn with_period(mut self, period: Option<String>) -> Self {
-        Arc::make_mut(&mut self.0).period = period.map(Into::into);
-        self
-    }
-
-    /// The calendar period in the route's key, such as `2026-10-25`. Work on this period and not on the current date,
-    /// because a retry may come after midnight.
-    pub fn period(&self) -> Option<&str> {
-        self.0.period.as_deref()
-    }
-
-    pub(crate) fn with_route(mut self, path: String) -> Self {
-        Arc::make_mut(&mut self.0).route = Some(path.into());
-        self
-    }
-
-    pub(crate) fn route(&self) -> Option<&str> {
-        self.0.route.as_deref()
-    }
-
-    pub(crate) fn field(&self, wanted: &Field) -> Option<&str> {
-        self.0.fields.iter().find(|(field, _)| field == wanted).map(|(_, value)| value.as_str())
-    }
-
-    pub(crate) fn is_unidentified(&self) -> bool {
-        matches!(
-            self.origin(),
-            Some(Origin::Unidentified | Origin::Handshake | Origin::Command | Origin::Dialog)
-        ) && self.message_id().is_none()
     }
 
     pub(crate) fn with_message_id(mut self, id: Arc<str>) -> Self {
@@ -273,48 +184,11 @@ impl Delivery {
         self
     }
 
-    pub(crate) fn with_origin(mut self, origin: Origin) -> Self {
-        Arc::make_mut(&mut self.0).origin = Some(Box::new(origin));
-        self
-    }
-
-    pub(crate) fn origin(&self) -> Option<&Origin> {
-        self.0.origin.as_deref()
-    }
-
-    /// Whether `pushonce replay` has started this delivery. It is the original one, without its credentials.
-    pub fn is_replay(&self) -> bool {
-        self.is_stored_replay() || self.0.letter_received_at.is_some()
-    }
-
-    pub(crate) fn of_letter(mut self, received_at: DateTime<Utc>) -> Self {
-        Arc::make_mut(&mut self.0).letter_received_at = Some(received_at);
-        self
-    }
-
-    /// Whether it is the replay of a request that its route has stored.
-    pub(crate) fn is_stored_replay(&self) -> bool {
-        matches!(self.origin(), Some(Origin::Replay { .. }))
-    }
-
-    /// Whether it is rebuilt from a stored request, for a replay or a timer.
-    pub(crate) fn is_restored(&self) -> bool {
-        matches!(self.origin(), Some(Origin::Replay { .. } | Origin::Wake { .. }))
-    }
-
     /// Whether Google's Pub/Sub emulator has sent this push. The emulator uses Java's HTTP client, and counts no attempts.
     pub(crate) fn is_from_emulator(&self, headers: &HeaderMap) -> bool {
         self.attempt().is_none()
             && self.subscription().is_some()
             && headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Java/"))
-    }
-
-    /// For a replay or a timer's wake, when its event first arrived. The header `pushonce-received-at` has the same in RFC 3339.
-    pub fn received_at(&self) -> Option<DateTime<Utc>> {
-        match self.origin() {
-            Some(Origin::Replay { received_at } | Origin::Wake { received_at }) => Some(*received_at),
-            _ => self.0.letter_received_at,
-        }
     }
 
     /// The format of the push.
