@@ -1,4 +1,4 @@
-//! `KeyRule`: which part of a delivery is the key.
+//! `KeyRule`: which part of a delivery is the key. This file builds and describes rules, and `find.rs` applies them.
 
 #[cfg(feature = "calendar")]
 pub mod calendar;
@@ -6,12 +6,11 @@ pub mod calendar;
 #[path = "no_calendar.rs"]
 mod calendar;
 mod fallback;
+mod find;
 pub(crate) mod request;
 pub(crate) mod time;
 
-use std::borrow::Cow;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -19,9 +18,8 @@ use std::time::Duration;
 
 use self::calendar::Calendar;
 use self::time::Time;
-use crate::canonical::{self, json::whole_number};
+use crate::canonical;
 use crate::delivery::{Delivery, Field, pointer};
-use pushonce_core::key::{join, split};
 use pushonce_core::store::BoxError;
 
 /// The attribute of a message that [`enqueue`](crate::sender::enqueue) or a handler has published: the event's own id.
@@ -86,6 +84,12 @@ enum Part {
     Period(Arc<Calendar>),
     /// The first rule that finds something, and the count of `watch_fallback`.
     Either(Arc<(KeyRule, KeyRule, AtomicU32)>),
+}
+
+impl Part {
+    fn either(first: KeyRule, second: KeyRule) -> Self {
+        Self::Either(Arc::new((first, second, AtomicU32::new(0))))
+    }
 }
 
 /// Pub/Sub's id of the message. This is the default.
@@ -198,7 +202,7 @@ impl KeyRule {
     /// Uses the other rule if this one finds nothing, for producers that put the id in different places. Both rules
     /// must give the same text for the same thing.
     pub fn or(self, other: Self) -> Self {
-        Self::of(Part::Either(Arc::new((self, other, AtomicU32::new(0)))))
+        Self::of(Part::either(self, other))
     }
 
     /// As [`or`](Self::or), but an attribute of a CloudEvent goes before the other rule. `or` can't do that, because it
@@ -217,14 +221,6 @@ impl KeyRule {
     /// The rule for people, such as `json_pointer("/id")`.
     pub(crate) fn shown(&self) -> String {
         self.parts.iter().map(|part| format!("{part:?}")).collect::<Vec<_>>().join(" and ")
-    }
-
-    /// The first part that finds nothing in this delivery.
-    pub(crate) fn missing_part(&self, delivery: &Delivery) -> Self {
-        let mut parts = self.parts.iter().cloned().map(Self::of);
-        parts
-            .find(|part| self.parts.len() > 1 && matches!(part.find(delivery, None), Ok(None)))
-            .unwrap_or_else(|| self.clone())
     }
 
     /// What the rule reads from the request.
@@ -285,27 +281,6 @@ impl KeyRule {
         is_fixed.then(|| self.parts.len() + usize::from(self.scope.is_some()))
     }
 
-    /// The attributes that a published copy of the delivery needs, for the rule to find the same in it.
-    pub(crate) fn carried_attributes(&self, delivery: &Delivery) -> Vec<(String, String)> {
-        let carried = self.parts.iter().flat_map(|part| match part {
-            Part::Attribute(name) if delivery.attribute(name).is_none() => {
-                let event = delivery.with_event_attributes();
-                Vec::from_iter(
-                    event.and_then(|event| Some((name.to_string(), event.attribute(name)?.to_owned()))),
-                )
-            }
-            Part::Time(time) => Vec::from_iter(time.carried(delivery)),
-            Part::Period(_) => {
-                Vec::from_iter(Time::Published.carried(delivery).or_else(|| Time::OfEvent.carried(delivery)))
-            }
-            Part::Either(rules) => {
-                [rules.0.carried_attributes(delivery), rules.1.carried_attributes(delivery)].concat()
-            }
-            _ => Vec::new(),
-        });
-        carried.collect()
-    }
-
     /// Whether the message id is the whole key.
     pub(crate) fn is_message_id(&self) -> bool {
         matches!(self.parts[..], [Part::MessageId])
@@ -321,30 +296,6 @@ impl KeyRule {
             Part::MessageId | Part::Closure(_) | Part::Time(_) => true,
             Part::Attribute(_) | Part::Pointer(..) | Part::Field(_) | Part::Period(_) => false,
             Part::Either(rules) => rules.0.is_of_delivery() || rules.1.is_of_delivery(),
-        })
-    }
-
-    /// Whether the key of this delivery contains its message id.
-    pub(crate) fn uses_message_id(&self, delivery: &Delivery, task: Option<&str>) -> bool {
-        self.uses(delivery, task, &|part| matches!(part, Part::MessageId))
-    }
-
-    /// Whether the key of this delivery contains this attribute.
-    pub(crate) fn uses_attribute(&self, delivery: &Delivery, task: Option<&str>, name: &str) -> bool {
-        self.uses(
-            delivery,
-            task,
-            &|part| matches!(part, Part::Attribute(used) if used.eq_ignore_ascii_case(name)),
-        )
-    }
-
-    fn uses(&self, delivery: &Delivery, task: Option<&str>, is_wanted: &dyn Fn(&Part) -> bool) -> bool {
-        self.parts.iter().any(|part| match part {
-            Part::Either(rules) => match rules.0.find_in_message(delivery, task) {
-                Ok(None) => rules.1.uses(delivery, task, is_wanted),
-                _ => rules.0.uses(delivery, task, is_wanted),
-            },
-            part => is_wanted(part),
         })
     }
 
@@ -367,130 +318,6 @@ impl KeyRule {
             _ => Ok(()),
         })
     }
-
-    /// Returns the text of the key. `None` if any part is absent or blank, because unrelated messages could share the
-    /// rest.
-    ///
-    /// # Errors
-    /// [`KeyRuleError`] if the rule is wrong or its closure fails. Return 500, and correct the rule.
-    pub fn resolve(&self, delivery: &Delivery) -> Result<Option<String>, KeyRuleError> {
-        self.check()?;
-        let Some(text) = self.find(delivery, None)? else { return Ok(None) };
-        Ok(Some(self.respell(&text, delivery, None)?.unwrap_or_else(|| text.into_owned())))
-    }
-
-    /// [`find`](Self::find) returns numbers as they were written. If its result, `text`, has a whole number such as `5.0`,
-    /// this returns the text with plain digits.
-    pub(crate) fn respell(
-        &self,
-        text: &str,
-        delivery: &Delivery,
-        task: Option<&str>,
-    ) -> Result<Option<String>, KeyRuleError> {
-        fn has_whole_number(text: &str) -> bool {
-            split(text)
-                .map_or_else(|| whole_number(text).is_some(), |parts| parts.into_iter().any(has_whole_number))
-        }
-        if self.is_message_id() || !has_whole_number(text) {
-            return Ok(None);
-        }
-        Ok(self.with_whole_numbers().find(delivery, task)?.filter(|plain| plain != text).map(Cow::into_owned))
-    }
-
-    fn with_whole_numbers(&self) -> Self {
-        let parts = self.parts.iter().map(|part| match part.clone() {
-            Part::Pointer(_, Ok(path)) => Part::Closure(Arc::new(move |delivery| {
-                let data = delivery.glance().unwrap_or_default();
-                Ok(pointer::find_json(&data, &path)
-                    .and_then(|json| whole_number(json).or_else(|| pointer::text_of(json))))
-            })),
-            Part::Either(rules) => Part::Either(Arc::new((
-                rules.0.with_whole_numbers(),
-                rules.1.with_whole_numbers(),
-                AtomicU32::new(0),
-            ))),
-            part => part,
-        });
-        Self { parts: parts.collect(), ..self.clone() }
-    }
-
-    /// The text that a checked rule finds, with numbers as they were written. If the message has a task, its id replaces the message id, so
-    /// that two messages of a task have the same key.
-    pub(crate) fn find<'a>(
-        &self,
-        delivery: &'a Delivery,
-        task: Option<&'a str>,
-    ) -> Result<Option<Cow<'a, str>>, KeyRuleError> {
-        if !self.prefers_event || delivery.event().is_none() {
-            let found = self.find_in_message(delivery, task)?;
-            if found.is_some() {
-                return Ok(found);
-            }
-        }
-        let Some(event) = delivery.with_event_attributes() else { return Ok(None) };
-        Ok(self.find_in_message(&event, task)?.map(|text| text.into_owned().into()))
-    }
-
-    fn find_in_message<'a>(
-        &self,
-        delivery: &'a Delivery,
-        task: Option<&'a str>,
-    ) -> Result<Option<Cow<'a, str>>, KeyRuleError> {
-        if let (None, [part]) = (&self.scope, &self.parts[..]) {
-            // The usual rule has one part and no scope. Its text is the key.
-            return Ok(part.find(delivery, task)?.filter(|text| !is_blank(text)));
-        }
-        let mut found: Vec<String> = self.scope_name().map(str::to_owned).into_iter().collect();
-        for part in &self.parts {
-            match part.find(delivery, task)? {
-                Some(text) if !is_blank(&text) => found.push(text.into_owned()),
-                _ => return Ok(None),
-            }
-        }
-        Ok(Some(join(&found).into()))
-    }
-}
-
-impl Part {
-    fn find<'a>(
-        &self,
-        delivery: &'a Delivery,
-        task: Option<&'a str>,
-    ) -> Result<Option<Cow<'a, str>>, KeyRuleError> {
-        Ok(match self {
-            Self::MessageId => {
-                match task.or_else(|| delivery.attribute(EVENT_ID)).or_else(|| delivery.message_id()) {
-                    Some(id) => Some(id.into()),
-                    None => event_id(delivery).map(Cow::Owned),
-                }
-            }
-            // The blanks that HTTP removes from the value of a header.
-            Self::Attribute(name) => {
-                delivery.attribute(name).map(|value| value.trim_matches([' ', '\t']).into())
-            }
-            Self::Pointer(_, path) => {
-                let path = path.as_ref().map_err(|reason| KeyRuleError::Rule { reason })?;
-                delivery.glance().ok().and_then(|data| pointer::find(&data, path)).map(Cow::Owned)
-            }
-            Self::Field(field) => delivery.field(field).map(Cow::Borrowed),
-            Self::Time(time) => time.find(delivery).map(Cow::Borrowed),
-            Self::Period(calendar) => calendar.find(delivery).map(Cow::Owned),
-            Self::Either(rules) => match rules.0.find_in_message(delivery, task)? {
-                None => rules.1.find_in_message(delivery, task)?,
-                found => found,
-            },
-            Self::Closure(find) => catch_unwind(AssertUnwindSafe(|| find(delivery)))
-                .map_err(|_| KeyRuleError::Panicked)?
-                .map_err(|source| KeyRuleError::Failed { source })?
-                .map(Cow::Owned),
-        })
-    }
-}
-
-/// The source and id of a CloudEvent without a Pub/Sub message.
-fn event_id(delivery: &Delivery) -> Option<String> {
-    let event = delivery.event().filter(|event| !event.is_published())?;
-    Some(join(&[event.source().to_owned(), event.id().to_owned()]))
 }
 
 fn is_blank(text: &str) -> bool {
