@@ -43,6 +43,10 @@ impl<F: Fn(&Request<'_>, Read) -> Read + Send + Sync + 'static> Sender for Adapt
         self.0.resend_window()
     }
 
+    fn body_limit(&self) -> Option<usize> {
+        self.0.body_limit()
+    }
+
     fn check(&self) -> Result<(), &'static str> {
         self.0.check()
     }

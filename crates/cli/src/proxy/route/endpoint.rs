@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -16,14 +15,12 @@ use pushonce::sender::Sender;
 use tower_layer::Layer as _;
 
 use super::original_body;
-use super::{Parts, Route, path_parameter};
+use super::{DEFAULT_STEP_GRACE, Parts, Route, path_parameter};
 use crate::BoxError;
 use crate::proxy::forward::Forward;
 use crate::proxy::steps::Topics;
 use crate::proxy::upstream::Upstream;
 use crate::proxy::{path, response_body};
-
-const DEFAULT_STEP_GRACE: Duration = Duration::from_secs(30);
 
 pub(in crate::proxy) struct Endpoint {
     /// Takes the guarded methods only. The layer reads path parameters from axum.
@@ -131,21 +128,6 @@ impl Route {
                 self.path()
             );
         }
-    }
-
-    fn allowed_methods(&self) -> Result<Vec<Method>, BoxError> {
-        let parse = |name: &String| {
-            let known =
-                [Method::GET, Method::HEAD, Method::OPTIONS, Method::PUT, Method::PATCH, Method::DELETE];
-            known.into_iter().find(|method| method.as_str().eq_ignore_ascii_case(name.trim())).ok_or_else(|| {
-                format!("the method {name:?} can't be allowed: expected GET, HEAD, OPTIONS, PUT, PATCH or DELETE")
-            })
-        };
-        let mut methods = self.allow_methods.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        if methods.contains(&Method::GET) && !methods.contains(&Method::HEAD) {
-            methods.push(Method::HEAD);
-        }
-        Ok(methods)
     }
 }
 

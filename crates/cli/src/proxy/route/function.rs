@@ -2,30 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use super::{Check, Route};
+use super::{Check, FUNCTION, Route, options_in};
 use crate::BoxError;
 
-const OPTIONS: [&str; 19] = [
-    "consumer",
-    "key",
-    "key-fallback",
-    "serialize",
-    "serialize-fallback",
-    "newest",
-    "newest-fallback",
-    "supersede",
-    "shared-consumer",
-    "max-failures",
-    "publish",
-    "ttl",
-    "lease",
-    "time-limit",
-    "wait",
-    "payload-check",
-    "compare",
-    "hash-keys",
-    "omit-errors",
-];
 const NO_TIMERS: &str = "a function has no timers, because nothing can wake it: to sleep, wait for a signal or defer, \
     deploy the handler as a service with `pushonce run`";
 /// Cloud Storage can send one change under several ids.
@@ -56,13 +35,14 @@ impl Route {
         is_retried: bool,
         options: Map<String, Value>,
     ) -> Result<Self, BoxError> {
+        let known = options_in(FUNCTION);
         for (name, value) in &options {
             if matches!(name.as_str(), "timers" | "deferred") {
                 return Err(NO_TIMERS.into());
             }
-            if !OPTIONS.contains(&name.as_str()) {
+            if !known.contains(name) {
                 return Err(
-                    format!("a function has no option `{name}`: expected {}", OPTIONS.join(", ")).into()
+                    format!("a function has no option `{name}`: expected {}", known.join(", ")).into()
                 );
             }
             // serde's error doesn't name the option.
@@ -94,9 +74,33 @@ impl Route {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_typescript_client_declares_every_option() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packages/node/src/function.ts");
+        let source = std::fs::read_to_string(file).unwrap();
+        let members = source.split_once("interface RouteOptions {\n").unwrap().1.split_once("\n}").unwrap().0;
+        let names = members.lines().map(|line| line.trim().split(['?', ':']).next().unwrap().to_lowercase());
+        let known = options_in(FUNCTION).into_iter().map(|name| name.replace('-', ""));
+        assert_eq!(BTreeSet::from_iter(names), BTreeSet::from_iter(known));
+    }
+
+    #[test]
+    fn a_misspelt_or_unsupported_option_is_refused() {
+        for name in ["max-failure", "sender", "keep-requests"] {
+            let options = Map::from_iter([("consumer".into(), json!("c")), (name.into(), json!(1))]);
+            let error = Route::of_function("/".into(), "", true, options).unwrap_err().to_string();
+            assert!(
+                error.starts_with(&format!("a function has no option `{name}`: expected consumer, key,")),
+                "{error}"
+            );
+        }
+    }
 
     #[test]
     fn a_key_for_the_realtime_database_refuses_a_later_change() {

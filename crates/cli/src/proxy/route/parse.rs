@@ -59,15 +59,27 @@ impl Route {
 
     /// The methods of `--guard-methods`.
     pub(super) fn more_methods(&self) -> Result<Vec<Method>, BoxError> {
-        let parse = |name: &String| {
-            let mut known = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE].into_iter();
-            let method = known.find(|method| method.as_str().eq_ignore_ascii_case(name.trim()));
-            method.ok_or_else(|| {
-                format!("the method {name:?} can't be guarded: expected PUT, PATCH or DELETE").into()
-            })
-        };
-        self.guard_methods.iter().map(parse).collect()
+        let known = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
+        parse_methods(&self.guard_methods, &known, "guarded: expected PUT, PATCH or DELETE")
     }
+
+    pub(super) fn allowed_methods(&self) -> Result<Vec<Method>, BoxError> {
+        let known = [Method::GET, Method::HEAD, Method::OPTIONS, Method::PUT, Method::PATCH, Method::DELETE];
+        let why = "allowed: expected GET, HEAD, OPTIONS, PUT, PATCH or DELETE";
+        let mut methods = parse_methods(&self.allow_methods, &known, why)?;
+        if methods.contains(&Method::GET) && !methods.contains(&Method::HEAD) {
+            methods.push(Method::HEAD);
+        }
+        Ok(methods)
+    }
+}
+
+fn parse_methods(names: &[String], known: &[Method], why: &str) -> Result<Vec<Method>, BoxError> {
+    let parse = |name: &String| {
+        let method = known.iter().find(|method| method.as_str().eq_ignore_ascii_case(name.trim()));
+        method.cloned().ok_or_else(|| format!("the method {name:?} can't be {why}").into())
+    };
+    names.iter().map(parse).collect()
 }
 
 /// The name in `path:NAME`.
@@ -108,4 +120,13 @@ pub(super) fn deserialize_duration<'de, D: Deserializer<'de>>(
         Time::Seconds(seconds) => Ok(Some(Duration::from_secs(seconds))),
         Time::Text(text) => duration::parse(text.trim()).map(Some).map_err(serde::de::Error::custom),
     }
+}
+
+/// A duration as a user would write it, for the help.
+pub(super) fn show(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let unit =
+        [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter().find(|(size, _)| seconds.is_multiple_of(*size));
+    let (size, symbol) = unit.unwrap_or((1, 's'));
+    format!("{}{symbol}", seconds / size)
 }

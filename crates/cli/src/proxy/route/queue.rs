@@ -13,8 +13,7 @@ use pushonce::sender::{Sender, enqueue_with_attributes};
 use pushonce_submit::dead_letter::{Receiver, receiver};
 use tower_service::Service as _;
 
-use super::layer::set_if_some;
-use super::{Parts, Route};
+use super::{ANY_ROUTE, Parts, Route, SIGNED_WEBHOOK, options_in, set_if_some};
 use crate::BoxError;
 
 impl Route {
@@ -73,46 +72,40 @@ impl Route {
     }
 
     fn reject_guard_options(&self, kind: &str) -> Result<(), BoxError> {
-        let options = [
-            ("key", !self.key.is_empty()),
-            ("key-fallback", !self.key_fallback.is_empty()),
-            ("serialize", !self.serialize.is_empty()),
-            ("serialize-fallback", !self.serialize_fallback.is_empty()),
-            ("newest", self.newest.is_some()),
-            ("newest-fallback", self.newest_fallback.is_some()),
-            ("supersede", self.supersede),
-            ("keys-per-route", self.keys_per_route),
-            ("shared-consumer", self.shared_consumer),
-            ("at-most-once", self.at_most_once),
-            ("allow-unguarded", self.allow_unguarded),
-            ("payload-check", self.payload_check.is_some()),
-            ("lease", self.lease.is_some()),
-            ("time-limit", self.time_limit.is_some()),
-            ("ttl", self.ttl.is_some()),
-            ("wait", self.wait.is_some()),
-            ("step-grace", self.step_grace.is_some()),
-            ("body-limit", self.body_limit.is_some()),
-            ("dead-letters", self.dead_letters.is_some()),
-            ("publish", !self.publish.is_empty()),
-            ("max-failures", self.max_failures.is_some()),
-            ("keep-requests", self.keep_requests),
-            ("timers", self.timers),
-            ("deferred", self.deferred),
-            ("concurrency", self.concurrency.is_some()),
-            ("defer-commands", self.defer_commands),
-            ("defer-replies", self.defer_replies),
-            ("allow-replay", self.allow_replay.is_some()),
-            ("compare", !self.compare.is_empty()),
-            ("omit-errors", self.omit_errors),
-            ("guard-methods", !self.guard_methods.is_empty()),
-            ("duplicate-status", self.duplicate_status.is_some()),
-            ("original-body", self.original_body),
-        ];
-        match options.into_iter().find(|(_, is_set)| *is_set) {
-            Some((name, _)) => {
-                Err(format!("`{name}` has no effect with `{kind}`, which runs no handler").into())
-            }
+        let allowed = [ANY_ROUTE, SIGNED_WEBHOOK].map(options_in).concat();
+        match self.given_options()?.iter().find(|name| !allowed.contains(name)) {
+            Some(name) => Err(format!("`{name}` has no effect with `{kind}`, which runs no handler").into()),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(options: &str) -> Result<(), String> {
+        toml::from_str::<Route>(options)
+            .unwrap()
+            .reject_guard_options("enqueue")
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn options_for_a_handler_are_refused_without_one() {
+        for option in ["wait = 0", "omit-errors = true", "allow-replay = false", "compare = '/a'"] {
+            let name = option.split(' ').next().unwrap();
+            assert_eq!(
+                check(option),
+                Err(format!("`{name}` has no effect with `enqueue`, which runs no handler"))
+            );
+        }
+    }
+
+    #[test]
+    fn options_for_a_sender_need_no_handler() {
+        let options =
+            "path = '/a'\nsender = 'signed-webhook'\nsecret-from = 'S'\nencoding = 'hex'\ntimers = false";
+        assert_eq!(check(options), Ok(()));
     }
 }

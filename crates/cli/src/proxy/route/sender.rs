@@ -9,9 +9,9 @@ use pushonce::sender::{
     Algorithm, CloudScheduler, CloudTasks, Encoding, EventBridge, EventGrid, EventarcAdvanced, GitHub,
     IdempotencyKey, SendGrid, Sender, Shopify, SignedWebhook, Slack, Sns, StandardWebhooks, Stripe, header,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::Route;
+use super::{Route, SIGNED_WEBHOOK, options_in, set_if_some};
 use crate::BoxError;
 use crate::proxy::dotenv::read_dotenv;
 
@@ -28,7 +28,7 @@ const SIGNING: [&str; 9] = [
     "event-grid",
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum AlgorithmName {
     HmacSha256,
@@ -37,14 +37,14 @@ pub(super) enum AlgorithmName {
     Equal,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum EncodingName {
     Hex,
     Base64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum TimeUnit {
     S,
@@ -62,7 +62,8 @@ impl Route {
         let text = self.sender.as_deref().map_or("pubsub", str::trim);
         let (name, of) = text.split_once(':').map_or((text, None), |(name, of)| (name, Some(of.trim())));
         let sender = self.build_sender(name, of)?;
-        if self.declares_webhook() && name != "signed-webhook" {
+        let (given, of_webhook) = (self.given_options()?, options_in(SIGNED_WEBHOOK));
+        if given.iter().any(|option| of_webhook.contains(option)) && name != "signed-webhook" {
             return Err("--signature, --signed, --id and related options need --sender signed-webhook".into());
         }
         if self.defer_commands && name != "slack" {
@@ -129,18 +130,6 @@ impl Route {
         }))
     }
 
-    fn declares_webhook(&self) -> bool {
-        !self.signature.is_empty()
-            || self.signature_prefix.is_some()
-            || self.algorithm.is_some()
-            || self.encoding.is_some()
-            || self.signed.is_some()
-            || self.time.is_some()
-            || self.time_unit.is_some()
-            || !self.id.is_empty()
-            || self.handshake.is_some()
-    }
-
     fn signed_webhook(&self) -> Result<SignedWebhook, BoxError> {
         let mut webhook = SignedWebhook::secret(self.secrets()?)
             .signature_prefix(self.signature_prefix.as_deref().unwrap_or_default())
@@ -165,10 +154,8 @@ impl Route {
         }
         webhook = self.signature.iter().map(String::as_str).fold(webhook, SignedWebhook::signature);
         webhook = self.id.iter().map(String::as_str).fold(webhook, SignedWebhook::id);
-        webhook = self.handshake.as_deref().into_iter().fold(webhook, SignedWebhook::handshake);
-        if let Some(template) = &self.signed {
-            webhook = webhook.signed(template);
-        }
+        webhook = set_if_some(webhook, self.handshake.as_deref(), SignedWebhook::handshake);
+        webhook = set_if_some(webhook, self.signed.as_deref(), SignedWebhook::signed);
         match (&self.time, self.time_unit) {
             (Some(place), Some(TimeUnit::Ms)) => Ok(webhook.time_millis(place)),
             (Some(place), _) => Ok(webhook.time(place)),
