@@ -28,6 +28,7 @@ export interface RouteOptions {
   timeLimit?: string;
   wait?: string;
   payloadCheck?: "off" | "alert" | "refuse";
+  compare?: string | readonly string[];
   hashKeys?: boolean;
   omitErrors?: boolean;
 }

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from inspect import unwrap
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any
 
 from ._child import find_child
 from ._errors import StepFailed
@@ -17,9 +17,6 @@ from ._transport import Exchange, Listener, run_async, run_blocking
 if TYPE_CHECKING:
     from asyncio import Task
 
-Rule = str | list[str]
-Duration = str | int | timedelta
-
 _NO_EVENT = (
     "`once` with a route needs a CloudEvent, as a 2nd gen function with an event trigger gets. `on_schedule` doesn't work, "
     'because its retries can\'t be recognized. Use `on_message_published(topic="daily", retry=True, timeout_sec=540)` and '
@@ -28,29 +25,6 @@ _NO_EVENT = (
     "a Cloud Run service, with `once` without arguments behind `pushonce run`"
 )
 _log = logging.getLogger("pushonce")
-
-
-class RouteOptions(TypedDict, total=False):
-    """The keys of `routes.toml` that a function can have."""
-
-    consumer: str
-    key: Rule
-    key_fallback: Rule
-    serialize: Rule
-    serialize_fallback: Rule
-    newest: str
-    newest_fallback: str
-    supersede: bool
-    shared_consumer: bool
-    max_failures: int
-    publish: str | list[str]
-    ttl: Duration
-    lease: Duration
-    time_limit: Duration
-    wait: Duration
-    payload_check: Literal["off", "alert", "refuse"]
-    hash_keys: bool
-    omit_errors: bool
 
 
 class Function:

@@ -14,7 +14,7 @@ from ._django import exempt_class_from_csrf
 from ._errors import OpenTransaction, Retrying, StepFailed, Waiting
 from ._event import correct_data, is_event
 from ._fastapi import BACKGROUND_TASKS, InvalidBody, RequestEnd, find_background_tasks
-from ._function import Function, RouteOptions
+from ._function import Function
 from ._headers import Headers, read_header, select_headers
 from ._protocol import TOO_EARLY, report_failure
 from ._response import build_retry_error, read_status, respond
@@ -24,8 +24,6 @@ from ._transport import Exchange, find_transport, is_fake, run_async, run_blocki
 from ._view import View
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
     from ._async_steps import AsyncSteps
 
 _UNCOMMITTED = (
@@ -39,7 +37,7 @@ def once(handler: Callable[..., Any]) -> Callable[..., Any]: ...
 
 
 @overload
-def once(**route: "Unpack[RouteOptions]") -> Callable[[Callable[..., Any]], Callable[..., Any]]: ...
+def once(*, consumer: str, **route: object) -> Callable[[Callable[..., Any]], Callable[..., Any]]: ...
 
 
 def once(handler: Callable[..., Any] | None = None, **route: object) -> Callable[..., Any]:
