@@ -28,15 +28,15 @@ excuses! {
     /// Without kept requests, a retry repeats steps under a new key, or after the TTL.
     RetryStartsOver: "src/inbox/README.md", "so it starts over once its key's record has expired";
     /// A redriven copy repeats steps if it gets another key than its original, or comes after the TTL.
-    RedriveStartsOver: "docs/limits.md", "a redrive repeats its finished steps";
+    RedriveStartsOver: "docs/failures.md", "a redrive repeats its finished steps";
     /// After a new key rule, a copy may not find its event's request, nor the steps, success or discard that it leads to.
     CopyMissesRequest: "src/inbox/README.md", "a copy that arrives after a new key rule runs under the new key";
     /// The steps of such a copy are remembered only for the TTL, so a later replay repeats them.
     LateReplayOfCopy: "src/inbox/README.md", "A replay of its dead letter repeats that copy's steps";
     /// An event that has only resumed after another event's steps starts over under a new key rule.
-    InheritedSteps: "docs/change-a-key.md", "the new rule would repeat their finished steps";
+    InheritedSteps: "docs/keys.md", "the new rule would repeat their finished steps";
     /// A discard or a cancel that races with a run may leave nothing that leads to the old key under a new rule.
-    DecisionLosesKey: "docs/limits.md", "applies to the event's current key";
+    DecisionLosesKey: "docs/keys.md", "applies to the event's current key";
     /// A copy that is cut short may be stored before it has found the discard under its second id.
     UncheckedCopy: "src/inbox/README.md", "doesn't stop the late copy of a dead letter if two tenants' events have the same id";
     /// An event that other work has skipped can still run after its discard.

@@ -48,7 +48,7 @@ async fn strict_fails_on_what_was_not_checked() {
 
 #[tokio::test]
 async fn the_manual_lists_every_check_and_shows_real_lines() {
-    let manual = include_str!("../../../../docs/doctor.md");
+    let manual = include_str!("../../../../docs/cli.md");
     let (mut setup, site) = (super::timers::with_timers().await, functional::site::Site::postgres().await);
     setup.google.service()["invokerIamDisabled"] = true.into();
     let (name, (_server, fake)) = (setup.create().await, setup.google.start().await);
