@@ -162,7 +162,7 @@ soak: ## loads SQLite and Redis for 30 minutes, checks that memory and open file
 	$(TESTS) --release --test services -- --nocapture --test-threads=1 soak::
 	functional/plot/run functional/plot/soak.py target/soak functional/tests/services/soak/soak.png
 
-# Stops after 90 minutes. MUTANTS_FLAGS=--iterate continues, and `--exclude 'crates/core/src/verbs/*'` leaves files out.
+# Stops after 90 minutes. MUTANTS_FLAGS=--iterate continues, and `--exclude 'crates/core/src/execution/*'` leaves files out.
 mutants: $(CARGO_MUTANTS) ## breaks the core in one place at a time, which the tests must notice (installs cargo-mutants into target/tools)
 	PATH="$(dir $(CARGO_MUTANTS)):$$PATH" .ci/mutants $(MUTANTS_FLAGS)
 

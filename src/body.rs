@@ -20,9 +20,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often the progress of a body is checked.
 const TICK: Duration = Duration::from_millis(500);
-/// While the budget is short, a body that brings fewer bytes than this in a tick is dropped.
+/// Once half of the process's budget for bodies is in use, slow uploads must not keep the rest from fast ones. A request
+/// that then sends fewer bytes than this in one tick gets 503.
 const MIN_TICK_BYTES: usize = 32 * 1024;
-/// While the budget is short, a body that has no room yet waits this many ticks.
+/// A request that has buffered nothing yet uses none of the budget, so it gets that 503 only after this many slow ticks.
 const MAX_WAIT_TICKS: u32 = 10;
 
 /// Bytes that the process has buffered.

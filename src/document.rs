@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Amend, Entry, First, Stamp, Status, higher};
-use pushonce_core::store::record::{Record, State, Verb};
+use pushonce_core::store::record::{Record, RunMode, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 use pushonce_core::time::duration_micros;
 
@@ -46,7 +46,7 @@ pub trait Document: Serialize + DeserializeOwned + Send {
         ttl: Duration,
         stamp: Stamp,
     ) -> Result<Record, StoreError> {
-        let blank = || Record::blank(Verb::Lock, Duration::ZERO, ttl);
+        let blank = || Record::blank(RunMode::Lock, Duration::ZERO, ttl);
         let base = higher(current.map_or_else(blank, |stored| stored.record.clone()), stamp);
         Ok(Record { state: State::Done, ttl, aged: Duration::ZERO, data: self.encode()?, ..base })
     }

@@ -34,12 +34,12 @@
 
 #[doc(inline)]
 pub use pushonce_core::{
-    disabled::Misplaced,
+    disabled::TestVariableError,
+    execution::InvalidSetting,
     lease::{
         AfterCommit, CommitError, Misuse, NoLease, Panicked, PermanentFailure, Shutdown, StepError, TimedOut,
         WorkError,
     },
     outcome::{Verdict, outcome_of},
     store::BoxError,
-    verbs::InvalidSetting,
 };

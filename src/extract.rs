@@ -11,7 +11,7 @@ use http::request::Parts;
 use serde::de::DeserializeOwned;
 
 use crate::body::{self, Limits, Unread};
-use crate::delivery::{BadData, Delivery, Refused};
+use crate::delivery::{Delivery, PayloadError, Refused};
 use pushonce_core::__private::Handled;
 use pushonce_core::disabled::disabled;
 use pushonce_core::lease::Cause;
@@ -168,7 +168,7 @@ pub enum NotExtracted {
     Refused(Refused),
     /// The data does not have the expected type: 422.
     #[error(transparent)]
-    Data(BadData),
+    Data(PayloadError),
     /// The body broke off: 400.
     #[error("the body broke off")]
     Body(#[source] BoxError),

@@ -2,6 +2,6 @@
 
 #[doc(inline)]
 pub use pushonce_core::{
+    execution::{AtMostOnce, Guarded, Lock, Mutex, Recorded, at_most_once, lock, mutex, unless_done},
     lease::{History, Items, RunError, Skip},
-    verbs::{AtMostOnce, Guarded, Lock, Mutex, Recorded, at_most_once, lock, mutex, unless_done},
 };

@@ -106,11 +106,11 @@ pub mod timer;
 
 #[doc(inline)]
 pub use pushonce_core::{
+    execution::{lock, unless_done},
     lease::{DeadLetter, History, Lease, RetryAfter},
     outcome::Outcome,
     store::Store,
     task::{Drained, drain},
-    verbs::{lock, unless_done},
 };
 #[cfg(feature = "telemetry")]
 #[doc(inline)]

@@ -88,7 +88,7 @@ impl Refused {
 /// You may log the error: neither its text nor a source contains the data.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
-pub enum BadData {
+pub enum PayloadError {
     /// The envelope's `data` is not base64.
     #[error("the message's data is not base64")]
     Base64,

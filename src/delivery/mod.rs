@@ -16,8 +16,8 @@ mod wrapped;
 
 pub use self::cloud_event::CloudEvent;
 pub(crate) use self::context::Origin;
-pub use self::error::{BadData, Refused};
 pub(crate) use self::error::{GZIP, describe_mismatch, is_gzip};
+pub use self::error::{PayloadError, Refused};
 pub(crate) use self::field::{Field, path_params};
 pub(crate) use self::json::without_bom;
 pub(crate) use self::trace::PUBLISHER_TRACE;
@@ -38,7 +38,7 @@ use crate::delivery::context::Context;
 use crate::delivery::json::{Fields, object};
 use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
-use pushonce_core::lease::Note;
+use pushonce_core::lease::ReceiptFields;
 
 /// The request header of a replay or a wake. It has the id of a stored request, and a secret.
 pub const GRANT_HEADER: &str = "pushonce-replay-grant";
@@ -90,7 +90,7 @@ struct Inner {
     body: Bytes,
     message: Message,
     event: Option<CloudEvent>,
-    data: OnceLock<Result<Bytes, BadData>>,
+    data: OnceLock<Result<Bytes, PayloadError>>,
     context: Context,
 }
 
@@ -257,13 +257,13 @@ impl Delivery {
     /// The data of the message, or of a CloudEvent without a message: up to 10 MB, and empty if there is none.
     ///
     /// # Errors
-    /// [`BadData`] if the data in the envelope is not base64. Return a failure, never an ack.
-    pub fn data(&self) -> Result<Bytes, BadData> {
+    /// [`PayloadError`] if the data in the envelope is not base64. Return a failure, never an ack.
+    pub fn data(&self) -> Result<Bytes, PayloadError> {
         self.0.data.get_or_init(|| self.0.message.payload.decode()).clone()
     }
 
     /// The data for a key rule. Large data is not kept, because the handler may never ask for it.
-    pub(crate) fn glance(&self) -> Result<Bytes, BadData> {
+    pub(crate) fn glance(&self) -> Result<Bytes, PayloadError> {
         match self.0.data.get() {
             None if self.0.body.len() > MAX_CACHED_BYTES => self.0.message.payload.decode(),
             _ => self.data(),
@@ -309,12 +309,12 @@ impl Delivery {
     /// Parses the data as JSON. Ignores the content type, because many senders give none or a wrong one.
     ///
     /// # Errors
-    /// [`BadData`] if the data is not the JSON of a `T`. Return a failure, so that a corrected version of the
+    /// [`PayloadError`] if the data is not the JSON of a `T`. Return a failure, so that a corrected version of the
     /// service can still read the message.
-    pub fn json<T: DeserializeOwned>(&self) -> Result<T, BadData> {
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, PayloadError> {
         let data = self.data()?;
-        let text = simdutf8::basic::from_utf8(without_bom(&data)).map_err(|_| BadData::NotUtf8)?;
-        serde_json::from_str(text).map_err(|error| BadData::Json {
+        let text = simdutf8::basic::from_utf8(without_bom(&data)).map_err(|_| PayloadError::NotUtf8)?;
+        serde_json::from_str(text).map_err(|error| PayloadError::Json {
             expected: type_name::<T>(),
             line: error.line(),
             column: error.column(),
@@ -323,20 +323,20 @@ impl Delivery {
     }
 
     /// The message and subscription, for the receipt of the key.
-    pub(crate) fn note(&self) -> Note {
+    pub(crate) fn receipt_fields(&self) -> ReceiptFields {
         let message = self.0.message.id.clone().filter(|_| self.message_id().is_some());
         let event = || self.event().map(|event| event.id().into());
         let message = message.or_else(event);
-        Note { message, delivery: self.0.message.subscription.clone(), result: None }
+        ReceiptFields { message, delivery: self.0.message.subscription.clone(), result: None }
     }
 
     /// The SHA-256 of the data, without the attributes.
-    pub(crate) fn digest(&self) -> Result<[u8; 32], BadData> {
+    pub(crate) fn digest(&self) -> Result<[u8; 32], PayloadError> {
         self.0.message.payload.digest()
     }
 
     /// A cheaper and shorter hash of the data.
-    pub(crate) fn short_hash(&self) -> Result<u64, BadData> {
+    pub(crate) fn short_hash(&self) -> Result<u64, PayloadError> {
         self.0.message.payload.short_hash()
     }
 

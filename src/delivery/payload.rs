@@ -9,7 +9,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use crate::delivery::BadData;
+use crate::delivery::PayloadError;
 use pushonce_core::__private::{stable_hash, stable_hasher};
 
 /// The symbols of one step. A multiple of four, so that no group of symbols is cut.
@@ -36,7 +36,7 @@ pub(crate) enum Payload {
 
 impl Payload {
     /// Returns the data. Plain bytes are not copied.
-    pub(crate) fn decode(&self) -> Result<Bytes, BadData> {
+    pub(crate) fn decode(&self) -> Result<Bytes, PayloadError> {
         match self {
             Self::Raw(data) => Ok(data.clone()),
             Self::Base64(text) => {
@@ -48,7 +48,7 @@ impl Payload {
     }
 
     /// The SHA-256 of the data. Never holds all of the decoded data in memory.
-    pub(crate) fn digest(&self) -> Result<[u8; 32], BadData> {
+    pub(crate) fn digest(&self) -> Result<[u8; 32], PayloadError> {
         let mut hash = Sha256::new();
         match self {
             Self::Raw(data) => hash.update(data),
@@ -58,7 +58,7 @@ impl Payload {
     }
 
     /// The [`hash_data`] of the data. Pub/Sub's own base64 is hashed as it is, because decoding it would cost three times more.
-    pub(crate) fn short_hash(&self) -> Result<u64, BadData> {
+    pub(crate) fn short_hash(&self) -> Result<u64, PayloadError> {
         match self {
             Self::Base64(text) if is_standard(text) => {
                 Ok(stable_hash(text.strip_suffix(b"==").or(text.strip_suffix(b"=")).unwrap_or(text)))
@@ -83,10 +83,10 @@ fn is_standard(text: &[u8]) -> bool {
 }
 
 /// Decodes the inside of a JSON string of base64, piece by piece.
-fn decode(text: &[u8], mut sink: impl FnMut(&[u8])) -> Result<(), BadData> {
+fn decode(text: &[u8], mut sink: impl FnMut(&[u8])) -> Result<(), PayloadError> {
     let mut data = [0; CHUNK / 4 * 3];
     let mut emit = |symbols: &[u8], engine: &GeneralPurpose| {
-        let length = engine.decode_slice(symbols, &mut data).map_err(|_| BadData::Base64)?;
+        let length = engine.decode_slice(symbols, &mut data).map_err(|_| PayloadError::Base64)?;
         sink(&data[..length]);
         Ok(())
     };
@@ -103,7 +103,7 @@ fn decode(text: &[u8], mut sink: impl FnMut(&[u8])) -> Result<(), BadData> {
             emit(&symbols, &INNER)?;
             filled = 0;
         }
-        (symbols[filled], rest) = next_symbol(rest).ok_or(BadData::Base64)?;
+        (symbols[filled], rest) = next_symbol(rest).ok_or(PayloadError::Base64)?;
         filled += 1;
     }
     emit(&symbols[..filled], &LAST)

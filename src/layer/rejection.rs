@@ -43,7 +43,7 @@ pub(super) enum Rejection {
     #[error("{why} (entity {entity})")]
     Stale { why: Box<Stale>, entity: String },
     #[error(transparent)]
-    Data(#[from] crate::delivery::BadData),
+    Data(#[from] crate::delivery::PayloadError),
     #[error(transparent)]
     Run(#[from] RunError),
     #[error("the message names a task that was submitted with another input")]

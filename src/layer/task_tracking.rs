@@ -9,10 +9,10 @@ use super::rejection::Rejection;
 use super::request::RequestWriter;
 use crate::follow::{End, Follow, Wanted};
 use crate::inbox::storage::request::Source;
+use pushonce_core::execution::Job;
 use pushonce_core::lease::{Inspected, RunError, Skip, Status};
 use pushonce_core::store::{BoxError, BoxFuture};
 use pushonce_core::time::{NoAnswer, answer_within};
-use pushonce_core::verbs::Job;
 use pushonce_core::{random, task};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

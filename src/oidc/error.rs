@@ -56,7 +56,7 @@ pub enum InvalidPushAuth {
     },
     /// `PUSHONCE_PUSH_KEYS_URL` is set on Cloud Run.
     #[error(transparent)]
-    Misplaced(pushonce_core::disabled::Misplaced),
+    TestVariableError(pushonce_core::disabled::TestVariableError),
     /// A variable is not UTF-8.
     #[error("`{name}` is not UTF-8")]
     NotUnicode {

@@ -114,7 +114,7 @@ impl PushAuthLayer {
             .map(|variable| variable.map_err(|NotUnicode(name)| InvalidPushAuth::NotUnicode { name }));
         let (mode, audiences, callers, url) = (mode?, split_list(&audiences?), split_list(&callers?), url?);
         if !url.is_empty() {
-            reject_on_cloud_run("PUSHONCE_PUSH_KEYS_URL").map_err(InvalidPushAuth::Misplaced)?;
+            reject_on_cloud_run("PUSHONCE_PUSH_KEYS_URL").map_err(InvalidPushAuth::TestVariableError)?;
         }
         // There is no default, because neither mode is right for every service.
         let mut layer = match &*mode {

@@ -22,5 +22,5 @@
 #[doc(hidden)]
 pub mod dead_letter;
 
-pub use crate::delivery::{BadData, CloudEvent, Refused, Shape, Trace};
+pub use crate::delivery::{CloudEvent, PayloadError, Refused, Shape, Trace};
 pub use crate::extract::NotExtracted;

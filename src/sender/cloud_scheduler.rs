@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::{Content, NotAccepted, Patience, Request, Sender, Signing};
+use super::{Content, NotAccepted, Request, RetryPolicy, Sender, Signing};
 use crate::delivery::{Delivery, Origin};
 use pushonce_core::key::{join, split};
 
@@ -72,8 +72,8 @@ impl Sender for CloudScheduler {
     }
 
     /// A job has no retries unless it asks for them.
-    fn patience(&self) -> Patience {
-        Patience { answer: Duration::MAX, retries: Duration::ZERO }
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy { timeout: Duration::MAX, window: Duration::ZERO }
     }
 
     fn id_headers(&self) -> &'static [&'static str] {

@@ -148,7 +148,7 @@ impl<S: Sender> Queue<S> {
                 );
             }
         });
-        let limit = (self.sender.patience().answer / 2).min(PUBLISH_TIMEOUT);
+        let limit = (self.sender.retry_policy().timeout / 2).min(PUBLISH_TIMEOUT);
         let messages =
             events.into_iter().map(|event| self.to_message(event, &parts)).collect::<Result<Vec<_>, _>>()?;
         let (publisher, topic) = (self.publisher.clone(), self.topic.clone());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::StatusCode;
 
 use super::request::check_secret_header;
-use super::{Content, NotAccepted, Patience, Request, Sender, Signing, retried};
+use super::{Content, NotAccepted, Request, RetryPolicy, Sender, Signing, retried};
 use crate::delivery::Delivery;
 use crate::setting::clean;
 use pushonce_core::outcome::Outcome;
@@ -40,8 +40,8 @@ impl Sender for EventBridge {
         retried(status, |code| !matches!(code, 200..=299 | 401 | 407 | 409 | 429 | 500..=599))
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(5, 24 * 60 * 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(5, 24 * 60 * 60)
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {

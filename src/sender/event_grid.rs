@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
 use super::request::{self, is_same};
-use super::{Content, NotAccepted, Patience, Request, Sender, Signing, retried};
+use super::{Content, NotAccepted, Request, RetryPolicy, Sender, Signing, retried};
 use crate::delivery::{Delivery, Field};
 use crate::setting::clean;
 use pushonce_core::key::join;
@@ -84,8 +84,8 @@ impl Sender for EventGrid {
         retried(status, |code| matches!(code, 400 | 401 | 403 | 404 | 413 | 414))
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(30, 24 * 60 * 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(30, 24 * 60 * 60)
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use super::{Content, NotAccepted, Patience, Request, Sender, retried};
+use super::{Content, NotAccepted, Request, RetryPolicy, Sender, retried};
 use crate::delivery::Delivery;
 use pushonce_core::outcome::Outcome;
 
@@ -29,7 +29,7 @@ impl Sender for EventarcAdvanced {
     }
 
     /// Five attempts, with pauses of 1, 2, 4 and 8 seconds.
-    fn patience(&self) -> Patience {
-        Patience { answer: Duration::MAX, retries: Duration::from_secs(15) }
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy { timeout: Duration::MAX, window: Duration::from_secs(15) }
     }
 }

@@ -5,7 +5,7 @@ use http::Response;
 use http::header::CONTENT_TYPE;
 
 use super::secrets::{Keys, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Patience, Request, Secrets, Sender, Signing};
+use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing};
 use crate::delivery::Delivery;
 use pushonce_core::key::hex;
 
@@ -54,8 +54,8 @@ impl Sender for GitHub {
             .into())
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(10, 0)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(10, 0)
     }
 
     fn body_limit(&self) -> Option<usize> {

@@ -19,7 +19,7 @@
 //! # let _ = app;
 //! ```
 //!
-//! [`Sender`], [`Request`], [`Content`] and [`Patience`] are plumbing, which you need only for a sender of your own.
+//! [`Sender`], [`Request`], [`Content`] and [`RetryPolicy`] are plumbing, which you need only for a sender of your own.
 //!
 //! `docs/senders.md` has the lines for each sender, and what to set on its side. The key of an event is its sender's
 //! id, which each retry repeats. [`IdempotentLayer::key`](crate::IdempotentLayer::key) chooses another one.
@@ -158,8 +158,8 @@ pub trait Sender: fmt::Debug + Send + Sync + 'static {
 
     /// How long the sender waits for a response, and how long it keeps retrying. The layer shortens its `wait` and its
     /// `lease` so that they fit.
-    fn patience(&self) -> Patience {
-        Patience { answer: Duration::MAX, retries: Duration::MAX }
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy { timeout: Duration::MAX, window: Duration::MAX }
     }
 
     /// How long an event can be resent by hand, if that is longer than its retries.
@@ -240,8 +240,8 @@ impl<S: Sender + ?Sized> Sender for Arc<S> {
         (**self).status(outcome, status)
     }
 
-    fn patience(&self) -> Patience {
-        (**self).patience()
+    fn retry_policy(&self) -> RetryPolicy {
+        (**self).retry_policy()
     }
 
     fn resend_window(&self) -> Duration {
@@ -372,19 +372,18 @@ impl NotAccepted {
 
 /// How long a sender waits and keeps retrying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(alias("retry_policy", "timeout"))]
-pub struct Patience {
+pub struct RetryPolicy {
     /// How long it waits for one response.
-    pub answer: Duration,
+    pub timeout: Duration,
     /// The time between its first attempt and its last. Zero if it never tries again, and the layer then
     /// [keeps its requests](crate::IdempotentLayer::keep_requests).
-    pub retries: Duration,
+    pub window: Duration,
 }
 
-impl Patience {
-    /// `answer` and `retries` in seconds.
-    const fn seconds(answer: u64, retries: u64) -> Self {
-        Self { answer: Duration::from_secs(answer), retries: Duration::from_secs(retries) }
+impl RetryPolicy {
+    /// `timeout` and `window` in seconds.
+    const fn seconds(timeout: u64, window: u64) -> Self {
+        Self { timeout: Duration::from_secs(timeout), window: Duration::from_secs(window) }
     }
 }
 

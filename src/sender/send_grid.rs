@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::request::json;
 use super::secrets::{Keys, unsigned};
-use super::{Content, NotAccepted, Patience, Request, Secrets, Sender};
+use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender};
 use crate::delivery::Delivery;
 use pushonce_core::key::hex;
 
@@ -52,8 +52,8 @@ impl Sender for SendGrid {
         Ok(Content::Events(events.into_iter().map(event).collect()))
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(10, 24 * 60 * 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(10, 24 * 60 * 60)
     }
 
     fn check(&self) -> Result<(), &'static str> {

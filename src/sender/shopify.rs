@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 use super::secrets::{Keys, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Patience, Request, Secrets, Sender, Signing};
+use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing};
 use crate::delivery::Delivery;
 
 /// The headers that a handler gets as attributes.
@@ -38,8 +38,8 @@ impl Sender for Shopify {
         Ok(attributes.fold(event, |event, (name, value)| event.with_attribute(name, value)).into())
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(5, 4 * 60 * 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(5, 4 * 60 * 60)
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {

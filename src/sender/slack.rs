@@ -8,7 +8,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::secrets::{Keys, check_time, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Patience, Request, Secrets, Sender, Signing};
+use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing};
 use crate::delivery::{Delivery, Origin};
 use crate::form::{find_urlencoded, media_type, starts_like_json};
 use pushonce_core::key::hex;
@@ -119,8 +119,8 @@ impl Sender for Slack {
         }
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(3, 6 * 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(3, 6 * 60)
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {

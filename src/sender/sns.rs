@@ -15,7 +15,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
 
-use super::{Content, NotAccepted, Patience, Request, Sender, retried};
+use super::{Content, NotAccepted, Request, RetryPolicy, Sender, retried};
 use crate::delivery::Delivery;
 use crate::http_client::{HttpsClient, get, https_client};
 use crate::setting::clean;
@@ -153,8 +153,8 @@ impl Sender for Sns {
         retried(status, |code| !matches!(code, 200..=299 | 500..=599))
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(15, 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(15, 60)
     }
 
     fn check(&self) -> Result<(), &'static str> {

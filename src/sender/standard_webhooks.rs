@@ -10,7 +10,7 @@ use http::{HeaderValue, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
 
 use super::secrets::{Keys, check_time, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Patience, Request, Secrets, Sender, Signing, retried};
+use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing, retried};
 use crate::delivery::Delivery;
 use crate::setting::clean;
 use pushonce_core::outcome::Outcome;
@@ -148,8 +148,8 @@ impl Sender for StandardWebhooks {
         retried(status, |code| code == 410)
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(15, 24 * 60 * 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(15, 24 * 60 * 60)
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aws_lc_rs::hmac::{HMAC_SHA256, Key};
 
 use super::secrets::{Keys, check_time, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Patience, Request, Secrets, Sender, Signing};
+use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing};
 use crate::delivery::Delivery;
 use crate::setting::clean;
 use pushonce_core::key::hex;
@@ -57,8 +57,8 @@ impl Sender for Stripe {
         Ok(Delivery::new(request.json("/id"), request.body.clone()).into())
     }
 
-    fn patience(&self) -> Patience {
-        Patience::seconds(20, 3 * 24 * 60 * 60)
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::seconds(20, 3 * 24 * 60 * 60)
     }
 
     fn resend_window(&self) -> Duration {

@@ -14,7 +14,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use pushonce_core::__private::env::Env;
-use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TTL};
+use pushonce_core::execution::{DEFAULT_LEASE, DEFAULT_TTL};
 
 /// The most delivery attempts that a dead-letter policy takes.
 const MAX_ATTEMPTS: u32 = 100;

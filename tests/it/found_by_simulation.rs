@@ -19,8 +19,8 @@ use pushonce::{IdempotentLayer, lock};
 use tokio::time::{Instant, sleep};
 use tower::{Layer as _, ServiceExt as _, service_fn};
 
+use crate::execution::fixture::slow;
 use crate::fixture::{World, secs};
-use crate::verbs::fixture::slow;
 
 /// A clock whose wall time can jump forward by an hour while its monotonic time goes on.
 #[derive(Debug)]

@@ -4,6 +4,7 @@ mod alone;
 mod chaos;
 mod configuration;
 mod delivery;
+mod execution;
 #[cfg(feature = "sns")]
 mod failures;
 mod fixture;
@@ -26,4 +27,3 @@ mod simulator;
 mod sizing;
 mod testing;
 mod two_events;
-mod verbs;

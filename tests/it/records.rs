@@ -11,7 +11,7 @@ use axum::{Router, routing::post};
 use bytes::Bytes;
 use pushonce::guard::RunError;
 use pushonce::key::{IntoKey, Key};
-use pushonce::store::record::{Ended, Id, Progress, Receipt, State, Verb};
+use pushonce::store::record::{Ended, Id, Progress, Receipt, RunMode, State};
 use pushonce::store::{Backend, BoxFuture, Memory, Record, Standing, StoreError, Stored, Swap, Version};
 use pushonce::{Ack, Failure, IdempotentLayer, lock};
 use serde_json::json;
@@ -56,25 +56,25 @@ fn every_golden_record_is_written_back_unchanged() {
 
 #[test]
 fn every_state_is_decoded_correctly() {
-    for (name, state, verb, ended, runs, progress) in [
-        ("claimed", State::Claimed, Verb::Lock, Ended::Fresh, 0, None),
-        ("mutex", State::Claimed, Verb::Mutex, Ended::Fresh, 0, None),
-        ("released", State::Released, Verb::Lock, Ended::Failed, 2, None),
-        ("reset", State::Released, Verb::Lock, Ended::Fresh, 0, None),
-        ("done", State::Done, Verb::Lock, Ended::Fresh, 0, Some(Progress::Finished)),
-        ("started", State::Done, Verb::AtMostOnce, Ended::Fresh, 0, Some(Progress::Started)),
-        ("rejected", State::Done, Verb::Lock, Ended::Fresh, 0, Some(Progress::Rejected)),
+    for (name, state, mode, ended, runs, progress) in [
+        ("claimed", State::Claimed, RunMode::Lock, Ended::Fresh, 0, None),
+        ("mutex", State::Claimed, RunMode::Mutex, Ended::Fresh, 0, None),
+        ("released", State::Released, RunMode::Lock, Ended::Failed, 2, None),
+        ("reset", State::Released, RunMode::Lock, Ended::Fresh, 0, None),
+        ("done", State::Done, RunMode::Lock, Ended::Fresh, 0, Some(Progress::Finished)),
+        ("started", State::Done, RunMode::AtMostOnce, Ended::Fresh, 0, Some(Progress::Started)),
+        ("rejected", State::Done, RunMode::Lock, Ended::Fresh, 0, Some(Progress::Rejected)),
     ] {
         let record = golden(name);
         assert_eq!((record.format, record.lease, record.written), (100, LEASE, WRITTEN), "{name}");
         assert_eq!(
-            (record.state, record.verb, record.ended, record.runs),
-            (state, verb, ended, runs),
+            (record.state, record.mode, record.ended, record.runs),
+            (state, mode, ended, runs),
             "{name}"
         );
         assert_eq!(record.receipt.map(|receipt| receipt.progress), progress, "{name}");
         assert_eq!(record.holder, (name != "reset").then_some(HOLDER), "{name}");
-        assert_eq!(record.ttl, if verb == Verb::Mutex { Duration::ZERO } else { TTL }, "{name}");
+        assert_eq!(record.ttl, if mode == RunMode::Mutex { Duration::ZERO } else { TTL }, "{name}");
         assert_eq!((record.aged, record.digest, record.data), (Duration::ZERO, None, Bytes::new()), "{name}");
         assert!(record.unknown.is_empty() && record.members.is_empty(), "{name}");
     }
@@ -97,7 +97,7 @@ fn every_field_is_decoded_correctly() {
     let expected = Record {
         format: 100,
         state: State::Claimed,
-        verb: Verb::Lock,
+        mode: RunMode::Lock,
         fence: WRITTEN,
         holder: Some(HOLDER),
         token: Id::from_bits(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef),

@@ -3,6 +3,7 @@
 use chrono::{DateTime, Utc};
 use pushonce::store::record::State;
 use pushonce::store::{Filter, Found, Page, Status, Store};
+use pushonce_core::key::spaces::Space;
 use serde::{Deserialize, Deserializer};
 
 use crate::BoxError;
@@ -30,7 +31,7 @@ struct Settlement {
 
 /// Prints each entry to stderr, because it is no event.
 pub(crate) async fn report(store: &Store, consumer: Option<&str>) -> Result<(), BoxError> {
-    let filter = Filter { prefix: "pushonce-uncertain:".to_owned(), state: Some(State::Done) };
+    let filter = Filter { prefix: format!("{}:", Space::Uncertain.consumer()), state: Some(State::Done) };
     let mut page = Page { after: None, limit: 500 };
     loop {
         let listing = retry(async || store.list(&filter, &page).await).await?;

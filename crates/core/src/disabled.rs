@@ -9,7 +9,7 @@ const SWITCH: &str = "PUSHONCE_DISABLED";
 /// An environment variable for tests is set on Cloud Run, or has an invalid value. Nothing was run. Correct it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Misplaced {
+pub enum TestVariableError {
     /// A variable for tests is set on Cloud Run.
     #[error(
         "`{variable}` is for tests only, and `{cloud_run}` shows that this is Cloud Run: unset `{variable}`"
@@ -29,8 +29,8 @@ pub enum Misplaced {
 }
 
 /// Whether `PUSHONCE_DISABLED` switches pushonce off. It is read once per process.
-pub fn disabled() -> Result<bool, Misplaced> {
-    static DISABLED: OnceLock<Result<bool, Misplaced>> = OnceLock::new();
+pub fn disabled() -> Result<bool, TestVariableError> {
+    static DISABLED: OnceLock<Result<bool, TestVariableError>> = OnceLock::new();
     DISABLED
         .get_or_init(|| {
             let disabled = check_switch(Env::read());
@@ -43,7 +43,7 @@ pub fn disabled() -> Result<bool, Misplaced> {
 }
 
 /// The host of an emulator, from an environment variable. If it is empty, use Google Cloud.
-pub fn emulator(variable: &'static str) -> Result<String, Misplaced> {
+pub fn emulator(variable: &'static str) -> Result<String, TestVariableError> {
     let host = env::emulator_host(variable);
     if !host.is_empty() {
         reject_on_cloud_run(variable)?;
@@ -58,14 +58,14 @@ pub fn cloud_run() -> Option<&'static str> {
 }
 
 /// Fails on Cloud Run. Call it for a test variable that is set.
-pub fn reject_on_cloud_run(variable: &'static str) -> Result<(), Misplaced> {
-    cloud_run().map_or(Ok(()), |cloud_run| Err(Misplaced::Production { variable, cloud_run }))
+pub fn reject_on_cloud_run(variable: &'static str) -> Result<(), TestVariableError> {
+    cloud_run().map_or(Ok(()), |cloud_run| Err(TestVariableError::Production { variable, cloud_run }))
 }
 
-fn check_switch(env: Env) -> Result<bool, Misplaced> {
+fn check_switch(env: Env) -> Result<bool, TestVariableError> {
     match (env.disabled, env.cloud_run) {
-        (Ok(true), Some(cloud_run)) => Err(Misplaced::Production { variable: SWITCH, cloud_run }),
-        (disabled, _) => disabled.map_err(|value| Misplaced::Value { value }),
+        (Ok(true), Some(cloud_run)) => Err(TestVariableError::Production { variable: SWITCH, cloud_run }),
+        (disabled, _) => disabled.map_err(|value| TestVariableError::Value { value }),
     }
 }
 
@@ -73,7 +73,7 @@ fn check_switch(env: Env) -> Result<bool, Misplaced> {
 mod tests {
     use super::*;
 
-    fn parse(switch: &str, cloud_run: Option<&'static str>) -> Result<bool, Misplaced> {
+    fn parse(switch: &str, cloud_run: Option<&'static str>) -> Result<bool, TestVariableError> {
         check_switch(Env { cloud_run, ..Env::from_lookup(|name| (name == SWITCH).then(|| switch.into())) })
     }
 
@@ -82,11 +82,11 @@ mod tests {
         for on in ["1", "true", "YES", " on "] {
             assert_eq!(parse(on, None), Ok(true), "{on}");
             let refused = parse(on, Some("K_SERVICE"));
-            assert!(matches!(refused, Err(Misplaced::Production { variable: SWITCH, .. })), "{on}");
+            assert!(matches!(refused, Err(TestVariableError::Production { variable: SWITCH, .. })), "{on}");
         }
         for off in ["", "0", "False", "no", "off"] {
             assert_eq!(parse(off, Some("K_SERVICE")), Ok(false), "{off:?}");
         }
-        assert!(matches!(parse("maybe", None), Err(Misplaced::Value { .. })));
+        assert!(matches!(parse("maybe", None), Err(TestVariableError::Value { .. })));
     }
 }

@@ -8,17 +8,18 @@
 //! | [`key`] | the key: a consumer and a string |
 //! | [`store`] | the record of a key, the trait `Backend`, and a store in memory |
 //! | [`lease`] | claims, renews and ends a key. `machine.rs` has the rules, as pure functions over a record |
-//! | [`verbs`] | `lock`, `mutex` and `at_most_once`. `run.rs` has the whole life of a run |
+//! | `steps` | steps, sleeps and signals, which a lease records in its key |
+//! | [`execution`] | `lock`, `mutex` and `at_most_once`. `run.rs` has the whole life of a run |
 //! | [`outcome`] | how a push is acked or nacked, and logged, for each error |
 //! | [`measure`], [`meter`] | the names of the metrics, and the code that counts |
 //! | [`task`] | work that outlives its caller, and the shutdown |
 //!
 //! This happens to a key under `lock`:
 //!
-//! 1. `verbs/acquire.rs` claims the key, or waits while another run holds it. `lease/claim.rs` writes a record in the
+//! 1. `execution/acquire.rs` claims the key, or waits while another run holds it. `lease/claim.rs` writes a record in the
 //!    state `claimed`, with a new holder id and a higher fence.
-//! 2. `verbs/run.rs` runs the work. `lease/renewal.rs` renews the lease whenever a third of it has passed.
-//! 3. `verbs/settle.rs` writes `done` after a success and `released` after an error. If the store fails, it tries for
+//! 2. `execution/run.rs` runs the work. `lease/renewal.rs` renews the lease whenever a third of it has passed.
+//! 3. `execution/settle.rs` writes `done` after a success and `released` after an error. If the store fails, it tries for
 //!    five seconds before the answer, and then in the background.
 //! 4. Until the ttl has passed, each later claim finds the record `done`, and the work is skipped.
 #![warn(
@@ -34,6 +35,7 @@ mod background;
 pub mod chain;
 pub mod disabled;
 pub mod env;
+pub mod execution;
 #[cfg(feature = "google")]
 pub mod google;
 #[expect(missing_docs, reason = "internal to the pushonce crates")]
@@ -46,13 +48,13 @@ mod operator;
 pub mod outcome;
 pub mod random;
 pub mod retry;
+mod steps;
 pub mod store;
 mod sync;
 pub mod task;
 pub mod time;
 mod timeouts;
 pub mod unseen;
-pub mod verbs;
 
 /// Plumbing between the crates of pushonce. It is not public API, and may change in any release.
 #[doc(hidden)]
@@ -60,6 +62,7 @@ pub mod __private {
     pub use crate::background::IS_PROXY;
     #[cfg(feature = "testing")]
     pub use crate::background::isolate_background;
+    pub use crate::execution::{Acquired, NotAcquired, acquire};
     pub use crate::history::{
         DEAD_LETTER_TTL, EventTag, KeyHistory, Subject, TrackedEvent, UrlTag, event_name, short_digest,
     };
@@ -69,6 +72,5 @@ pub mod __private {
     pub use crate::operator::reopen::{dismissed, reopened};
     pub use crate::store::activity::Activity;
     pub use crate::timeouts::heartbeat_period;
-    pub use crate::verbs::{Acquired, NotAcquired, acquire};
     pub use crate::{env, store::startup};
 }

@@ -35,7 +35,7 @@ pub enum Kind {
     Histogram,
 }
 
-/// Each push to a layer and each run of a verb, counted once.
+/// Each push to a layer and each run outside a layer, counted once.
 pub const DELIVERIES: Metric = Metric {
     name: "pushonce_deliveries_total",
     kind: Kind::Counter,
@@ -67,7 +67,7 @@ pub const CLAIM: Metric = seconds(
     "Time to claim a key, or to learn that it is not free",
     TRIP_BUCKETS,
 );
-/// The time of the handler, or of the work of a verb, with any result.
+/// The time of the handler, or of work outside a layer, with any result.
 pub const WORK: Metric =
     seconds("pushonce_work_seconds", &["consumer"], "Time of the work, with any result", WORK_BUCKETS);
 /// The time to complete or release the key before the answer, at most five seconds.

@@ -37,7 +37,7 @@ pub enum Outcome {
     /// The handler did not run because of the store, the memory budget or a shutdown. Or a shutdown cancelled it. Or
     /// its own transaction lost the key to another run, or its commit had no clear answer. Nacked.
     Unavailable,
-    /// The program is wrong: for example, its key rule failed, or two verbs use one key. Nacked.
+    /// The program is wrong: for example, its key rule failed, or two modes use one key. Nacked.
     Misuse,
     /// The message has no key. Nacked, and the handler did not run.
     Unkeyed,

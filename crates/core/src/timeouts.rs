@@ -1,4 +1,4 @@
-//! The timeouts and retries of the lease protocol. Those that users can set are in `verbs/settings.rs`.
+//! The timeouts and retries of the lease protocol. Those that users can set are in `execution/settings.rs`.
 
 use std::time::Duration;
 

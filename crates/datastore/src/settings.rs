@@ -133,7 +133,7 @@ macro_rules! shared_settings {
             },
             #[doc = concat!("`", $variable, "` is set on Cloud Run. Unset it.")]
             #[error(transparent)]
-            Misplaced(#[from] pushonce_core::disabled::Misplaced),
+            TestVariableError(#[from] pushonce_core::disabled::TestVariableError),
             /// The request timeout is zero or too long.
             #[error("invalid request timeout of {limit:?}: expected more than zero and at most 5 min")]
             RequestTimeout {

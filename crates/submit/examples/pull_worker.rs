@@ -1,4 +1,4 @@
-//! A worker that pulls from a subscription. The verb `lock` guards the work of each message.
+//! A worker that pulls from a subscription. `lock` guards the work of each message.
 //!
 //! Each message charges an order by writing a line to a file. The key is the order's number (the attribute `po_id`), or
 //! the message's id if the attribute is missing. So an order that is published twice, or delivered again, is charged

@@ -155,7 +155,8 @@ impl<'a> KeyedSubmission<'a> {
 
     async fn send(mut self) -> Result<Submitted, SubmitError> {
         let mut first = First::Nothing;
-        // If the task's record is gone, the key is free. Try that only once.
+        // Normally this runs once. If the idempotency key names a task whose record has expired, the second round claims the
+        // key for a new task. If that round finds another such task, the submission fails instead of looping.
         loop {
             let permit = self.entry.store.admit().await?;
             let result = self.entry.amend(first, |current, stamp| self.claim.decide(current, stamp)).await?;

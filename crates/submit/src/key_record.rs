@@ -12,7 +12,7 @@ use pushonce_core::key::join;
 use pushonce_core::key::spaces::{self, Space};
 use pushonce_core::lease::{Amend, Entry, Stamp, Status, higher};
 use pushonce_core::random::Id;
-use pushonce_core::store::record::{Record, State, Verb};
+use pushonce_core::store::record::{Record, RunMode, State};
 use pushonce_core::store::{Store, StoreError, Stored};
 
 /// The stored record. Don't rename its fields, because stored records have these names.
@@ -133,10 +133,10 @@ impl KeyClaim {
         stamp: Stamp,
     ) -> Result<Amend<ClaimResult>, StoreError> {
         let found =
-            found.cloned().unwrap_or_else(|| Record::blank(Verb::Lock, self.creating_lease, self.ttl));
+            found.cloned().unwrap_or_else(|| Record::blank(RunMode::Lock, self.creating_lease, self.ttl));
         let record = Record {
             state: State::Claimed,
-            verb: Verb::Lock,
+            mode: RunMode::Lock,
             holder: Some(self.holder),
             lease: self.creating_lease,
             ttl: self.ttl,

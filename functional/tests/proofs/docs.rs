@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use functional::root;
+use pushonce_core::key::spaces::Space;
 
 /// The alerts of the Terraform module, each a heading of the runbook.
 const ALERTS: [&str; 15] = [
@@ -242,6 +243,51 @@ fn the_architecture_names_files_and_functions_that_exist() {
         missing.is_empty() && functions > 25,
         "of {functions} functions and all files, these are missing: {missing:?}"
     );
+}
+
+/// Outside the core, only a `Space` can make a key of pushonce's own.
+#[test]
+fn one_table_lists_every_key_space() {
+    let page = read(&root().join("src/inbox/README.md"));
+    let table = page.split_once("\n## Key spaces\n").unwrap().1.split_once("\n## ").unwrap().0;
+    let listed = table.lines().filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned()));
+    let mut listed = Vec::from_iter(listed);
+    listed.sort();
+    let spaces = BTreeSet::from_iter(Space::ALL.iter().map(|space| space.consumer().to_string()));
+    assert_eq!(listed, Vec::from_iter(spaces));
+
+    // `others` is a label of metrics and counts, under which no record is stored.
+    for file in files(&root().join("crates/core/src"), "rs") {
+        for (_, name) in read(&file).lines().filter_map(|line| line.split_once("Consumer::reserved(")) {
+            assert!(
+                name.starts_with("\"others\"") || file.ends_with("spaces.rs"),
+                "{}: {name}",
+                file.display()
+            );
+        }
+    }
+}
+
+#[test]
+fn what_only_reads_imports_nothing_that_writes() {
+    for folder in ["src/layer/read", "src/inbox/list", "src/inbox/state"] {
+        let sources = files(&root().join(folder), "rs");
+        assert!(!sources.is_empty(), "{folder}");
+        for (file, source) in sources.iter().map(|file| (file.display(), read(file))) {
+            for writer in [
+                "change::",
+                "admit::",
+                "upsert",
+                ".amend(",
+                ".swap(",
+                ".update(",
+                ".delete(",
+                ".write(&store",
+            ] {
+                assert!(!source.contains(writer), "{file} has `{writer}`");
+            }
+        }
+    }
 }
 
 #[test]

@@ -5,33 +5,10 @@ import { join } from "node:path";
 import { handOver } from "./child.js";
 import { StepFailed } from "./errors.js";
 import { completeMock, isEvent, writeEvent } from "./event.js";
+import type { RouteOptions } from "./options.js";
 import type { Reply } from "./transport.js";
 
-type Rule = string | readonly string[];
 type Headers = Record<string, string>;
-
-/** The keys of `routes.toml` that a function can have. A time is a string such as "30d". */
-export interface RouteOptions {
-  consumer: string;
-  key?: Rule;
-  keyFallback?: Rule;
-  serialize?: Rule;
-  serializeFallback?: Rule;
-  newest?: string;
-  newestFallback?: string;
-  supersede?: boolean;
-  sharedConsumer?: boolean;
-  maxFailures?: number;
-  publish?: string | readonly string[];
-  ttl?: string;
-  lease?: string;
-  timeLimit?: string;
-  wait?: string;
-  payloadCheck?: "off" | "alert" | "refuse";
-  compare?: string | readonly string[];
-  hashKeys?: boolean;
-  omitErrors?: boolean;
-}
 
 /** Gets the event and the route. Returns the run's headers, or nothing to skip the handler. */
 export type Rehearsal = (event: string, route: Record<string, unknown>) => Headers | undefined;

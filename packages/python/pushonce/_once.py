@@ -24,7 +24,10 @@ from ._transport import Exchange, find_transport, is_fake, run_async, run_blocki
 from ._view import View
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from ._async_steps import AsyncSteps
+    from ._options import RouteOptions
 
 _UNCOMMITTED = (
     "the handler has ended with writes that are not committed, which are lost if nothing commits them, or repeated by a "
@@ -37,7 +40,7 @@ def once(handler: Callable[..., Any]) -> Callable[..., Any]: ...
 
 
 @overload
-def once(*, consumer: str, **route: object) -> Callable[[Callable[..., Any]], Callable[..., Any]]: ...
+def once(**route: "Unpack[RouteOptions]") -> Callable[[Callable[..., Any]], Callable[..., Any]]: ...
 
 
 def once(handler: Callable[..., Any] | None = None, **route: object) -> Callable[..., Any]:

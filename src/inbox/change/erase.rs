@@ -21,7 +21,7 @@ use pushonce_core::__private::{Blob, KeyHistory, Mailbox, VALUE_LIMIT};
 use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Key, join};
 use pushonce_core::lease::{Amend, Entry, First};
-use pushonce_core::store::record::{Record, State, Verb};
+use pushonce_core::store::record::{Record, RunMode, State};
 use pushonce_core::store::{Filter, Found, Pages, Store, StoreError, Stored};
 
 const PAGE_SIZE: usize = 1000;
@@ -327,7 +327,7 @@ async fn delete(at: &Entry) -> Result<(), StoreError> {
         if current.is_none_or(|current| current.version != stored.version) {
             return Ok(Amend::Leave(()));
         }
-        let blank = Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO);
+        let blank = Record::blank(RunMode::Lock, Duration::ZERO, Duration::ZERO);
         let empty = Record { state: State::Done, fence: stored.record.fence, ..blank }.stamped(stamp);
         Ok(Amend::Write(Box::new(Record { expires: stamp.now, ..empty }), ()))
     });

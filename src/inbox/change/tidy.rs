@@ -17,12 +17,12 @@ use crate::inbox::{EventStatus, Inbox, Listing, WaitReason};
 use pushonce_core::__private::{
     ClaimOptions, EventVersion, Mailbox, NotAcquired, Versioned, acquire, event_name,
 };
+use pushonce_core::execution::{Job, Settings};
 use pushonce_core::key::spaces::Space;
-use pushonce_core::lease::{Entry, Note};
+use pushonce_core::lease::{Entry, ReceiptFields};
 use pushonce_core::store::StoreError;
-use pushonce_core::store::record::Verb;
+use pushonce_core::store::record::RunMode;
 use pushonce_core::task::outlive_caller;
-use pushonce_core::verbs::{Job, Settings};
 
 /// `tidy` may close several events of one entity at once.
 const ENTITY_WAIT: Duration = Duration::from_secs(1);
@@ -107,7 +107,7 @@ impl RequestRecord {
         else {
             return Ok(true);
         };
-        let settings = Settings { wait: ENTITY_WAIT, ..Settings::new(Verb::Mutex) };
+        let settings = Settings { wait: ENTITY_WAIT, ..Settings::new(RunMode::Mutex) };
         let own = Versioned {
             version,
             name,
@@ -128,7 +128,7 @@ impl RequestRecord {
             entry: Arc::new(Entry { store, key: entity }),
             settings,
             digest: None,
-            note: Note::default(),
+            fields: ReceiptFields::default(),
             entity: None,
         };
         let options = ClaimOptions { versioned: Some(Arc::new(own)), ..ClaimOptions::default() };

@@ -14,12 +14,12 @@ use crate::inbox::storage::origin::{hash_time, short, short_data};
 use crate::inbox::storage::progress::has_part;
 use crate::inbox::storage::records::{self, RequestRecord};
 use pushonce_core::__private::Origin;
+use pushonce_core::execution::DEFAULT_TTL;
 use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Key, split};
 use pushonce_core::retry::retry;
 use pushonce_core::store::record::State;
 use pushonce_core::store::{Filter, Found, Pages, Record, Store, StoreError};
-use pushonce_core::verbs::DEFAULT_TTL;
 
 /// Stored names begin with a hash, so the first keys of a scan are a random sample. If none of so many lacks its origin, and
 /// the store's index finds one of them, the scan stops.

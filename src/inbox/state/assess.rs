@@ -12,7 +12,7 @@ use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
-use pushonce_core::store::record::{Progress, State, Verb};
+use pushonce_core::store::record::{Progress, RunMode, State};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Assessment<'a> {
@@ -124,7 +124,7 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
             _ => Done,
         });
     }
-    let is_bare_mutex = request.is_none() && key.is_some_and(|key| key.record.verb == Verb::Mutex);
+    let is_bare_mutex = request.is_none() && key.is_some_and(|key| key.record.mode == RunMode::Mutex);
     Some(match assess(key, request).status {
         Failing | Discarded if is_replaced(key, request) => Stale,
         Waiting if request.is_some_and(|own| own.is_overtaken && own.is_replaceable()) => Stale,

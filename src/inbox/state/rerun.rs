@@ -7,7 +7,7 @@ use crate::inbox::storage::request::StoredRequest;
 use pushonce_core::__private::{KeyHistory, OtherWork, Subject, has_payload_value, short_digest};
 use pushonce_core::lease::{Status, is_started};
 use pushonce_core::store::Stored;
-use pushonce_core::store::record::{Record, State, Verb};
+use pushonce_core::store::record::{Record, RunMode, State};
 
 /// How the reason of a skipped event begins, if another event on its route has used its key. It must never change.
 pub(crate) const OTHER_EVENT: &str = "acked without a run, because another event has used its key";
@@ -98,7 +98,7 @@ fn unfinished(key @ Stored { record, .. }: &Stored) -> Rerun {
     match Status::of(key) {
         Status::Held { left } => Rerun::Held { left },
         Status::Started { .. } | Status::Expired if is_started(record) => Rerun::Lost,
-        _ if record.is_incomplete() && record.verb == Verb::AtMostOnce => Rerun::Lost,
+        _ if record.is_incomplete() && record.mode == RunMode::AtMostOnce => Rerun::Lost,
         _ => Rerun::Resume,
     }
 }

@@ -11,7 +11,7 @@ use crate::inbox::storage::request::{Source, StoredRequest};
 use crate::inbox::storage::wait::WaitReason;
 use pushonce_core::key::Key;
 use pushonce_core::store::Stored;
-use pushonce_core::store::record::Verb;
+use pushonce_core::store::record::RunMode;
 
 /// An event of any status, or the last run of a key that has no stored request.
 #[derive(Debug, Clone)]
@@ -221,7 +221,7 @@ fn describe(status: EventStatus, key: Option<&Stored>, request: Option<&RequestR
         }
         (EventStatus::Discarded, Some(None)) => "its request is deleted, so it can't be replayed".to_owned(),
         (EventStatus::Discarded, None) => "its key is free again, so its next delivery runs".to_owned(),
-        _ if key.is_some_and(|key| key.record.verb == Verb::Mutex) => "its mutex is free".to_owned(),
+        _ if key.is_some_and(|key| key.record.mode == RunMode::Mutex) => "its mutex is free".to_owned(),
         _ if key.is_some_and(|key| key.record.is_erased()) => {
             format!("it has succeeded, and is erased{copies}")
         }

@@ -3,10 +3,10 @@
 use std::future::Future;
 use std::time::Duration;
 
+use pushonce_core::execution::mutex;
 use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::{BoxError, Store, StoreError};
-use pushonce_core::verbs::mutex;
 
 /// The lease is renewed while the work runs, so this only limits how long a crashed process keeps the dead letter locked.
 const LOCK_LEASE: Duration = Duration::from_secs(30);

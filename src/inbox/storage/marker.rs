@@ -14,7 +14,7 @@ use pushonce_core::__private::event_name;
 use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::{Amend, Entry, First};
-use pushonce_core::store::record::{Record, State, Verb};
+use pushonce_core::store::record::{Record, RunMode, State};
 use pushonce_core::store::{Store, StoreError, Stored, Version};
 
 /// Extra TTL for a marker. With a day to spare, a key that keeps failing needn't have its marker extended on every failure.
@@ -119,7 +119,7 @@ impl Marker {
     /// Like `delete`, but saves a read if the stored marker is still at `version`.
     pub(crate) async fn delete_version(&self, store: &Store, version: &Version) -> Result<(), StoreError> {
         let record =
-            Record { state: State::Done, ..Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO) };
+            Record { state: State::Done, ..Record::blank(RunMode::Lock, Duration::ZERO, Duration::ZERO) };
         let (at, seen) =
             (self.entry(store)?, Stored { record, version: version.clone(), age: Duration::ZERO });
         if at.delete(&seen).await? { Ok(()) } else { self.delete(store).await }

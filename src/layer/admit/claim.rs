@@ -13,9 +13,9 @@ use crate::pubsub::dead_letter::REDRIVEN_FROM;
 use pushonce_core::__private::{
     Acquired, ClaimOptions, NotAcquired, Retain, TrackedEvent, Tracking, Versioned, acquire, event_name,
 };
+use pushonce_core::execution::Job;
 use pushonce_core::key::Key;
 use pushonce_core::task::Caller;
-use pushonce_core::verbs::Job;
 
 /// The options of a first try, which takes no key that may have stored requests. They spare most messages two hashes.
 pub(super) fn first_options(

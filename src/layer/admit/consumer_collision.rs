@@ -65,7 +65,7 @@ pub(super) fn log_second_tick(config: &Config, receipt: &Receipt, event: &Event)
     // With further parts, as in a daily digest for each user, the key is meant to skip later messages.
     let is_tick = delivery.attribute(CloudScheduler::SCHEDULE_TIME).is_some() || config.key.is_single();
     let is_own = config.key.period().is_some() && is_tick && delivery.attribute(REDRIVEN_FROM).is_none();
-    let ids = delivery.note().message.zip(receipt.message.clone()).filter(|_| is_own);
+    let ids = delivery.receipt_fields().message.zip(receipt.message.clone()).filter(|_| is_own);
     if ids.is_some_and(|(own, first)| {
         own != first && [own, first].iter().all(|id| CloudScheduler::tick_of(id).is_none())
     }) {

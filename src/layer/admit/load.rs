@@ -130,7 +130,8 @@ pub(super) async fn history(
             (is_stored && !writer.is_new())
                 || !arrival.repeats_rejected(&key.record, found.has_rejected_value)
         }
-        // A nacked event stays stored, so it must not be the copy of a discarded one.
+        // A duplicate of a done key is acked and its request is deleted, so earlier requests don't matter. An event that is
+        // nacked for its payload keeps its request. Look for its tombstone first, or a discarded event would be listed again.
         Status::Done { .. } => {
             is_stored
                 && (arrival.is_nacked_by(&key.record)

@@ -13,18 +13,18 @@ use crate::delivery::Field;
 use crate::inbox::storage::credentials::FieldPolicy;
 use crate::key_rule::KeyRule;
 use crate::push_auth::PushAuth;
-use crate::sender::Patience;
+use crate::sender::RetryPolicy;
 use crate::sizing::{Finding, Sizing};
 use crate::timer::queue::Queue;
 use crate::timer::route::RouteTimers;
 use pushonce_core::__private::env::Env;
 use pushonce_core::__private::{Holder, event_name};
 use pushonce_core::chain::chain;
+use pushonce_core::execution::{DEFAULT_LEASE, DEFAULT_TTL, Settings};
 use pushonce_core::key::{Consumer, Key};
 use pushonce_core::lease::Entry;
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::random;
-use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TTL, Settings};
 
 const MAX_ERROR_CHARS: usize = 500;
 
@@ -172,24 +172,25 @@ impl Config {
             (time_limit || self.explicit.time_limit).then_some(self.settings.time_limit),
             subscription.map(|subscription| subscription.ack_deadline),
         ];
-        let patience = self.sender.as_ref().map(|sender| sender.patience().answer);
+        let timeout = self.sender.as_ref().map(|sender| sender.retry_policy().timeout);
         self.options.settings.outlasts_outage = configured.iter().any(Option::is_some);
-        self.options.settings.request_timeout = configured.into_iter().flatten().chain(patience).min();
+        self.options.settings.request_timeout = configured.into_iter().flatten().chain(timeout).min();
     }
 
     /// Adapts the settings to the sender. The wait is capped at half of the sender's timeout. The lease is capped so that it
     /// expires while the sender still retries. The default TTL and body limit are raised to what the sender needs.
     pub(super) fn fit_to_sender(&mut self) {
         let Some(sender) = &self.sender else { return };
-        let (Patience { answer, retries }, window) = (sender.patience(), sender.resend_window());
+        let (RetryPolicy { timeout, window: retries }, window) =
+            (sender.retry_policy(), sender.resend_window());
         if let Some(limit) = sender.body_limit().filter(|_| !self.explicit.body_limit) {
             self.options.limits.body = limit.min(self.limits.budget);
         }
         let Settings { wait, lease, ttl, .. } = self.settings;
-        self.options.settings.wait = wait.min(answer / 2);
+        self.options.settings.wait = wait.min(timeout / 2);
         if self.settings.wait < wait && self.explicit.wait {
             self.warn_once(&format!(
-                "`wait` is capped from {wait:?} to {:?}, because this sender disconnects after {answer:?}",
+                "`wait` is capped from {wait:?} to {:?}, because this sender disconnects after {timeout:?}",
                 self.settings.wait
             ));
         }

@@ -10,11 +10,11 @@ use crate::publish::InvalidTopic;
 use crate::push_auth::PushAuth;
 use crate::sizing::{Finding, InvalidSizing, Sizing};
 use pushonce_core::__private::env::Env;
-use pushonce_core::disabled::{Misplaced, disabled};
+use pushonce_core::disabled::{TestVariableError, disabled};
+use pushonce_core::execution::{InvalidSetting, Settings};
 use pushonce_core::key::{Consumer, InvalidKey};
 use pushonce_core::outcome::Outcome;
-use pushonce_core::store::record::Verb;
-use pushonce_core::verbs::{InvalidSetting, Settings};
+use pushonce_core::store::record::RunMode;
 
 impl Config {
     pub(in crate::layer) fn validate(options: Options) -> Result<Self, InvalidLayer> {
@@ -98,7 +98,7 @@ impl Config {
     fn check_timers(&self) -> Result<(), String> {
         match &self.timers {
             None => Ok(()),
-            Some(_) if self.settings.verb == Verb::AtMostOnce => {
+            Some(_) if self.settings.mode == RunMode::AtMostOnce => {
                 Err("`at_most_once` never runs a handler again: use `run_step_at_most_once` instead"
                     .to_owned())
             }
@@ -138,7 +138,7 @@ impl Config {
                 )
             }
             Some(0) => Err("`max_failures` is zero: expected at least 1"),
-            Some(_) if self.settings.verb == Verb::AtMostOnce => {
+            Some(_) if self.settings.mode == RunMode::AtMostOnce => {
                 Err("`at_most_once` never runs a handler again: remove `max_failures`")
             }
             _ => Ok(()),
@@ -162,7 +162,7 @@ impl Config {
         for (publisher, topic) in self.dead_letters.iter().chain(&self.next_slices) {
             publisher.check(topic).map_err(InvalidLayer::Topic)?;
         }
-        if self.next_slices.is_some() && self.settings.verb == Verb::AtMostOnce {
+        if self.next_slices.is_some() && self.settings.mode == RunMode::AtMostOnce {
             return Err(InvalidLayer::Slices("`at_most_once` never runs a handler again"));
         }
         if self.next_slices.is_some() && self.sender.as_ref().is_some_and(|sender| !sender.takes_slices()) {
@@ -266,7 +266,7 @@ pub enum InvalidLayer {
     },
     /// `PUSHONCE_DISABLED` has an invalid value, or is set on Cloud Run.
     #[error(transparent)]
-    Disabled(Misplaced),
+    Disabled(TestVariableError),
     /// An option for dead letters, replays or stored fields is invalid, or conflicts with another option.
     #[error("{0}")]
     DeadLetters(&'static str),

@@ -4,10 +4,10 @@ use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::layer::rejection::{Acked, NotRun, Rejection};
 use crate::layer::run::end::RunEnd;
+use pushonce_core::execution::{RunResult, Uncertain};
 use pushonce_core::lease::{AfterCommit, RunError, Skip};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::record::Progress;
-use pushonce_core::verbs::{Ran, Uncertain};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(in crate::layer) enum Ending {
@@ -41,7 +41,7 @@ pub(in crate::layer) enum Ending {
 
 impl Ending {
     /// Derives the ending from the handler's result, `end`. Any other error, such as a store error, gives `Failed`.
-    pub(in crate::layer) fn of_run(ran: &Ran<()>, end: Option<&RunEnd>) -> Self {
+    pub(in crate::layer) fn of_run(ran: &RunResult<()>, end: Option<&RunEnd>) -> Self {
         let error = match &ran.result {
             Ok(()) => None,
             Err(RunError::Work(error)) => Some(error),

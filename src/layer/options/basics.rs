@@ -9,8 +9,8 @@ use crate::layer::config::{Config, InvalidLayer};
 use crate::sender::Sender;
 use crate::sizing::Sizing;
 use pushonce_core::__private::env::Env;
+use pushonce_core::execution::Settings;
 use pushonce_core::store::Store;
-use pushonce_core::verbs::Settings;
 
 /// Cloud Run's default request timeout is 300 s, and a handler that outlives its request loses its CPU.
 const CLOUD_RUN_TIME_LIMIT: std::time::Duration = std::time::Duration::from_secs(270);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 
 use super::{IdempotentLayer, PayloadCheck};
-use pushonce_core::store::record::Verb;
+use pushonce_core::store::record::RunMode;
 
 /// # Decide what counts as a duplicate
 impl IdempotentLayer {
@@ -88,7 +88,7 @@ impl IdempotentLayer {
 
     /// Marks each key as used before its handler runs, and never runs it again. A failure or a crash loses the work.
     pub fn at_most_once(mut self) -> Self {
-        self.options.settings.verb = Verb::AtMostOnce;
+        self.options.settings.mode = RunMode::AtMostOnce;
         self
     }
 

@@ -32,11 +32,11 @@ use crate::publish::Publisher;
 use crate::sender::Sender;
 use crate::sizing::{InvalidSizing, Sizing};
 use crate::timer::route::RouteTimers;
+use pushonce_core::execution::Settings;
 use pushonce_core::key::KeyInLogs;
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::Store;
-use pushonce_core::store::record::Verb;
-use pushonce_core::verbs::Settings;
+use pushonce_core::store::record::RunMode;
 
 /// What happens to a message whose key was used with another payload. Without a check, it is acked, kept and listed.
 ///
@@ -129,7 +129,7 @@ impl Options {
             sender: None,
             reads_env: false,
             store,
-            settings: Settings::new(Verb::Lock),
+            settings: Settings::new(RunMode::Lock),
             subscription: Ok(None),
             key: KeyRule::default(),
             serialize: None,

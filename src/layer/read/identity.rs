@@ -84,7 +84,7 @@ fn content_of(config: &Config, delivery: &Delivery, time: u32) -> Option<Content
     let event = match delivery.attribute(EVENT_ID).zip(delivery.attribute(EVENT_SEAL)) {
         // The id of an enqueued webhook, or of a step that has published again.
         Some((id, seal)) if is_sealed(seal, canonical::short_hash(&data)) => short(id.as_bytes()),
-        _ => delivery.note().message.map_or(0, |id| short(id.as_bytes()) ^ time),
+        _ => delivery.receipt_fields().message.map_or(0, |id| short(id.as_bytes()) ^ time),
     };
     Some(Content { value: value.finish(), event, rule: (rule.finish() as u32).max(Content::UNSEALED + 1) })
 }

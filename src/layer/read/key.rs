@@ -18,11 +18,11 @@ use crate::layer::config::Config;
 use crate::layer::options::PayloadCheck;
 use crate::layer::rejection::{Rejection, Unkeyed};
 use pushonce_core::__private::{EventVersion, event_name};
+use pushonce_core::execution::{Job, SERIALIZE_WAIT, Settings};
 use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{InvalidKey, Key, join, split};
-use pushonce_core::lease::{Entry, Lease, Note, RunError, Skip};
-use pushonce_core::store::record::Verb;
-use pushonce_core::verbs::{Job, SERIALIZE_WAIT, Settings};
+use pushonce_core::lease::{Entry, Lease, ReceiptFields, RunError, Skip};
+use pushonce_core::store::record::RunMode;
 
 /// A decoded delivery from any sender, with its keys.
 pub(in crate::layer) struct Event {
@@ -194,7 +194,7 @@ impl Event {
         let spellings = find_key(config, &head.method, delivery, id)?;
         if spellings.is_none() {
             if !config.is_disabled {
-                self.keyless_job = entity_job(config, delivery, &delivery.note())?;
+                self.keyless_job = entity_job(config, delivery, &delivery.receipt_fields())?;
             }
             self.is_unguarded = true;
         }
@@ -247,7 +247,7 @@ pub(in crate::layer) fn find_key(
             .map(Cow::Borrowed)
     });
     let Some(text) = text else {
-        entity_job(config, delivery, &delivery.note())?;
+        entity_job(config, delivery, &delivery.receipt_fields())?;
         return if config.allow_unguarded {
             Ok(None)
         } else {
@@ -281,13 +281,17 @@ pub(in crate::layer) fn find_key(
 
 /// Builds the job that claims `key` and, under `serialize`, also locks the message's entity.
 pub(in crate::layer) fn job_under(config: &Config, delivery: &Delivery, key: Key) -> Result<Job, Rejection> {
-    let note = delivery.note();
-    let entity = entity_job(config, delivery, &note)?;
+    let fields = delivery.receipt_fields();
+    let entity = entity_job(config, delivery, &fields)?;
     let digest = config.compares_payloads().then(|| delivery.digest()).transpose()?;
-    Ok(Job { entity, ..new_job(config, key, config.settings, digest, note) })
+    Ok(Job { entity, ..new_job(config, key, config.settings, digest, fields) })
 }
 
-fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Option<Box<Job>>, Rejection> {
+fn entity_job(
+    config: &Config,
+    delivery: &Delivery,
+    fields: &ReceiptFields,
+) -> Result<Option<Box<Job>>, Rejection> {
     let Some(rule) = &config.serialize else { return Ok(None) };
     let text =
         rule.find(delivery, None)?.ok_or_else(|| Unkeyed::new(delivery, "entity for `serialize`", rule))?;
@@ -297,8 +301,8 @@ fn entity_job(config: &Config, delivery: &Delivery, note: &Note) -> Result<Optio
     };
     let key = entity_key(scope, &text).map_err(RunError::Key)?;
     let wait = if config.settings.wait.is_zero() { Duration::ZERO } else { SERIALIZE_WAIT };
-    let settings = Settings { verb: Verb::Mutex, wait, ..config.settings };
-    Ok(Some(Box::new(new_job(config, key, settings, None, note.clone()))))
+    let settings = Settings { mode: RunMode::Mutex, wait, ..config.settings };
+    Ok(Some(Box::new(new_job(config, key, settings, None, fields.clone()))))
 }
 
 /// Strips the `consumer:` prefix from a full key. `None` if the key belongs to another consumer.
@@ -313,10 +317,16 @@ pub(in crate::layer) fn continued_key<'a>(config: &Config, delivery: &'a Deliver
         .filter(|text| !per_route::is_of_other_route(delivery, text))
 }
 
-fn new_job(config: &Config, key: Key, settings: Settings, digest: Option<[u8; 32]>, note: Note) -> Job {
+fn new_job(
+    config: &Config,
+    key: Key,
+    settings: Settings,
+    digest: Option<[u8; 32]>,
+    fields: ReceiptFields,
+) -> Job {
     let key = key.in_logs(config.key_in_logs);
     let entry = Arc::new(Entry { store: config.store.clone(), key });
-    Job { entry, settings, digest, note, entity: None }
+    Job { entry, settings, digest, fields, entity: None }
 }
 
 /// Builds the key that locks an entity. It uses a reserved consumer name, so it can't collide with a message's key.

@@ -7,10 +7,10 @@ use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
 use pushonce_core::__private::{ClaimOptions, Identity, Tracking, acquire};
+use pushonce_core::execution::{Job, Settings};
 use pushonce_core::lease::{Continued, RunError, Skip};
-use pushonce_core::store::record::{Progress, Verb};
+use pushonce_core::store::record::{Progress, RunMode};
 use pushonce_core::task::{self, outlive_caller};
-use pushonce_core::verbs::{Job, Settings};
 
 /// A claim on the key that the current rule derives for the event. Dropping the alias releases that key.
 pub(super) struct Alias {
@@ -23,12 +23,12 @@ impl Alias {
     pub(super) async fn hold(current: &Job, options: ClaimOptions) -> Result<Option<Self>, RunError> {
         // The alias is held while the event waits for its old key, and then during the run. One time limit can't cover both.
         let time_limit = current.settings.time_limit.saturating_mul(3);
-        let settings = Settings { wait: Duration::ZERO, verb: Verb::Lock, time_limit, ..current.settings };
+        let settings = Settings { wait: Duration::ZERO, mode: RunMode::Lock, time_limit, ..current.settings };
         let job = Job {
             entry: current.entry.clone(),
             settings,
             digest: current.digest,
-            note: current.note.clone(),
+            fields: current.fields.clone(),
             entity: None,
         };
         let tracking = options.tracking.map(|tracking| Tracking {

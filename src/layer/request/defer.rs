@@ -53,8 +53,8 @@ pub(in crate::layer) async fn defer(
 ) -> Result<bool, Rejection> {
     let Some(prepared) = prepared else { return Ok(false) };
     let config = writer.config.clone();
-    let patience = config.sender.as_ref().map_or(Duration::MAX, |sender| sender.patience().answer);
-    let Err(error) = create_timer(writer, prepared, DEFER_TIMEOUT.min(patience / 2)).await else {
+    let timeout = config.sender.as_ref().map_or(Duration::MAX, |sender| sender.retry_policy().timeout);
+    let Err(error) = create_timer(writer, prepared, DEFER_TIMEOUT.min(timeout / 2)).await else {
         return Ok(true);
     };
     if let (false, Some(timers)) = (take_slot(writer, event, &chain(&error))?, config.route_timers()) {
@@ -77,7 +77,7 @@ fn take_slot(writer: &mut RequestWriter, event: &Event, why: &str) -> Result<boo
     let (config, key) = (writer.config.clone(), event.key().map(ToString::to_string));
     let Some(timers) = config.route_timers() else { return Ok(true) };
     let is_retried = !matches!(event.delivery.origin(), Some(Origin::Command))
-        && config.sender.as_ref().is_none_or(|sender| !sender.patience().retries.is_zero());
+        && config.sender.as_ref().is_none_or(|sender| !sender.retry_policy().window.is_zero());
     let slot = config.concurrency.map(|_| timers.slots.try_acquire(None));
     let has_room = !matches!(slot, Some(None));
     if is_retried && (timers.has_own_queue || !has_room) {

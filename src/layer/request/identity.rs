@@ -75,7 +75,7 @@ pub(super) fn tag(delivery: &Delivery, url: UrlTag) -> EventTag {
             .filter(|all| !all.is_empty())
             .map(|all| event_name(&join(&all)));
     EventTag {
-        name: delivery.note().message.as_deref().map_or_else(|| payload.clone(), event_name),
+        name: delivery.receipt_fields().message.as_deref().map_or_else(|| payload.clone(), event_name),
         payload,
         url,
         attributes,
@@ -159,7 +159,7 @@ pub(super) fn build(config: &Config, event: &Event, head: &Head, arrival: u64) -
     let request = StoredRequest {
         consumer: Some(config.consumer.to_string()),
         key: event.key().map(|key| key.text().to_owned()),
-        source_message_id: delivery.note().message.as_deref().map(str::to_owned),
+        source_message_id: delivery.receipt_fields().message.as_deref().map(str::to_owned),
         subscription: delivery.subscription().map(str::to_owned),
         attempts: delivery.attempt(),
         published_at: delivery.publish_time(),

@@ -82,7 +82,7 @@ pub(in crate::layer) async fn report_remarks(store: &Store, event: &Event, mut r
 }
 
 pub(in crate::layer) fn marker_of(key: &Key, event: &Event) -> Marker {
-    Marker::of_key(key).for_event(event.delivery.note().message.as_deref())
+    Marker::of_key(key).for_event(event.delivery.receipt_fields().message.as_deref())
 }
 
 pub(in crate::layer) fn warn_outdated(key: Option<&Key>, error: &StoreError) {

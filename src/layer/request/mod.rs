@@ -28,10 +28,10 @@ use crate::timer::slots::Slot;
 use crate::timer::wake::Token;
 use pushonce_core::__private::NoWait;
 use pushonce_core::__private::{ClaimOptions, EventTag, Identity, KeyHistory, UrlTag};
+use pushonce_core::execution::Job;
 use pushonce_core::lease::RunError;
 use pushonce_core::store::{Record, StoreError, Version};
 use pushonce_core::time::micros;
-use pushonce_core::verbs::Job;
 
 /// What a delivery knows about its key's marker. If a failed key has no stored request, listings find it by its marker.
 #[derive(Debug, PartialEq)]
@@ -231,7 +231,7 @@ impl RequestWriter {
         // If the sender gave no id, the event's name is a hash of its payload. Prefer the hash in the stored request, which
         // can ignore formatting such as JSON whitespace.
         let name = match self.record() {
-            _ if event.delivery.note().message.is_some() => None,
+            _ if event.delivery.receipt_fields().message.is_some() => None,
             Some(record) => record.name(),
             None if self.config.compares_payloads() => self.arrived(event).name(),
             None => None,

@@ -69,7 +69,7 @@ pub(super) fn log(config: &Config, verdict: Verdict, report: &Report<'_>) {
         let failed = match catch_unwind(AssertUnwindSafe(|| hook(report))) {
             Ok(Ok(())) => continue,
             Ok(Err(error)) => chain(&*error),
-            Err(panic) => pushonce_core::verbs::panic_message(&*panic),
+            Err(panic) => pushonce_core::execution::panic_message(&*panic),
         };
         let failed = report.hidden_in(&failed);
         tracing::warn!(target: TARGET, outcome = %report.outcome, failed, "a hook failed; the response stays the same");

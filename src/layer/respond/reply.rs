@@ -13,11 +13,11 @@ use crate::layer::run::handler::inner_verdict;
 use crate::layer::stored_response;
 use pushonce_core::__private::UnfinishedStep;
 use pushonce_core::chain::chain;
+use pushonce_core::execution::{RunResult, Uncertain};
 use pushonce_core::lease::{AfterCommit, DeadLetter, Entry, Lease, RunError, Skip};
 use pushonce_core::outcome::{Outcome, Verdict, outcome_of};
 use pushonce_core::store::BoxError;
-use pushonce_core::store::record::{Progress, Verb};
-use pushonce_core::verbs::{Ran, Uncertain};
+use pushonce_core::store::record::{Progress, RunMode};
 
 /// The largest `Retry-After`, in seconds: the longest backoff of Pub/Sub.
 const MAX_RETRY_AFTER: u64 = 600;
@@ -97,7 +97,7 @@ impl Reply {
         config: &Config,
         event: &Event,
         lease: Option<&Lease>,
-        Ran { result, uncertain, .. }: Ran<()>,
+        RunResult { result, uncertain, .. }: RunResult<()>,
         RunNotes { end, handler_status, .. }: RunNotes,
     ) -> Self {
         let result_of = |lease: &Lease| lease.holder().reported(|report| report.result.clone());
@@ -130,7 +130,10 @@ impl Reply {
             None => reply,
         };
         // Under `at_most_once` a failed run is never retried, so report the work as lost.
-        if config.settings.verb == Verb::AtMostOnce && lease.is_some() && !reply.verdict.status.is_success() {
+        if config.settings.mode == RunMode::AtMostOnce
+            && lease.is_some()
+            && !reply.verdict.status.is_success()
+        {
             let verdict = Verdict::new(Outcome::Lost, reply.verdict.status);
             return Self { verdict, end: Some(End::Lost), recorded: true, ..reply };
         }

@@ -17,7 +17,7 @@ use crate::pubsub::dead_letter::{
 use pushonce_core::__private::{Point, UnfinishedStep};
 use pushonce_core::chain::chain;
 use pushonce_core::key::hidden;
-use pushonce_core::lease::{DeadLetter, History, Lease, NotOurs, Rejected};
+use pushonce_core::lease::{DeadLetter, History, Lease, Rejected, UnconfirmedClaim};
 use pushonce_core::store::BoxError;
 
 /// A run that crashes can't create a dead letter. So if the last run crashed and `max_failures` is reached, this returns an
@@ -69,8 +69,8 @@ pub(super) async fn give_up_if_due(
     };
     match give_up(run, source, truncate_reason(&reason)).await {
         Ok(()) => (Some(RunEnd::GivenUp), Rejected { source: failed }.into()),
-        Err(NotOurs::Committed) => (None, failed),
-        Err(NotOurs::Unknown(why)) => (
+        Err(UnconfirmedClaim::Committed) => (None, failed),
+        Err(UnconfirmedClaim::Unknown(why)) => (
             Some(RunEnd::NotGivenUp),
             RepublishError { what: "not sent to the dead letters", why, source: failed }.into(),
         ),
@@ -94,9 +94,9 @@ pub(super) fn record_incomplete(Run { event, lease, .. }: &Run<'_>, step: Unfini
 }
 
 /// Stores and publishes a dead letter. It first renews the lease, so a run that has lost its key does neither.
-pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> Result<(), NotOurs> {
+pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> Result<(), UnconfirmedClaim> {
     let Run { config, event, lease, .. } = *run;
-    let not_stored = |error| NotOurs::Unknown(chain(&error));
+    let not_stored = |error| UnconfirmedClaim::Unknown(chain(&error));
     if let Some(lease) = lease.filter(|_| config.stores_dead_letters()) {
         lease.holder().retain_for_request(run.writer.id(event), run.writer.tag(event)).await;
     }
@@ -116,7 +116,7 @@ pub(super) async fn give_up(run: &mut Run<'_>, source: Source, reason: &str) -> 
 /// Copies the message, and adds both Pub/Sub's and pushonce's dead-letter attributes.
 fn dead_letter(config: &Config, event: &Event, reason: &str) -> Result<Message, InvalidMessage> {
     let delivery = &event.delivery;
-    let note = delivery.note();
+    let fields = delivery.receipt_fields();
     let (project, subscription) = delivery.subscription().and_then(split_subscription).unzip();
     let published = delivery.publish_time().map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, false));
     let set = [
@@ -127,7 +127,7 @@ fn dead_letter(config: &Config, event: &Event, reason: &str) -> Result<Message, 
         (REASON, Some(reason.to_owned())),
         (CONSUMER, Some(config.consumer.to_string())),
         (KEY, event.key().map(|key| key.text().to_owned())),
-        (SOURCE_MESSAGE_ID, note.message.map(|id| id.to_string())),
+        (SOURCE_MESSAGE_ID, fields.message.map(|id| id.to_string())),
     ];
     copy_message(
         config,

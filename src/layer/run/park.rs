@@ -13,7 +13,7 @@ use crate::layer::rejection::WaitsUntil;
 use crate::layer::request::timer::{NextWake, check_can_wait, schedule};
 use pushonce_core::__private::Sleeper;
 use pushonce_core::chain::chain;
-use pushonce_core::lease::{Continued, DeadLetter, Lease, Misuse, NotOurs, RetryAfter};
+use pushonce_core::lease::{Continued, DeadLetter, Lease, Misuse, RetryAfter, UnconfirmedClaim};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::random;
 use pushonce_core::store::BoxError;
@@ -160,8 +160,8 @@ async fn park(
     error: Option<String>,
 ) -> Result<WaitsUntil, String> {
     lease.holder().prove().await.map_err(|why| match why {
-        NotOurs::Committed => "it can't wait, because it has committed its key".to_owned(),
-        NotOurs::Unknown(why) => format!("it can't wait, because {why}"),
+        UnconfirmedClaim::Committed => "it can't wait, because it has committed its key".to_owned(),
+        UnconfirmedClaim::Unknown(why) => format!("it can't wait, because {why}"),
     })?;
     let parked =
         schedule(run.writer, run.event, next, error, Some(lease)).await.map_err(|error| chain(&error))?;

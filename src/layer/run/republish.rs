@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::delivery::{BadData, Delivery};
+use crate::delivery::{Delivery, PayloadError};
 use crate::layer::config::Config;
 use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES, Message, Publisher};
 use pushonce_core::chain::chain;
-use pushonce_core::lease::{Lease, NotOurs};
+use pushonce_core::lease::{Lease, UnconfirmedClaim};
 use pushonce_core::store::BoxError;
 use pushonce_core::time::{NoAnswer, answer_within};
 
@@ -14,7 +14,7 @@ use pushonce_core::time::{NoAnswer, answer_within};
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Renews the lease to confirm that the run still holds its key, and returns the time limit for a publish.
-pub(super) async fn prove(lease: Option<&Lease>) -> Result<Duration, NotOurs> {
+pub(super) async fn prove(lease: Option<&Lease>) -> Result<Duration, UnconfirmedClaim> {
     match lease {
         None => Ok(PUBLISH_TIMEOUT),
         Some(lease) => Ok(lease.holder().prove().await?.min(PUBLISH_TIMEOUT)),
@@ -26,9 +26,9 @@ pub(super) async fn publish(
     topic: &str,
     message: Result<Message, InvalidMessage>,
     limit: Duration,
-) -> Result<(), NotOurs> {
+) -> Result<(), UnconfirmedClaim> {
     let publish = async || Ok::<_, BoxError>(publisher.publish(topic, &message?).await?);
-    Err(NotOurs::Unknown(match answer_within(limit, publish).await {
+    Err(UnconfirmedClaim::Unknown(match answer_within(limit, publish).await {
         Ok(Ok(_)) => return Ok(()),
         Ok(Err(error)) => chain(&*error),
         Err(NoAnswer::Panicked) => "the publisher panicked".to_owned(),
@@ -87,5 +87,5 @@ pub(super) enum InvalidMessage {
     )]
     Long { name: String, length: usize },
     #[error(transparent)]
-    Data(#[from] BadData),
+    Data(#[from] PayloadError),
 }

@@ -10,7 +10,7 @@ use crate::key_rule::CONTINUED_KEY;
 use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use crate::publish::Message;
-use pushonce_core::lease::{Continued, Lease, NotOurs};
+use pushonce_core::lease::{Continued, Lease, UnconfirmedClaim};
 use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 
@@ -35,8 +35,8 @@ pub(super) async fn publish_next_slice(
     let published =
         async { publish(&**publisher, topic, next_slice(config, event), prove(lease).await?).await };
     match published.await {
-        Ok(()) | Err(NotOurs::Committed) => (RunEnd::Continued, Continued.into()),
-        Err(NotOurs::Unknown(why)) => {
+        Ok(()) | Err(UnconfirmedClaim::Committed) => (RunEnd::Continued, Continued.into()),
+        Err(UnconfirmedClaim::Unknown(why)) => {
             let verdict = Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR);
             let error =
                 RepublishError { what: "not published for the next slice", why, source: Continued.into() };

@@ -11,7 +11,7 @@ use super::republish::RepublishError;
 use crate::inbox::storage::request::Source;
 use pushonce_core::__private::Stale;
 use pushonce_core::chain::chain_about;
-use pushonce_core::lease::{NotOurs, Rejected};
+use pushonce_core::lease::{Rejected, UnconfirmedClaim};
 use pushonce_core::store::BoxError;
 
 /// How long a run retries the check of whether another event has taken over its entity.
@@ -49,7 +49,7 @@ pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxE
         checked = lease.holder().is_overtaken().await;
     }
     match checked {
-        Ok(true) if !matches!(lease.holder().prove().await, Err(NotOurs::Committed)) => {}
+        Ok(true) if !matches!(lease.holder().prove().await, Err(UnconfirmedClaim::Committed)) => {}
         Ok(_) => return None,
         Err(error) => {
             tracing::error!(%key, error = chain_about(key, &error),
@@ -70,8 +70,8 @@ pub(super) async fn list_if_overtaken(run: &mut Run<'_>) -> Option<(RunEnd, BoxE
 async fn list(run: &mut Run<'_>, reason: &str) -> (RunEnd, BoxError) {
     let why = match give_up(run, Source::Stale, reason).await {
         Ok(()) => return (RunEnd::GivenUp, Rejected { source: reason.into() }.into()),
-        Err(NotOurs::Committed) => "its key is committed".to_owned(),
-        Err(NotOurs::Unknown(why)) => why,
+        Err(UnconfirmedClaim::Committed) => "its key is committed".to_owned(),
+        Err(UnconfirmedClaim::Unknown(why)) => why,
     };
     (
         RunEnd::NotGivenUp,

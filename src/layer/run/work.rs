@@ -15,11 +15,11 @@ use crate::layer::read::key::Event;
 use crate::layer::request::RequestWriter;
 use crate::layer::request::marker::{mark_failure, report_remarks, store_after_crash};
 use pushonce_core::__private::{Acquired, FOREIGN_STEPS, HELD_BACK, Point, Remark, UnfinishedStep};
+use pushonce_core::execution::{RunResult, unguarded};
 use pushonce_core::lease::{Continued, History, Lease};
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::BoxError;
 use pushonce_core::task::box_in_place;
-use pushonce_core::verbs::{Ran, unguarded};
 
 pub(in crate::layer) async fn run<B: Send + 'static>(
     config: &Config,
@@ -28,7 +28,7 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
     acquired: Option<Acquired>,
     notes: &mut RunNotes,
     (ready, request): (impl Handler<B>, Request<B>),
-) -> Ran<()> {
+) -> RunResult<()> {
     let heartbeat = event.job.is_none().then(|| Box::pin(writer.heartbeat()));
     let heartbeat = async {
         match heartbeat {
@@ -136,7 +136,9 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             let ran = Box::pin(async {
                 let work = Box::pin(work(None));
                 match entity.zip(event.keyless_job.as_deref()) {
-                    Some((entity, job)) => Ran { lease: None, ..entity.run(job, Box::new(|_| work)).await },
+                    Some((entity, job)) => {
+                        RunResult { lease: None, ..entity.run(job, Box::new(|_| work)).await }
+                    }
                     None => {
                         unguarded(&config.consumer, config.store.clock(), config.settings.time_limit, work)
                             .await

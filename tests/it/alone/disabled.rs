@@ -10,8 +10,8 @@ use pushonce_testing::support::log::Log;
 use tracing::Level;
 
 use crate::alone::alone::alone;
+use crate::execution::fixture::find;
 use crate::fixture::{Runs, World, lines_with, secs};
-use crate::verbs::fixture::find;
 
 #[test]
 fn disabled_verbs_run_each_time_without_the_store() {

@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use pushonce::key::{attribute, message_id};
-use pushonce::pubsub::{BadData, Refused, Shape};
+use pushonce::pubsub::{PayloadError, Refused, Shape};
 use serde_json::{Value, json};
 
 use super::Push;
@@ -172,8 +172,8 @@ fn unknown_fields_of_a_push_are_ignored() {
 fn invalid_base64_fails_only_when_data_is_read() {
     let push = Push::wrapped(&json!({ "messageId": "5", "data": "no base64!" }));
     assert_eq!(push.key(&message_id()).as_deref(), Some("5"));
-    assert!(matches!(push.delivery().data(), Err(BadData::Base64)));
-    assert!(matches!(push.delivery().json::<Value>(), Err(BadData::Base64)));
+    assert!(matches!(push.delivery().data(), Err(PayloadError::Base64)));
+    assert!(matches!(push.delivery().json::<Value>(), Err(PayloadError::Base64)));
 }
 
 #[test]

@@ -254,8 +254,8 @@ async fn an_event_without_a_task_waits_for_a_slot_if_its_sender_never_retries() 
             Ok(Delivery::new(request.header("x-id"), request.body.clone()).into())
         }
 
-        fn patience(&self) -> sender::Patience {
-            sender::Patience { answer: 10 * SECOND, retries: Duration::ZERO }
+        fn retry_policy(&self) -> sender::RetryPolicy {
+            sender::RetryPolicy { timeout: 10 * SECOND, window: Duration::ZERO }
         }
     }
     let (world, job, tasks) = (World::paused(), Job::default(), Arc::new(Tasks::default()));

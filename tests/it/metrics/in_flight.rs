@@ -6,10 +6,10 @@ use axum::routing::post;
 use pushonce::{IdempotentLayer, lock};
 use pushonce_testing::chaos::{Fault, On};
 
+use crate::execution::fixture::slow;
 use crate::fixture::eventually;
 use crate::metrics::fixture::{World, app, panics, push};
 use crate::metrics::samples::{in_flight, listen, outcomes};
-use crate::verbs::fixture::slow;
 
 /// Waits until nothing of the consumer is in flight.
 async fn landed(consumer: &str) {

@@ -5,8 +5,8 @@ use pushonce_testing::support::{alone as process, given_up};
 
 mod alone;
 mod durations;
+mod execution;
 mod in_flight;
 mod outcomes;
 mod samples;
 mod table;
-mod verbs;

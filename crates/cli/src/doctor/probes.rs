@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join_all;
-use pushonce::store::record::{State, Verb};
+use pushonce::store::record::{RunMode, State};
 use pushonce::store::{Record, Status, Store, Stored, Swap, Version};
 use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Consumer, Key};
@@ -186,7 +186,7 @@ fn new_claim() -> Record {
         token: random::id(),
         written: micros(now),
         expires: micros(now + PROBE_RETENTION),
-        ..Record::blank(Verb::Lock, PROBE_LEASE, PROBE_LEASE)
+        ..Record::blank(RunMode::Lock, PROBE_LEASE, PROBE_LEASE)
     }
 }
 

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 use pushonce::Store;
 use pushonce::inbox::{EventRow, EventStatus};
 use pushonce::key::{Consumer, Key};
-use pushonce::store::record::{Ended, Progress, Receipt, State, Verb};
+use pushonce::store::record::{Ended, Progress, Receipt, RunMode, State};
 use pushonce::store::{Inspected, Status, Step, StoreError, Stored, Version};
 use pushonce_core::__private::{WaitEnd, signal_name};
 use serde::Serialize;
@@ -32,7 +32,8 @@ pub(crate) struct KeyReport {
     status: &'static str,
     left_seconds: Option<f64>,
     state: State,
-    verb: Verb,
+    #[serde(rename = "verb")]
+    mode: RunMode,
     fence: u64,
     runs: u32,
     ended: Ended,
@@ -176,7 +177,7 @@ impl KeyReport {
             status,
             left_seconds: left.map(|left| left.as_secs_f64()),
             state: record.state,
-            verb: record.verb,
+            mode: record.mode,
             fence: record.fence,
             runs: record.runs,
             ended: record.ended,

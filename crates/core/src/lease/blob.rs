@@ -18,14 +18,14 @@ use crate::key::spaces::hash;
 use crate::key::{Key, hex};
 use crate::random::{self, Id};
 use crate::store::budget::Transfer;
-use crate::store::record::{DATA_LIMIT, Record, State, Verb};
+use crate::store::record::{DATA_LIMIT, Record, RunMode, State};
 use crate::store::{Completes, StoreError, Stored};
 use crate::task;
 
 /// The largest value of a step as JSON, and the largest body of a replayed response.
 pub const VALUE_LIMIT: usize = 1024 * 1024;
 /// How many chunks of one value are transferred at a time.
-pub(super) const PARALLEL_CHUNKS: usize = 16;
+pub(crate) const PARALLEL_CHUNKS: usize = 16;
 /// Added to each retention, so that a chunk is extended once a day at most.
 const EXTENSION: Duration = Duration::from_secs(24 * 60 * 60);
 /// How much of an id can name a key. The rest is random, and only has to differ among the values of one owner.
@@ -37,12 +37,12 @@ const ERASE_PAUSES: [u64; 6] = [1, 2, 4, 8, 16, 32];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob {
     id: Id,
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 /// A part of a [`Blob`] that has yet to be written.
 #[derive(Debug, Clone)]
-pub(super) struct Chunk {
+pub(crate) struct Chunk {
     blob: Blob,
     index: usize,
     data: Bytes,
@@ -50,7 +50,7 @@ pub(super) struct Chunk {
 }
 
 impl Blob {
-    pub(super) fn split(value: &Bytes, retention: Duration) -> (Self, Vec<Chunk>) {
+    pub(crate) fn split(value: &Bytes, retention: Duration) -> (Self, Vec<Chunk>) {
         Self::split_as(random::id(), value, retention)
     }
 
@@ -179,13 +179,13 @@ impl Blob {
 }
 
 /// Writes chunks in parallel.
-pub(super) async fn write_chunks(owner: &Entry, chunks: &[Chunk]) -> Result<(), StoreError> {
+pub(crate) async fn write_chunks(owner: &Entry, chunks: &[Chunk]) -> Result<(), StoreError> {
     let writes = stream::iter(0..chunks.len()).map(|index| chunks[index].clone().write(owner));
     writes.buffer_unordered(PARALLEL_CHUNKS).try_collect().await
 }
 
 /// Writes chunks in a transaction if the store can. Outside of it, SQLite would wait for the transaction's lock.
-pub(super) async fn write_chunks_in<B: Completes<Tx>, Tx>(
+pub(crate) async fn write_chunks_in<B: Completes<Tx>, Tx>(
     owner: &Entry,
     chunks: Vec<Chunk>,
     backend: &B,
@@ -203,7 +203,7 @@ pub(super) async fn write_chunks_in<B: Completes<Tx>, Tx>(
 }
 
 /// Blanks values that no record names, and tries again while the store is unavailable or their rows are locked.
-pub(super) fn erase_in_background(owner: &Entry, mut blobs: Vec<Blob>) {
+pub(crate) fn erase_in_background(owner: &Entry, mut blobs: Vec<Blob>) {
     if blobs.is_empty() || tokio::runtime::Handle::try_current().is_err() {
         return;
     }
@@ -244,7 +244,7 @@ impl Drop for Unfinished<'_> {
 }
 
 impl Chunk {
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is(&self, other: &Self) -> bool {
         (self.blob, self.index) == (other.blob, other.index)
     }
 
@@ -253,7 +253,7 @@ impl Chunk {
     }
 
     fn record(&self) -> Record {
-        let blank = Record::blank(Verb::Lock, Duration::ZERO, self.retention.saturating_add(EXTENSION));
+        let blank = Record::blank(RunMode::Lock, Duration::ZERO, self.retention.saturating_add(EXTENSION));
         Record { state: State::Done, data: self.data.clone(), ..blank }
     }
 

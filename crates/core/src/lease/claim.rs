@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::machine::{self, Ask, HolderWrite, Op, Taken};
+use super::machine::{self, ClaimDenied, ClaimRequest, HolderWrite, Op};
 use super::parked::unpark;
-use super::steps::Journal;
 use super::tracking::{OpenAttempt, Tracking};
 use super::{Contender, Entry, MAX_ATTEMPTS, Terms, claim_timeout, pause, undo};
-use crate::store::record::{Id, Receipt, Record, State, Verb};
+use crate::steps::Journal;
+use crate::store::record::{Id, Receipt, Record, RunMode, State};
 use crate::store::{Standing, StoreError, Stored, Swap, Version};
 use crate::time::{Stopwatch, micros, within};
 use crate::timeouts::UNDO_TIMEOUT;
@@ -43,9 +43,9 @@ pub struct Claim {
     /// True if another route with the same consumer name recorded the key's steps.
     pub(crate) has_foreign_steps: bool,
     /// The key's recorded steps. They are decoded when the work calls its first step.
-    pub(super) journal: Option<Box<Journal>>,
+    pub(crate) journal: Option<Box<Journal>>,
     /// The time limit of the work. Large step values are stored in separate records, which must not expire before it.
-    pub(super) time_limit: Duration,
+    pub(crate) time_limit: Duration,
     /// Set if the run adds its time and error to the list of attempts that `pushonce show` prints.
     pub(crate) attempt: Option<OpenAttempt>,
 }
@@ -83,7 +83,7 @@ impl Claim {
     /// Whether more than half of the lease is left, so that work may begin. At-most-once work may always begin, because no
     /// other run can take its key.
     pub fn is_fresh(&self) -> bool {
-        self.record.verb == Verb::AtMostOnce || self.left() > self.record.lease / 2
+        self.record.mode == RunMode::AtMostOnce || self.left() > self.record.lease / 2
     }
 
     /// Call it when the work begins. Dropping the claim then no longer frees the key, because the side effect may be under way.
@@ -125,22 +125,25 @@ impl Drop for Claim {
 }
 
 /// Claims the key. It tries to create the record without reading first, so a new message costs one round trip. A mutex
-/// reads first, because its key usually has a record. [`Taken`] says why the claim was denied.
+/// reads first, because its key usually has a record. [`ClaimDenied`] says why the claim was denied.
 ///
 /// # Errors
 /// [`StoreError`] if the store is overloaded, failed, or took longer than a third of the lease or ten seconds. Don't
 /// start the work. A write that the store may still apply is undone in the background.
-pub async fn claim(entry: Arc<Entry>, ask: Ask) -> Result<Result<Claim, Taken>, StoreError> {
-    claim_as(&mut Contender::default(), &entry, ask).await
+pub async fn claim(
+    entry: Arc<Entry>,
+    request: ClaimRequest,
+) -> Result<Result<Claim, ClaimDenied>, StoreError> {
+    claim_as(&mut Contender::default(), &entry, request).await
 }
 
 /// Like [`claim`], for a run that waits for a busy key. `contender` keeps its state between the tries.
 pub(crate) async fn claim_as(
     contender: &mut Contender,
     entry: &Arc<Entry>,
-    ask: Ask,
-) -> Result<Result<Claim, Taken>, StoreError> {
-    let limit = claim_timeout(ask.lease);
+    request: ClaimRequest,
+) -> Result<Result<Claim, ClaimDenied>, StoreError> {
+    let limit = claim_timeout(request.lease);
     let store = &entry.store;
     let (permit, waited) = match store.try_admit() {
         Some(permit) => (permit, Duration::ZERO),
@@ -152,7 +155,7 @@ pub(crate) async fn claim_as(
     };
     let entry = entry.clone();
     let mut attempt =
-        Attempt { entry, ask, standing: None, found: None, since: None, sent: false, failed: None };
+        Attempt { entry, request, standing: None, found: None, since: None, sent: false, failed: None };
     let claimed = within(limit - waited, pin!(permit.run(pin!(attempt.run(contender))))).await;
     match claimed.unwrap_or_else(|| {
         let what = format!("the claim was not confirmed within {limit:?}");
@@ -172,7 +175,7 @@ pub(crate) async fn claim_as(
 
 struct Attempt {
     entry: Arc<Entry>,
-    ask: Ask,
+    request: ClaimRequest,
     /// The last known record. The next write is conditional on its version.
     standing: Option<Box<Stored>>,
     /// The receipt that the record had before the last write. An at-most-once claim overwrites it, and an undo restores it.
@@ -186,8 +189,8 @@ struct Attempt {
 }
 
 impl Attempt {
-    async fn run(&mut self, contender: &mut Contender) -> Result<Result<Claim, Taken>, StoreError> {
-        if self.ask.verb == Verb::Mutex {
+    async fn run(&mut self, contender: &mut Contender) -> Result<Result<Claim, ClaimDenied>, StoreError> {
+        if self.request.mode == RunMode::Mutex {
             Box::pin(self.read_with_retry(0)).await?;
         } else {
             self.standing = contender.take_seen();
@@ -198,7 +201,7 @@ impl Attempt {
                 return Ok(Ok(claim));
             }
             let terms = match self.standing.as_ref().map(|stored| contender.examine(&self.entry, stored)) {
-                Some(Err(left)) => return Ok(Err(Taken::Held { left })),
+                Some(Err(left)) => return Ok(Err(ClaimDenied::Held { left })),
                 Some(Ok(terms)) => terms,
                 None => Terms::default(),
             };
@@ -207,24 +210,24 @@ impl Attempt {
             let unparked = self.standing.as_ref().and_then(|stored| unpark(stored, terms.unparks));
             let standing = unparked.as_deref().or(self.standing.as_deref());
             let canonical = contender.options.canonical_digest.as_deref();
-            let mut next = match machine::claim(&self.ask, canonical, standing, stamp) {
+            let mut next = match machine::claim(&self.request, canonical, standing, stamp) {
                 Ok(next) => next,
                 Err(taken) => return Ok(Err(taken)),
             };
             if let Some(tracking) =
-                contender.options.tracking.as_ref().filter(|_| self.ask.verb != Verb::Mutex)
+                contender.options.tracking.as_ref().filter(|_| self.request.mode != RunMode::Mutex)
             {
-                tracking.amend_claim(&mut next, standing, terms.resumes, &self.ask, stamp);
+                tracking.amend_claim(&mut next, standing, terms.resumes, &self.request, stamp);
             }
             if let Some(versioned) =
-                contender.options.versioned.as_ref().filter(|_| self.ask.verb == Verb::Mutex)
+                contender.options.versioned.as_ref().filter(|_| self.request.mode == RunMode::Mutex)
                 && let Err(stale) = versioned.raise(&mut next, contender.has_steps, stamp)
             {
                 contender.stale = Some(Box::new(stale));
-                return Ok(Err(Taken::Held { left: Duration::ZERO }));
+                return Ok(Err(ClaimDenied::Held { left: Duration::ZERO }));
             }
             if let Some(versioned) =
-                contender.options.versioned.as_ref().filter(|_| self.ask.verb != Verb::Mutex)
+                contender.options.versioned.as_ref().filter(|_| self.request.mode != RunMode::Mutex)
             {
                 versioned.mark_key(&mut next);
             }
@@ -281,7 +284,7 @@ impl Attempt {
     /// condition, so they need no undo.
     fn observe(&mut self, standing: Option<Box<Stored>>) {
         let version = |stored: &Option<Box<Stored>>| stored.as_ref().map(|stored| stored.version.clone());
-        let ours = standing.as_ref().is_some_and(|stored| stored.record.holder == Some(self.ask.holder));
+        let ours = standing.as_ref().is_some_and(|stored| stored.record.holder == Some(self.request.holder));
         if version(&standing) != version(&self.standing) && !ours {
             self.sent = false;
         }
@@ -292,13 +295,14 @@ impl Attempt {
     /// was lost.
     fn find_own_claim(&self) -> Option<Claim> {
         let stored = self.standing.as_ref()?;
-        let ours = stored.record.holder == Some(self.ask.holder) && stored.record.state != State::Released;
+        let ours =
+            stored.record.holder == Some(self.request.holder) && stored.record.state != State::Released;
         ours.then(|| self.to_claim(Box::new(stored.record.clone()), stored.version.clone()))
     }
 
     fn to_claim(&self, record: Box<Record>, version: Version) -> Claim {
         let since = self.since.clone().unwrap_or_else(|| Stopwatch::start(self.entry.store.clock()));
-        let (entry, holder, found) = (self.entry.clone(), self.ask.holder, self.found.clone());
+        let (entry, holder, found) = (self.entry.clone(), self.request.holder, self.found.clone());
         let (journal, attempt, time_limit) = Default::default();
         Claim {
             entry,
@@ -316,7 +320,7 @@ impl Attempt {
     }
 
     /// Returns the claim if more than half of its lease is left. Otherwise it renews the lease first.
-    async fn ensure_fresh(&self, mut claim: Claim) -> Result<Result<Claim, Taken>, StoreError> {
+    async fn ensure_fresh(&self, mut claim: Claim) -> Result<Result<Claim, ClaimDenied>, StoreError> {
         for _ in 0..2 {
             if claim.is_fresh() {
                 return Ok(Ok(claim));
@@ -332,13 +336,13 @@ impl Attempt {
         // Dropping the claim frees the key.
         Err(StoreError::unavailable(format!(
             "it is too slow for a lease of {:?}: less than half of it was left when the key was claimed",
-            self.ask.lease
+            self.request.lease
         )))
     }
 
     fn abandon(self) {
         if self.sent {
-            undo::block_claim(self.entry, self.ask, self.standing);
+            undo::block_claim(self.entry, self.request, self.standing);
         }
     }
 }

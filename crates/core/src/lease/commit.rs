@@ -4,9 +4,9 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::holder::Holder;
-use super::machine::{Decision, HolderWrite, Note, Op};
+use super::machine::{Decision, HolderWrite, Op, ReceiptFields};
 use super::{Claim, Claims, CommitError, Lease, MAX_ATTEMPTS, Misuse, Point};
-use crate::store::record::Verb;
+use crate::store::record::RunMode;
 use crate::store::{Backend, Commits, Completes, StoreError, Version};
 
 /// The error if the transaction belongs to another store than the lease.
@@ -18,7 +18,7 @@ impl Lease {
     /// their record are committed together, or not at all. Call it through `CommitExt` of the store's crate.
     ///
     /// The statement and the commit may take five seconds each. It works once for each lease, and only under `lock`,
-    /// which is the layer's default verb. With `PUSHONCE_DISABLED` it only commits.
+    /// which is the layer's default mode. With `PUSHONCE_DISABLED` it only commits.
     ///
     /// Above READ COMMITTED, the database rejects the statement if the lease was renewed while the transaction was
     /// open. If you need such a level, or a transaction that is open for longer than a third of the lease, take the
@@ -39,7 +39,7 @@ impl Lease {
     }
 
     /// Returns the statement that completes the key, if you want to commit yourself. Take it before the transaction
-    /// begins, and run it as the last statement of the transaction. `B` is the backend of the layer's or the verb's
+    /// begins, and run it as the last statement of the transaction. `B` is the backend of the layer's or the lock's
     /// store.
     ///
     /// Above READ COMMITTED, or in a transaction that is open for longer than a third of the lease, use this instead of
@@ -94,7 +94,7 @@ async fn hand_over<B: Backend>(
     // Unknown until the commit has ended. After `completion` only the record knows.
     *commit = Some(begun.clone().and(Err(CommitError::Unknown { source: None })));
     begun.map(|()| {
-        Some(TransactionClaim { claim: key.twin(), note: holder.success_note(), holder: holder.clone() })
+        Some(TransactionClaim { claim: key.twin(), fields: holder.success_fields(), holder: holder.clone() })
     })
 }
 
@@ -107,15 +107,15 @@ where
     B: Commits<Tx>,
     Tx: Send + 'static,
 {
-    if let Some(TransactionClaim { mut claim, note, .. }) = given {
+    if let Some(TransactionClaim { mut claim, fields, .. }) = given {
         claim.entry.store.before_transaction_completes(&claim.entry.key).await;
-        claim.write_in_transaction::<B, Tx>(&Op::Complete(note), &mut tx).await?;
+        claim.write_in_transaction::<B, Tx>(&Op::Complete(fields), &mut tx).await?;
         holder.confirm_entity().await?;
     }
     commit_only::<B, Tx>(holder, tx).await.map(drop)
 }
 
-pub(super) async fn commit_only<B, Tx>(holder: &Holder, tx: Tx) -> Result<Option<Version>, CommitError>
+pub(crate) async fn commit_only<B, Tx>(holder: &Holder, tx: Tx) -> Result<Option<Version>, CommitError>
 where
     B: Commits<Tx>,
     Tx: Send + 'static,
@@ -132,14 +132,14 @@ where
 
 /// Checks that the key can be completed in a transaction of that backend. The error says why not.
 fn check_completable<B: Backend>(key: &Claim) -> Result<(), &'static str> {
-    match key.record.verb {
-        Verb::Mutex => Err("a `mutex` is never done, so there is nothing to complete; use `lock`"),
-        Verb::AtMostOnce => Err(
+    match key.record.mode {
+        RunMode::Mutex => Err("a `mutex` is never done, so there is nothing to complete; use `lock`"),
+        RunMode::AtMostOnce => Err(
             "`at_most_once` has marked it before the work began, so a rollback would lose the message; use `lock`, \
              which loses nothing",
         ),
-        Verb::Lock if key.entry.store.backend::<B>().is_none() => Err(WRONG_STORE),
-        Verb::Lock => Ok(()),
+        RunMode::Lock if key.entry.store.backend::<B>().is_none() => Err(WRONG_STORE),
+        RunMode::Lock => Ok(()),
     }
 }
 
@@ -166,9 +166,9 @@ impl<B> Completion<B> {
         B: Completes<Tx>,
         Tx: Send,
     {
-        let Some(TransactionClaim { claim, note, holder }) = &self.given else { return Ok(()) };
+        let Some(TransactionClaim { claim, fields, holder }) = &self.given else { return Ok(()) };
         claim.entry.store.before_transaction_completes(&claim.entry.key).await;
-        claim.twin().write_in_transaction::<B, Tx>(&Op::Complete(note.clone()), tx).await?;
+        claim.twin().write_in_transaction::<B, Tx>(&Op::Complete(fields.clone()), tx).await?;
         holder.confirm_entity().await
     }
 }
@@ -177,14 +177,14 @@ impl<B> Completion<B> {
 #[derive(Debug)]
 struct TransactionClaim {
     claim: Claim,
-    note: Note,
+    fields: ReceiptFields,
     holder: Arc<Holder>,
 }
 
 impl Claim {
     /// Writes in a transaction of the work. If a renewal or another claim's undo has changed the version, it tries once
     /// more on the new one.
-    pub(super) async fn write_in_transaction<B, Tx>(
+    pub(crate) async fn write_in_transaction<B, Tx>(
         &mut self,
         op: &Op,
         tx: &mut Tx,

@@ -9,7 +9,7 @@ use super::{Entry, Retain, Stale, Status, Tracking, Versioned, is_started, machi
 use crate::background::background;
 use crate::random::{self, Id};
 use crate::store::Stored;
-use crate::store::record::Verb;
+use crate::store::record::RunMode;
 use crate::timeouts::heartbeat_period;
 
 /// The warning for a run that resumes the steps of another route.
@@ -127,7 +127,7 @@ impl Contender {
             identity.separate_from(record).or(identity.conflict_with(stored)).is_some() || record.lacks_ttl()
         };
         let terms = match options.approval.as_deref() {
-            _ if record.verb == Verb::Mutex => Some(Terms::default()),
+            _ if record.mode == RunMode::Mutex => Some(Terms::default()),
             Some(Approval { seen: Some((seen, terms)), .. }) if seen.version == stored.version => {
                 Some(if is_running { Terms::default() } else { *terms })
             }
@@ -161,7 +161,7 @@ impl Contender {
                 Some(heartbeat_period(stored.record.lease))
             }
             Status::Released => machine::reserved_for_another(stored, self.reservation),
-            Status::Held { .. } if stored.record.verb == Verb::Mutex => {
+            Status::Held { .. } if stored.record.mode == RunMode::Mutex => {
                 if *self.first_holder.get_or_insert(holder) != holder {
                     self.overtaken_by = Some(Box::new(stored.clone()));
                 }

@@ -7,13 +7,13 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 
 use super::holder::{Holder, Report};
-use super::steps::{self, StepCall, locked_file, signal, sleep};
 use super::tracking::OpenAttempt;
 use super::{
     AttemptLog, Blob, History, Parked, PermanentFailure, Point, Probe, Remark, Sleeper, StepError, StepLine,
     StepSummary, Swept, UnfinishedStep, WaitEnd, probe,
 };
 use crate::history::EventTag;
+use crate::steps::{self, StepCall, locked_file, signal, sleep};
 use crate::store::{BoxError, Reserved, StoreError};
 use crate::time::micros;
 
@@ -61,8 +61,11 @@ impl Holder {
         steps::OUTER_STEP.scope(outer, work)
     }
 
-    /// Returns whether the deadline is still ahead. If so, the run is parked whatever its handler returns. Each run is
-    /// expected to pass the same `until` if it `is_fixed`.
+    /// Begins the sleep `name`, and returns whether its deadline is still ahead. If so, the run is parked whatever its handler
+    /// returns.
+    ///
+    /// The first run records `until`, and later runs keep that deadline. Set `is_fixed` for a sleep until a given time, as
+    /// opposed to a duration: a later run that passes a later time then gets a warning, because its sleep ends too early.
     pub async fn begin_sleep(
         self: &Arc<Self>,
         name: &str,

@@ -19,7 +19,7 @@ impl Holder {
     }
 
     /// Renews the entity. Returns false, and marks the lease as lost, if another run has taken it.
-    pub(super) async fn renew_entity(&self, claim: &mut Claim, tries: u32) -> Result<bool, StoreError> {
+    pub(crate) async fn renew_entity(&self, claim: &mut Claim, tries: u32) -> Result<bool, StoreError> {
         let is_held = claim.renew_with(tries).await? == HolderWrite::Recorded;
         match &self.entity {
             Some(entity) if is_held => entity.span.restart(claim),
@@ -39,7 +39,7 @@ impl Holder {
     }
 
     /// Fails if the run must not commit, because it has lost its entity. Calls the store only if the heartbeat is overdue.
-    pub(super) async fn confirm_entity(&self) -> Result<(), CommitError> {
+    pub(crate) async fn confirm_entity(&self) -> Result<(), CommitError> {
         let Some(entity) = self.entity.as_ref().filter(|_| !self.is_entity_fresh()) else { return Ok(()) };
         let checked = match &self.begun {
             _ if entity.is_taken.load(Ordering::Acquire) => Ok(false),

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::key::{InvalidKey, Key};
-use crate::store::record::{Receipt, Verb};
+use crate::store::record::{Receipt, RunMode};
 use crate::store::{BoxError, StoreError};
 
-/// Why [`run`](crate::verbs::Guarded::run) did not return the work's value.
+/// Why [`run`](crate::execution::Guarded::run) did not return the work's value.
 ///
 /// If you wrap it in `anyhow` or a boxed error, wrap this error and not the [`Skip`] in it. Only then can
 /// [`outcome_of`](crate::outcome::outcome_of) find it among the sources.
@@ -141,17 +141,17 @@ pub struct AfterCommit {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Misuse {
-    /// Another verb uses the key, and the two exclude each other.
+    /// Another mode uses the key, and the two exclude each other.
     #[error(
         "`{current}` uses `{key}`, so `{asked}` can't: use another consumer or scope, wait until it is free or reset it"
     )]
-    WrongVerb {
+    WrongMode {
         /// The key.
         key: Key,
-        /// The verb that uses the key.
-        current: Verb,
-        /// The verb that tried to claim it.
-        asked: Verb,
+        /// The mode that uses the key.
+        current: RunMode,
+        /// The mode that tried to claim it.
+        asked: RunMode,
     },
     /// The work claims a key that it already holds, and would wait for itself.
     #[error(

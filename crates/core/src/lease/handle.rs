@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::holder::Holder;
-use super::steps::{MAX_RESULT_DEPTH, effect_id};
 use super::{History, StepError};
 use crate::key::Key;
+use crate::steps::{MAX_RESULT_DEPTH, effect_id};
 use crate::store::BoxError;
 use crate::store::record::RESULT_LIMIT;
 

@@ -9,14 +9,14 @@ use tokio::sync::{MutexGuard, Notify};
 use tokio::time::Instant;
 
 use super::newest::Begun;
-use super::steps::{Deploy, Steps, UnfinishedStep};
 use super::{
-    Claim, CommitError, Diagnosis, Entry, History, HolderWrite, Lease, MAX_ATTEMPTS, Misuse, Note, Probe,
-    Stale,
+    Claim, CommitError, Diagnosis, Entry, History, HolderWrite, Lease, MAX_ATTEMPTS, Misuse, Probe,
+    ReceiptFields, Stale,
 };
 use crate::chain::chain;
 use crate::key::Key;
-use crate::store::record::{Id, Verb};
+use crate::steps::{Deploy, Steps, UnfinishedStep};
+use crate::store::record::{Id, RunMode};
 use crate::store::{Stored, Version};
 use crate::sync::{LazyMutex, lock};
 use crate::time::{Stopwatch, micros};
@@ -25,30 +25,30 @@ use crate::timeouts::{EXPIRY_CHECK_INTERVAL, heartbeat_period};
 /// Other crates get it from `Lease::holder`, and find most of their methods in `control.rs`.
 #[derive(Debug)]
 pub struct Holder {
-    pub(super) entry: Arc<Entry>,
+    pub(crate) entry: Arc<Entry>,
     /// The claims of the work, until it has ended. `None` if `PUSHONCE_DISABLED` is set.
-    pub(super) claims: Option<tokio::sync::Mutex<Option<Box<Claims>>>>,
+    pub(crate) claims: Option<tokio::sync::Mutex<Option<Box<Claims>>>>,
     /// Tells a renewal that another task is waiting for the claims.
     pub(super) wanted: Notify,
     /// Signals that the time limit of the work has passed.
     pub(crate) timed_out: Notify,
     /// Signals that the work has stopped between two steps.
-    pub(super) slice_ended: Notify,
+    pub(crate) slice_ended: Notify,
     /// Which delivery does the work, for the key's receipt.
-    pub(super) note: Note,
-    pub(super) steps: LazyMutex<Steps>,
+    pub(super) fields: ReceiptFields,
+    pub(crate) steps: LazyMutex<Steps>,
     pub(super) report: LazyMutex<Report>,
     /// The trace that published events continue.
-    pub(super) traceparent: OnceLock<Box<str>>,
+    pub(crate) traceparent: OnceLock<Box<str>>,
     pub(super) probe: OnceLock<Probe>,
     /// Set if the entity has a version.
     pub(super) begun: Option<Box<Begun>>,
     pub(super) began: Instant,
-    pub(super) time_limit: Duration,
-    pub(super) fence: u64,
+    pub(crate) time_limit: Duration,
+    pub(crate) fence: u64,
     pub(super) history: History,
     /// After this time, a new step waits for the next delivery.
-    pub(super) slice_deadline: Option<Instant>,
+    pub(crate) slice_deadline: Option<Instant>,
     own: Span,
     pub(super) entity: Option<Box<Entity>>,
     is_result_final: AtomicBool,
@@ -95,7 +95,7 @@ impl Claims {
     }
 
     /// Whether a transaction of the work may complete the key, or has done so.
-    pub(super) fn is_committing(&self) -> bool {
+    pub(crate) fn is_committing(&self) -> bool {
         !matches!(self.commit, None | Some(Err(CommitError::RolledBack { .. } | CommitError::Misuse(_))))
     }
 
@@ -115,7 +115,7 @@ impl Claims {
 /// The `serialize` entity of a run.
 #[derive(Debug)]
 pub(super) struct Entity {
-    pub(super) entry: Arc<Entry>,
+    pub(crate) entry: Arc<Entry>,
     pub(super) span: Span,
     pub(super) is_taken: AtomicBool,
 }
@@ -138,7 +138,7 @@ impl Span {
     fn of(claim: &Claim) -> Self {
         let record = &claim.record;
         // A mark excludes others for its whole ttl.
-        let length = if record.verb == Verb::AtMostOnce { record.ttl } else { record.lease };
+        let length = if record.mode == RunMode::AtMostOnce { record.ttl } else { record.lease };
         Self { holder: Some(claim.holder), length, since: Mutex::new(claim.since.clone()) }
     }
 
@@ -156,7 +156,7 @@ impl Holder {
     /// The work begins. From here on, a crash is a run with an unknown end.
     pub(crate) fn begin(
         mut claims: Box<Claims>,
-        note: Note,
+        fields: ReceiptFields,
         slice_deadline: Option<Instant>,
         time_limit: Duration,
     ) -> Lease {
@@ -164,20 +164,20 @@ impl Holder {
         claims.key.time_limit = time_limit;
         claims.entity.iter_mut().for_each(|entity| entity.begin());
         let (entry, own) = (claims.key.entry.clone(), Span::of(&claims.key));
-        Self::share(entry, own, Some(claims), note, slice_deadline)
+        Self::share(entry, own, Some(claims), fields, slice_deadline)
     }
 
     /// The lease of work that runs without a claim, under `PUSHONCE_DISABLED`.
     pub fn unguarded(entry: Arc<Entry>, length: Duration) -> Lease {
         let own = Span { holder: None, length, since: Stopwatch::start(entry.store.clock()).into() };
-        Self::share(entry, own, None, Note::default(), None)
+        Self::share(entry, own, None, ReceiptFields::default(), None)
     }
 
     fn share(
         entry: Arc<Entry>,
         own: Span,
         claims: Option<Box<Claims>>,
-        note: Note,
+        fields: ReceiptFields,
         slice_deadline: Option<Instant>,
     ) -> Lease {
         let key = claims.as_ref().map(|claims| &claims.key);
@@ -191,7 +191,7 @@ impl Holder {
             claims: claims.map(|claims| tokio::sync::Mutex::new(Some(claims))),
             entry,
             own,
-            note,
+            fields,
             slice_deadline,
             began: Instant::now(),
             wanted: Notify::new(),
@@ -208,7 +208,7 @@ impl Holder {
         Lease { holder }
     }
 
-    pub(super) fn key(&self) -> &Key {
+    pub(crate) fn key(&self) -> &Key {
         &self.entry.key
     }
 
@@ -227,7 +227,7 @@ impl Holder {
             || self.entity.as_ref().is_some_and(|entity| entity.span.holder == Some(id))
     }
 
-    pub(super) fn left(&self) -> Duration {
+    pub(crate) fn left(&self) -> Duration {
         if self.is_lost.load(Ordering::Acquire) {
             return Duration::ZERO;
         }
@@ -260,14 +260,14 @@ impl Holder {
     }
 
     /// From now on `left` is zero, and a new step first renews the key.
-    pub(super) fn mark_lost(&self) {
+    pub(crate) fn mark_lost(&self) {
         self.is_lost.store(true, Ordering::Release);
         self.gone.notify_waiters();
     }
 
     /// Locks the claims, and gives a renewal in flight one more second to end. Returns `None` under `PUSHONCE_DISABLED`.
     /// The lock is empty once the work has ended.
-    pub(super) async fn claims(&self) -> Option<MutexGuard<'_, Option<Box<Claims>>>> {
+    pub(crate) async fn claims(&self) -> Option<MutexGuard<'_, Option<Box<Claims>>>> {
         let claims = self.claims.as_ref()?;
         if let Ok(free) = claims.try_lock() {
             return Some(free);
@@ -277,7 +277,7 @@ impl Holder {
     }
 
     /// Calls `access` with the claims, unless the work has ended or has none.
-    pub(super) async fn with_claims<T>(&self, access: impl FnOnce(&mut Claims) -> T) -> Option<T> {
+    pub(crate) async fn with_claims<T>(&self, access: impl FnOnce(&mut Claims) -> T) -> Option<T> {
         self.claims().await?.as_deref_mut().map(access)
     }
 
@@ -292,14 +292,16 @@ impl Holder {
     }
 
     /// Renews the key now, and returns how long it excludes others from here on.
-    pub async fn prove(&self) -> Result<Duration, NotOurs> {
+    pub async fn prove(&self) -> Result<Duration, UnconfirmedClaim> {
         let Some(mut held) = self.claims().await else { return Ok(Duration::MAX) };
-        let Some(claims) = &mut *held else { return Err(NotOurs::Unknown("the work has ended".to_owned())) };
+        let Some(claims) = &mut *held else {
+            return Err(UnconfirmedClaim::Unknown("the work has ended".to_owned()));
+        };
         if !matches!(
             claims.commit,
             None | Some(Err(CommitError::RolledBack { .. } | CommitError::Unknown { .. }))
         ) {
-            return Err(NotOurs::Committed);
+            return Err(UnconfirmedClaim::Committed);
         }
         match claims.key.renew_with(MAX_ATTEMPTS).await {
             Ok(HolderWrite::Recorded) => {
@@ -308,23 +310,27 @@ impl Holder {
                 Ok(self.own.left())
             }
             // The work's own transaction recorded it, but the response was lost.
-            Ok(HolderWrite::AlreadyDone) => Err(NotOurs::Unknown("its key is already recorded".to_owned())),
-            Ok(HolderWrite::FencedOut) => {
-                Err(NotOurs::Unknown("its key no longer belongs to this run".to_owned()))
+            Ok(HolderWrite::AlreadyDone) => {
+                Err(UnconfirmedClaim::Unknown("its key is already recorded".to_owned()))
             }
-            Err(error) => Err(NotOurs::Unknown(format!("its claim could not be renewed: {}", chain(&error)))),
+            Ok(HolderWrite::FencedOut) => {
+                Err(UnconfirmedClaim::Unknown("its key no longer belongs to this run".to_owned()))
+            }
+            Err(error) => {
+                Err(UnconfirmedClaim::Unknown(format!("its claim could not be renewed: {}", chain(&error))))
+            }
         }
     }
 
     /// Counts the key's lease from its last renewal.
-    pub(super) fn renewed(&self, key: &Claim) {
+    pub(crate) fn renewed(&self, key: &Claim) {
         self.own.restart(key);
     }
 
     /// What the receipt says if the run succeeds. The result can't change afterwards.
-    pub(crate) fn success_note(&self) -> Note {
+    pub(crate) fn success_fields(&self) -> ReceiptFields {
         self.is_result_final.store(true, Ordering::SeqCst);
-        Note { result: self.reported(|report| report.result.clone()), ..self.note.clone() }
+        ReceiptFields { result: self.reported(|report| report.result.clone()), ..self.fields.clone() }
     }
 
     /// While the handler runs, only its `commit` or `completion` makes the result final.
@@ -359,14 +365,14 @@ impl Holder {
         }
     }
 
-    pub(super) fn misuse(&self, step: &str, why: &'static str) -> Misuse {
+    pub(crate) fn misuse(&self, step: &str, why: &'static str) -> Misuse {
         Misuse::Step { key: self.key().clone(), name: step.to_owned(), why }
     }
 }
 
 /// Why a run could not prove that it has its key.
 #[derive(Debug)]
-pub enum NotOurs {
+pub enum UnconfirmedClaim {
     /// The work's own transaction has decided about the key.
     Committed,
     /// The key may belong to another run. The text says why.

@@ -26,7 +26,7 @@ pub enum Intent {
 
 impl Intent {
     /// For an error whose sources can be searched.
-    pub(super) fn of(error: &(dyn Error + 'static)) -> Option<Self> {
+    pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         DeadLetter::find(error).map(Self::Reject).or_else(|| RetryAfter::find(error).map(Self::Retry))
     }
 
@@ -34,7 +34,7 @@ impl Intent {
         replace(Some(Box::new(self)));
     }
 
-    pub(super) fn forget() {
+    pub(crate) fn forget() {
         replace(None);
     }
 

@@ -1,7 +1,7 @@
 //! The rules of a lease, as pure functions from a key's record to its next record. They call no store and read no clock.
 //!
-//! A run *claims* a key, and is then its *holder* until it completes or releases the key. A *verb* is an execution mode.
-//! The default verb, `lock`, marks the key as done after the work. `at_most_once` writes a *mark* instead of a claim: a
+//! A run *claims* a key, and is then its *holder* until it completes or releases the key.
+//! The default mode, `lock`, marks the key as done after the work. `at_most_once` writes a *mark* instead of a claim: a
 //! record that is done before the work begins. A `mutex` is never done. A *receipt* says which delivery completed the key.
 //! The *fence* is the fencing token, and the *token* is a random id that makes each write's content unique.
 
@@ -19,16 +19,15 @@ pub use self::payload::{has_other_payload, has_payload_value};
 use super::attempts::AttemptLog;
 use super::status::{Status, is_started};
 use crate::store::Stored;
-use crate::store::record::{Ended, Id, Progress, Receipt, Record, State, Verb};
+use crate::store::record::{Ended, Id, Progress, Receipt, Record, RunMode, State};
 use crate::time::duration_micros;
 use crate::timeouts::{RESERVATION_TIMEOUT, RETENTION_MARGIN};
 
 /// What a claim asks for.
 #[derive(Debug, Clone)]
-#[doc(alias("ClaimRequest"))]
-pub struct Ask {
+pub struct ClaimRequest {
     /// The execution mode.
-    pub verb: Verb,
+    pub mode: RunMode,
     /// How long other runs must wait, unless the claim is renewed.
     pub lease: Duration,
     /// How long duplicates are skipped once the key is done. Zero for a mutex, which is never done.
@@ -38,20 +37,20 @@ pub struct Ask {
     /// The payload's SHA-256, if the route rejects a duplicate with a different payload.
     pub digest: Option<[u8; 32]>,
     /// The delivery that the receipt will name.
-    pub note: Note,
+    pub fields: ReceiptFields,
 }
 
-impl Ask {
+impl ClaimRequest {
     /// A claim that checks no payload and names no delivery.
-    pub fn new(verb: Verb, lease: Duration, ttl: Duration, holder: Id) -> Self {
-        let ttl = if verb == Verb::Mutex { Duration::ZERO } else { ttl };
-        Self { verb, lease, ttl, holder, digest: None, note: Note::default() }
+    pub fn new(mode: RunMode, lease: Duration, ttl: Duration, holder: Id) -> Self {
+        let ttl = if mode == RunMode::Mutex { Duration::ZERO } else { ttl };
+        Self { mode, lease, ttl, holder, digest: None, fields: ReceiptFields::default() }
     }
 }
 
 /// The contents of a receipt: the delivery that does the work, and its result.
 #[derive(Debug, Clone, Default)]
-pub struct Note {
+pub struct ReceiptFields {
     /// The id of the message or task.
     pub message: Option<Arc<str>>,
     /// The subscription that delivered it.
@@ -60,7 +59,7 @@ pub struct Note {
     pub result: Option<Value>,
 }
 
-impl Note {
+impl ReceiptFields {
     fn receipt(&self, progress: Progress, at: u64) -> Receipt {
         let Self { message, delivery, result } = self.clone();
         Receipt { progress, at, message, delivery, result }
@@ -78,8 +77,7 @@ pub struct Stamp {
 
 /// Why a claim is denied.
 #[derive(Debug)]
-#[doc(alias("ClaimDenied"))]
-pub enum Taken {
+pub enum ClaimDenied {
     /// Another run holds the key.
     Held {
         /// What is left of its lease.
@@ -96,25 +94,26 @@ pub enum Taken {
     /// The key is in use under an execution mode that can't share a key with this one.
     Misuse {
         /// The mode under which the key is in use.
-        current: Verb,
+        current: RunMode,
     },
 }
 
 /// Returns the record to write for a claim. `standing` is the key's current record, if it has one. `canonical` is the digest
 /// of the payload without its formatting, so that JSON that differs only in formatting counts as the same payload.
 pub fn claim(
-    ask: &Ask,
+    request: &ClaimRequest,
     canonical: Option<&[u8; 32]>,
     standing: Option<&Stored>,
     stamp: Stamp,
-) -> Result<Box<Record>, Taken> {
-    let conflict = standing.is_some_and(|stored| has_other_payload(&stored.record, ask.digest, canonical));
-    let mut next = take_if_free(ask, standing, conflict, stamp)?;
+) -> Result<Box<Record>, ClaimDenied> {
+    let conflict =
+        standing.is_some_and(|stored| has_other_payload(&stored.record, request.digest, canonical));
+    let mut next = take_if_free(request, standing, conflict, stamp)?;
     // An earlier run recorded steps for a different payload, and this run must not resume after those steps.
     if conflict && !next.data.is_empty() {
-        return Err(Taken::Done { receipt: None, conflict });
+        return Err(ClaimDenied::Done { receipt: None, conflict });
     }
-    match ask.digest.and_then(|raw| bind_digest(raw, canonical)) {
+    match request.digest.and_then(|raw| bind_digest(raw, canonical)) {
         Some(bound) => next.members.canonical_digest = Some(bound),
         None => _ = next.members.remove(|it| &mut it.canonical_digest),
     }
@@ -122,31 +121,35 @@ pub fn claim(
 }
 
 fn take_if_free(
-    ask: &Ask,
+    request: &ClaimRequest,
     standing: Option<&Stored>,
     conflict: bool,
     stamp: Stamp,
-) -> Result<Box<Record>, Taken> {
+) -> Result<Box<Record>, ClaimDenied> {
     let Some(stored) = standing else {
-        return Ok(Box::new(claim_record(Record::blank(ask.verb, ask.lease, ask.ttl), ask, stamp)));
+        return Ok(Box::new(claim_record(
+            Record::blank(request.mode, request.lease, request.ttl),
+            request,
+            stamp,
+        )));
     };
     let record = &stored.record;
     let status = Status::of(stored);
-    if !status.is_free() && record.verb.excludes(ask.verb) {
-        return Err(Taken::Misuse { current: record.verb });
+    if !status.is_free() && record.mode.excludes(request.mode) {
+        return Err(ClaimDenied::Misuse { current: record.mode });
     }
     match status {
-        Status::Held { left } => Err(Taken::Held { left }),
+        Status::Held { left } => Err(ClaimDenied::Held { left }),
         Status::Started { .. } | Status::Done { .. } => {
-            Err(Taken::Done { receipt: record.receipt.clone(), conflict })
+            Err(ClaimDenied::Done { receipt: record.receipt.clone(), conflict })
         }
         Status::Released => {
-            Ok(Box::new(claim_record(inherit_steps(record.clone(), stored, ask), ask, stamp)))
+            Ok(Box::new(claim_record(inherit_steps(record.clone(), stored, request), request, stamp)))
         }
         Status::Lapsed => {
-            Ok(Box::new(claim_record(inherit_steps(mark_abandoned(record), stored, ask), ask, stamp)))
+            Ok(Box::new(claim_record(inherit_steps(mark_abandoned(record), stored, request), request, stamp)))
         }
-        Status::Expired => Ok(Box::new(claim_record(clear_expired(record), ask, stamp))),
+        Status::Expired => Ok(Box::new(claim_record(clear_expired(record), request, stamp))),
     }
 }
 
@@ -162,26 +165,26 @@ fn clear_expired(record: &Record) -> Record {
 
 /// Keeps the steps of a failed or crashed run, so that the next run resumes. The steps are dropped if the TTL has passed
 /// since that run. They are also dropped for a mutex, whose runs each do different work.
-fn inherit_steps(next: Record, stored: &Stored, ask: &Ask) -> Record {
+fn inherit_steps(next: Record, stored: &Stored, request: &ClaimRequest) -> Record {
     let kept = stored.record.lease.saturating_add(stored.record.ttl);
-    let goes_on = ask.verb != Verb::Mutex && stored.full_age() < kept;
+    let goes_on = request.mode != RunMode::Mutex && stored.full_age() < kept;
     if goes_on { next } else { Record { data: Bytes::new(), ..next } }
 }
 
 /// Gives the record `found` to a new holder, and keeps its count of earlier runs. For `at_most_once`, the result is a mark.
-fn claim_record(mut found: Record, ask: &Ask, stamp: Stamp) -> Record {
+fn claim_record(mut found: Record, request: &ClaimRequest, stamp: Stamp) -> Record {
     found.members.remove(|it| &mut it.next_turn);
-    let marks = ask.verb == Verb::AtMostOnce;
+    let marks = request.mode == RunMode::AtMostOnce;
     Record {
         state: if marks { State::Done } else { State::Claimed },
-        verb: ask.verb,
-        holder: Some(ask.holder),
-        lease: ask.lease,
-        ttl: ask.ttl,
+        mode: request.mode,
+        holder: Some(request.holder),
+        lease: request.lease,
+        ttl: request.ttl,
         aged: Duration::ZERO,
-        digest: ask.digest,
+        digest: request.digest,
         receipt: if marks {
-            Some(ask.note.receipt(Progress::Started, stamp.now))
+            Some(request.fields.receipt(Progress::Started, stamp.now))
         } else {
             found.receipt.clone()
         },
@@ -197,9 +200,9 @@ pub enum Op {
     Renew,
     /// Marks the key as done. This is allowed after the lease has expired, as long as no other run has claimed the key,
     /// because refusing would only make the work run again.
-    Complete(Note),
+    Complete(ReceiptFields),
     /// Marks the key as done because its message became a dead letter.
-    Reject(Note),
+    Reject(ReceiptFields),
     /// Frees the key for a retry, and records how the run ended. A mutex whose work succeeded is released with `Fresh`.
     Release(Ended),
     /// Frees the key without counting a run, because the work never started or continues in another delivery. The value is
@@ -209,10 +212,10 @@ pub enum Op {
 
 impl Op {
     /// The progress and the note of the receipt, if this makes the key done.
-    pub fn ends(&self) -> Option<(Progress, &Note)> {
+    pub fn ends(&self) -> Option<(Progress, &ReceiptFields)> {
         match self {
-            Self::Complete(note) => Some((Progress::Finished, note)),
-            Self::Reject(note) => Some((Progress::Rejected, note)),
+            Self::Complete(fields) => Some((Progress::Finished, fields)),
+            Self::Reject(fields) => Some((Progress::Rejected, fields)),
             Self::Renew | Self::Release(_) | Self::Undo(_) => None,
         }
     }
@@ -245,7 +248,7 @@ pub fn write(op: &Op, me: Id, record: &Record, held: impl Fn() -> Duration, stam
         return Decision::Answer(HolderWrite::FencedOut);
     }
     let started = is_started(record);
-    let receipt = || op.ends().map(|(progress, note)| note.receipt(progress, stamp.now));
+    let receipt = || op.ends().map(|(progress, fields)| fields.receipt(progress, stamp.now));
     // A success deletes the recorded steps. A dead letter keeps them, so that its replay can resume.
     let data = || if matches!(op, Op::Complete(_)) { Bytes::new() } else { record.data.clone() };
     let next = match (record.state, op) {
@@ -302,10 +305,13 @@ fn undo_claim(record: &Record, found: &Option<Receipt>, stamp: Stamp) -> Record 
 /// A claim that timed out may still reach the store, and would then hold the key without a run. Writing this record first
 /// changes the version, so that the late claim fails its condition. An existing record keeps its content and age, so its
 /// holder can still complete it. A key without a record gets a released one.
-pub fn block_claim(ask: &Ask, condition: Option<&Stored>, stamp: Stamp) -> Record {
+pub fn block_claim(request: &ClaimRequest, condition: Option<&Stored>, stamp: Stamp) -> Record {
     match condition {
         None => {
-            let blank = Record { holder: Some(ask.holder), ..Record::blank(ask.verb, ask.lease, ask.ttl) };
+            let blank = Record {
+                holder: Some(request.holder),
+                ..Record::blank(request.mode, request.lease, request.ttl)
+            };
             higher(blank, stamp).stamped(stamp)
         }
         Some(stored) => Record { aged: stored.full_age(), ..stored.record.clone() }.stamped(stamp),

@@ -16,14 +16,14 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::{Amend, Entry, First, MAX_ATTEMPTS, Status, pause, stable_hash};
+use crate::execution::DEFAULT_TTL;
 use crate::history::{KeyHistory, event_name};
 use crate::key::Key;
 use crate::key::spaces::Space;
 use crate::key::spaces::hash;
-use crate::store::record::{Record, State, Verb};
+use crate::store::record::{Record, RunMode, State};
 use crate::store::{Store, StoreError, Stored};
 use crate::time::{duration_micros, micros};
-use crate::verbs::DEFAULT_TTL;
 
 /// The most bytes of JSON in the signals of one key.
 pub const SIGNALS_LIMIT: usize = 32 * 1024;
@@ -69,7 +69,7 @@ pub enum Posted {
 }
 
 /// Why a waiter can't tell how its wait has ended.
-pub(super) enum NotReceived {
+pub(crate) enum NotReceived {
     /// The key has too many names that have timed out.
     Full,
     Store(StoreError),
@@ -79,9 +79,9 @@ pub(super) enum NotReceived {
 #[derive(Debug, Default)]
 pub struct Swept {
     /// With the time of each.
-    pub(super) signals: Vec<(String, u64)>,
+    pub(crate) signals: Vec<(String, u64)>,
     /// The signals that came after a timeout, each with the number of waits for its name until then.
-    pub(super) dropped: Vec<(String, usize)>,
+    pub(crate) dropped: Vec<(String, usize)>,
 }
 
 impl Swept {
@@ -172,7 +172,7 @@ impl Mailbox {
     }
 
     /// How the wait of the run with this fence has ended. If it `times_out`, that is written unless a signal came first.
-    pub(super) async fn receive(
+    pub(crate) async fn receive(
         &self,
         (name, round): (&str, u32),
         fence: u64,
@@ -291,7 +291,7 @@ impl Mailbox {
             let (next, result) = decide(decode(seen.as_ref())?, read(&self.key).await?.as_ref())?;
             let Some((slots, ttl)) = next else { return Ok(result) };
             let data = serde_json::to_vec(&slots).map_err(|error| StoreError::refused(error.to_string()))?;
-            let blank = Record::blank(Verb::Lock, Duration::ZERO, ttl);
+            let blank = Record::blank(RunMode::Lock, Duration::ZERO, ttl);
             let (record, version) = (
                 Record { state: State::Done, data: data.into(), ..blank },
                 seen.as_ref().map(|seen| seen.version.clone()),
@@ -389,7 +389,7 @@ fn without_values(mut slots: Slots, key: Option<&Stored>) -> Option<(Slots, Dura
     Some((slots, key.map_or(DEFAULT_TTL, |key| key.record.ttl)))
 }
 
-pub(super) fn slot_name(name: &str) -> String {
+pub(crate) fn slot_name(name: &str) -> String {
     let is_plain =
         name.len() <= MAX_NAME_BYTES && !name.contains(|c: char| c.is_control() || "\"\\".contains(c));
     if is_plain { name.to_owned() } else { format!("#{}", event_name(name)) }

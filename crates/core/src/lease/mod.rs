@@ -4,9 +4,9 @@
 //! lost, they read the record. The holder's id in it says whose claim it is.
 
 mod attempts;
-mod blob;
+pub(crate) mod blob;
 mod claim;
-mod commit;
+pub(crate) mod commit;
 mod commit_traits;
 mod contender;
 mod control;
@@ -20,18 +20,17 @@ mod holder;
 mod identity;
 mod intent;
 pub mod machine;
-mod mailbox;
+pub(crate) mod mailbox;
 #[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod newest;
 #[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod parked;
-mod probe;
+pub(crate) mod probe;
 mod rejection;
 mod renewal;
 mod retry_after;
 mod route;
 mod status;
-mod steps;
 #[expect(missing_docs, reason = "internal to the pushonce crates")]
 mod tracking;
 mod undo;
@@ -50,22 +49,22 @@ pub use self::error::{
 };
 pub use self::extract::{Cause, NoLease, Reason};
 pub use self::handle::Lease;
-pub use self::holder::{Claims, NotOurs};
-pub use self::machine::{Ask, Force, HolderWrite, Note, Op, Stamp, Taken, higher};
+pub use self::holder::{Claims, UnconfirmedClaim};
+pub use self::machine::{ClaimDenied, ClaimRequest, Force, HolderWrite, Op, ReceiptFields, Stamp, higher};
 pub(crate) use self::newest::EntityVersion;
 pub(crate) use self::parked::ParkedBy;
 pub(crate) use self::plumbing::*;
 pub use self::rejection::DeadLetter;
 pub use self::retry_after::RetryAfter;
 pub use self::status::{History, Status, is_started};
-pub use self::steps::{Destination, Items, PermanentFailure, Step, StepError, WorkError};
-pub(crate) use self::steps::{
-    Trail, erase_steps, gather_steps, inline_steps, load_steps, repair, settle_steps,
-};
 pub(crate) use self::tracking::RunFailure;
 pub(crate) use self::undo::can_undo;
 pub use self::update::{Amend, First};
 pub use crate::operator::reset::{Inspected, Reset};
+pub use crate::steps::{Destination, Items, PermanentFailure, Step, StepError, WorkError};
+pub(crate) use crate::steps::{
+    Trail, erase_steps, gather_steps, inline_steps, load_steps, repair, settle_steps,
+};
 pub(crate) use crate::timeouts::{MAX_ATTEMPTS, claim_timeout};
 use crate::timeouts::{backoff, pause};
 
@@ -81,10 +80,10 @@ pub(crate) mod plumbing {
     pub use super::newest::{EventVersion, InvalidVersion, Stale, Versioned};
     pub use super::parked::{Parked, Waiter};
     pub use super::probe::{NoWait, Point, Probe};
-    pub use super::steps::{
+    pub use super::tracking::{Diagnosis, Retain, Tracking, crash_of};
+    pub use crate::steps::{
         Batch, FailedStep, HELD_BACK, LossyStep, MAX_WAIT, NamedError, OutgoingEvent, Remark, Repair,
         Sleeper, StepEnd, StepLine, StepSummary, Story, UnfinishedStep, effect_id, is_step_or_item,
         signal_name,
     };
-    pub use super::tracking::{Diagnosis, Retain, Tracking, crash_of};
 }

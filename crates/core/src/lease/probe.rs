@@ -48,7 +48,7 @@ impl fmt::Debug for Probe {
 pub struct NoWait;
 
 /// Tells the run's probe, if it has one, that the run is at this point.
-pub(super) fn pass(holder: &Arc<Holder>, point: Point<'_>) -> Result<(), BoxError> {
+pub(crate) fn pass(holder: &Arc<Holder>, point: Point<'_>) -> Result<(), BoxError> {
     let Some(Probe(probe)) = holder.probe.get() else { return Ok(()) };
     let is_wait = |name| holder.steps.lock().waits.is_open(name);
     let lease = &Lease { holder: holder.clone() };

@@ -144,14 +144,14 @@ mod tests {
     use std::time::Duration;
 
     use super::{Status, round};
-    use crate::store::record::{Progress, Receipt, Record, State, Verb};
+    use crate::store::record::{Progress, Receipt, Record, RunMode, State};
     use crate::store::{Stored, Version};
 
     #[test]
     fn a_mark_is_held_and_then_started_and_a_done_key_is_done() {
         let status = |progress, age| {
             let receipt = Some(Receipt { progress, at: 0, message: None, delivery: None, result: None });
-            let blank = Record::blank(Verb::AtMostOnce, Duration::from_secs(10), Duration::from_secs(100));
+            let blank = Record::blank(RunMode::AtMostOnce, Duration::from_secs(10), Duration::from_secs(100));
             let record = Record { state: State::Done, receipt, ..blank };
             Status::of(&Stored { record, version: Version::number(1), age: Duration::from_secs(age) })
                 .to_string()

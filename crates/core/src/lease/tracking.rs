@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::attempts::{Attempt, AttemptLog, AttemptOutcome};
 use super::holder::Holder;
 use super::identity::Identity;
-use super::machine::{Ask, Note, Op, Stamp};
+use super::machine::{ClaimRequest, Op, ReceiptFields, Stamp};
 use super::status::Status;
-use super::steps::RunRecord;
 use super::{Amend, Claim, Continued, First, Panicked, Parked, Rejected, RunError, TimedOut};
 use crate::chain::chain;
 use crate::history::{EventTag, KeyHistory, TrackedEvent};
 use crate::key::hex;
 use crate::outcome::Outcome;
-use crate::store::record::{Ended, State, Verb};
+use crate::steps::RunRecord;
+use crate::store::record::{Ended, RunMode, State};
 use crate::store::{Record, Stored, Version};
 
 const MAX_STEP_BYTES: usize = 200;
@@ -46,16 +46,16 @@ pub enum Retain {
 /// The attempt of a run that has begun.
 #[derive(Debug, Clone)]
 pub(crate) struct OpenAttempt {
-    pub(super) tracking: Tracking,
+    pub(crate) tracking: Tracking,
     /// In microseconds since the Unix epoch.
     pub(super) began: u64,
     pub(crate) failure: Option<Box<RunFailure>>,
     /// The id and the event of the request that the run stores, because it has failed.
     pub(super) request: Option<Box<(String, EventTag)>>,
     /// What the key waits for after the run.
-    pub(super) parked: Option<Box<Parked>>,
+    pub(crate) parked: Option<Box<Parked>>,
     /// Set once a run with steps has ended.
-    pub(super) steps: Option<Box<RunRecord>>,
+    pub(crate) steps: Option<Box<RunRecord>>,
     /// Whether the count of failed runs starts again.
     pub(super) forgets_failures: bool,
 }
@@ -85,13 +85,13 @@ impl Tracking {
         next: &mut Record,
         previous: Option<&Stored>,
         resumes: bool,
-        ask: &Ask,
+        request: &ClaimRequest,
         stamp: Stamp,
     ) {
         self.identity.write(next, previous);
         next.members.remove(|it| &mut it.lacks_ttl);
         let is_stored = self.retain == Retain::OnClaim || self.is_replay;
-        let message = ask.note.message.as_deref();
+        let message = request.fields.message.as_deref();
         if previous.is_none() && !is_stored {
             if self.retain == Retain::UntilDone {
                 next.retain_for(message);
@@ -153,7 +153,7 @@ impl OpenAttempt {
     fn age_after_replay(&self, next: &Record, stamp: Stamp) -> Option<Duration> {
         let event = self.tracking.event.as_ref().filter(|_| self.tracking.is_replay)?;
         let message = self.failure.as_ref()?.message.as_deref();
-        (KeyHistory::of(next).has_one_event() && next.is_retained_for(message) && next.verb == Verb::Lock)
+        (KeyHistory::of(next).has_one_event() && next.is_retained_for(message) && next.mode == RunMode::Lock)
             .then(|| Duration::from_micros(stamp.now.saturating_sub(event.arrival)))
     }
 
@@ -259,7 +259,7 @@ impl Claim {
             let mut next = Box::new(Record { aged: stored.full_age(), ..stored.record.clone() });
             attempt.amend_write(
                 &mut next,
-                &Op::Complete(Note::default()),
+                &Op::Complete(ReceiptFields::default()),
                 &self.record,
                 || Duration::ZERO,
                 stamp,
@@ -300,7 +300,7 @@ impl RunFailure {
             outcome,
             step: step.map(|step| truncate(step, MAX_STEP_BYTES)),
             error: truncate(error, MAX_ERROR_BYTES),
-            message: holder.note.message.as_deref().map(str::to_owned),
+            message: holder.fields.message.as_deref().map(str::to_owned),
             marker: holder.reported(|report| report.marker.take()),
         })
     }

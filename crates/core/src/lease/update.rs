@@ -192,7 +192,7 @@ mod tests {
     use crate::key::{Consumer, Key};
     use crate::store::Memory;
     use crate::store::chaos::{Chaos, Fault, On};
-    use crate::store::record::Verb;
+    use crate::store::record::RunMode;
 
     fn entry() -> (Entry, Arc<Chaos>) {
         let chaos = Chaos::new(Arc::new(Memory::new()));
@@ -203,7 +203,7 @@ mod tests {
     /// Writes a record if the key has none.
     async fn put(entry: &Entry) -> Result<Amended<&'static str>, StoreError> {
         let decide = |standing: Option<&Stored>, stamp| {
-            let blank = Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO);
+            let blank = Record::blank(RunMode::Lock, Duration::ZERO, Duration::ZERO);
             Ok(match standing {
                 Some(_) => Amend::Leave("found"),
                 None => Amend::Write(Box::new(blank.stamped(stamp)), "written"),
@@ -215,7 +215,7 @@ mod tests {
     /// Adds a run to the record, or creates a record with one run.
     async fn count(entry: &Entry) -> Result<Amended<u32>, StoreError> {
         let decide = |standing: Option<&Stored>, stamp| {
-            let blank = || Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO);
+            let blank = || Record::blank(RunMode::Lock, Duration::ZERO, Duration::ZERO);
             let found = standing.map_or_else(blank, |stored| stored.record.clone());
             let runs = found.runs + 1;
             Ok(Amend::Write(Box::new(Record { runs, ..found }.stamped(stamp)), runs))
@@ -293,7 +293,7 @@ mod tests {
     /// Writes, but another writer is faster in each of the first `times` rounds.
     async fn overtaken(entry: &Entry, times: u32) -> (Result<Amended<()>, StoreError>, u32) {
         let blank =
-            |stamp| Box::new(Record::blank(Verb::Lock, Duration::ZERO, Duration::ZERO).stamped(stamp));
+            |stamp| Box::new(Record::blank(RunMode::Lock, Duration::ZERO, Duration::ZERO).stamped(stamp));
         let mut looks = 0;
         let amended = entry.amend(First::Unread, |standing, stamp| {
             looks += 1;

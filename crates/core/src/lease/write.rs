@@ -28,7 +28,7 @@ impl Claim {
     ///
     /// # Errors
     /// As [`renew`](Self::renew).
-    pub(super) async fn renew_with(&mut self, tries: u32) -> Result<HolderWrite, StoreError> {
+    pub(crate) async fn renew_with(&mut self, tries: u32) -> Result<HolderWrite, StoreError> {
         if self.record.data.len() < budget::MIN_BYTES {
             return self.renew_now(tries).await;
         }
@@ -170,10 +170,10 @@ mod tests {
 
     use super::*;
     use crate::key::{Consumer, Key};
-    use crate::lease::{Ask, Entry, Note, claim};
+    use crate::lease::{ClaimRequest, Entry, ReceiptFields, claim};
     use crate::random;
     use crate::store::chaos::{Chaos, Fault, On};
-    use crate::store::record::Verb;
+    use crate::store::record::RunMode;
     use crate::store::{Backend as _, Memory};
 
     /// A claim whose work has begun, on a store that fails on request.
@@ -182,7 +182,9 @@ mod tests {
         let key = Key::new(Consumer::default(), "k").unwrap();
         let entry = Arc::new(Entry { store: chaos.clone().into(), key });
         let lease = Duration::from_secs(900);
-        let Ok(Ok(mut claim)) = claim(entry, Ask::new(Verb::Lock, lease, lease, random::id())).await else {
+        let Ok(Ok(mut claim)) =
+            claim(entry, ClaimRequest::new(RunMode::Lock, lease, lease, random::id())).await
+        else {
             panic!("not won")
         };
         claim.begin();
@@ -198,7 +200,10 @@ mod tests {
         let answer = chaos.swap(&holder.entry.key, Some(&holder.version), &rewritten).await;
         assert!(matches!(answer, Ok(Swap::Written(_))), "{answer:?}");
         let began = Instant::now();
-        assert_eq!(holder.write(&Op::Complete(Note::default())).await.unwrap(), HolderWrite::Recorded);
+        assert_eq!(
+            holder.write(&Op::Complete(ReceiptFields::default())).await.unwrap(),
+            HolderWrite::Recorded
+        );
         assert_eq!(began.elapsed(), Duration::ZERO);
     }
 
@@ -215,7 +220,7 @@ mod tests {
             if let Some(fault) = read {
                 chaos.next(On::Read, fault);
             }
-            let answer = holder.write(&Op::Complete(Note::default())).await;
+            let answer = holder.write(&Op::Complete(ReceiptFields::default())).await;
             assert_eq!(matches!(answer, Ok(HolderWrite::Recorded)), stored, "{swap:?} {read:?}: {answer:?}");
             assert_eq!(chaos.trips().swaps, swaps, "{swap:?} {read:?}");
         }
@@ -240,16 +245,19 @@ mod tests {
         let standby = Chaos::new(Arc::new(Memory::new()));
         holder.entry = Arc::new(Entry { store: standby.clone().into(), key: holder.entry.key.clone() });
         standby.always(On::Swap, Fault::LoseBefore);
-        assert!(holder.write(&Op::Complete(Note::default())).await.unwrap_err().is_transient());
+        assert!(holder.write(&Op::Complete(ReceiptFields::default())).await.unwrap_err().is_transient());
         standby.heal();
-        assert_eq!(holder.write(&Op::Complete(Note::default())).await.unwrap(), HolderWrite::FencedOut);
+        assert_eq!(
+            holder.write(&Op::Complete(ReceiptFields::default())).await.unwrap(),
+            HolderWrite::FencedOut
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_write_gives_up_after_six_tries() {
         let (mut holder, chaos) = holder().await;
         chaos.always(On::Swap, Fault::Fail);
-        assert!(holder.write(&Op::Complete(Note::default())).await.unwrap_err().is_transient());
+        assert!(holder.write(&Op::Complete(ReceiptFields::default())).await.unwrap_err().is_transient());
         assert_eq!(chaos.trips().swaps, u64::from(MAX_ATTEMPTS));
     }
 }

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::execution::{DEFAULT_LEASE, DEFAULT_TTL};
 use crate::history::KeyHistory;
 use crate::key::Key;
 use crate::lease::{Amend, Entry, First, Stamp, Status, erase_steps, higher};
-use crate::store::record::{Progress, Receipt, State, Verb};
+use crate::store::record::{Progress, Receipt, RunMode, State};
 use crate::store::{Record, StoreError, Stored};
-use crate::verbs::{DEFAULT_LEASE, DEFAULT_TTL};
 
 impl Entry {
     /// Makes the key done in any state, which fences out its holder. Returns the record that it found, and whether it has
     /// replaced that.
     pub async fn cancel(&self) -> Result<(Option<Stored>, bool), StoreError> {
         let cancelled = self.amend(First::Unread, |current, stamp| {
-            if current.is_some_and(|stored| stored.record.verb == Verb::Mutex) {
+            if current.is_some_and(|stored| stored.record.mode == RunMode::Mutex) {
                 return Err(StoreError::refused("the key is a mutex, which is never done"));
             }
             let is_closed = current.is_some_and(|stored| {
@@ -52,7 +52,7 @@ impl Entry {
 
 /// It stands for every stored request of the key's current work. Its lease is how long a run may still be in flight.
 pub(super) fn cancelled(current: Option<&Stored>, stamp: Stamp) -> Record {
-    let blank = || Record::blank(Verb::Lock, DEFAULT_LEASE, DEFAULT_TTL);
+    let blank = || Record::blank(RunMode::Lock, DEFAULT_LEASE, DEFAULT_TTL);
     let receipt =
         Receipt { progress: Progress::Finished, at: stamp.now, message: None, delivery: None, result: None };
     let cancel = |mut found: Record| {

@@ -3,7 +3,7 @@
 use super::cancel::cancelled;
 use crate::history::KeyHistory;
 use crate::lease::{Amend, Entry, First, Stamp, erase_steps, higher};
-use crate::store::record::{Progress, Receipt, State, Verb};
+use crate::store::record::{Progress, Receipt, RunMode, State};
 use crate::store::{Record, StoreError, Stored};
 
 impl Entry {
@@ -13,7 +13,7 @@ impl Entry {
         // After a lost response, the next try finds its own write, which names no chunks.
         let mut replaced = None;
         let erased = self.amend(First::Unread, |current, stamp| {
-            if current.is_some_and(|stored| stored.record.verb == Verb::Mutex) {
+            if current.is_some_and(|stored| stored.record.mode == RunMode::Mutex) {
                 return Err(StoreError::refused("the key is a mutex, which stores nothing of its work"));
             }
             if current.is_none_or(|stored| !stored.record.is_erased()) || replaced.is_none() {

@@ -165,11 +165,11 @@ mod tests {
 
     use super::*;
     use crate::key::Consumer;
-    use crate::lease::{Ask, Claim, Entry, HolderWrite, MAX_ATTEMPTS, Op, claim};
+    use crate::lease::{Claim, ClaimRequest, Entry, HolderWrite, MAX_ATTEMPTS, Op, claim};
     use crate::random;
     use crate::store::Memory;
     use crate::store::chaos::{Chaos, Fault, On};
-    use crate::store::record::{Ended, Verb};
+    use crate::store::record::{Ended, RunMode};
 
     /// A key that is held, behind a store that makes faults.
     async fn held() -> (Arc<Chaos>, Key, Claim) {
@@ -177,7 +177,9 @@ mod tests {
         let key = Key::new(Consumer::default(), "k").unwrap();
         let entry = Arc::new(Entry { store: chaos.clone().into(), key: key.clone() });
         let lease = Duration::from_secs(900);
-        let Ok(Ok(mut claim)) = claim(entry, Ask::new(Verb::Lock, lease, lease, random::id())).await else {
+        let Ok(Ok(mut claim)) =
+            claim(entry, ClaimRequest::new(RunMode::Lock, lease, lease, random::id())).await
+        else {
             panic!("not won")
         };
         claim.begin();

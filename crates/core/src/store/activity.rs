@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use super::record::{Record, State, Verb};
+use super::record::{Record, RunMode, State};
 use super::{Store, StoreError, Stored};
 use crate::chain::chain;
 use crate::key::Consumer;
@@ -115,7 +115,7 @@ async fn write(store: &Store, recent: &BTreeMap<Consumer, Activity>) -> Result<(
         newest.iter_mut().for_each(|(_, history)| history.drop_old_buckets(stamp.now));
         let all: BTreeMap<_, _> = newest.into_iter().take(MAX_CONSUMERS).collect();
         let data = serde_json::to_vec(&all).map_err(|error| StoreError::refused(error.to_string()))?.into();
-        let record = Record { state: State::Done, data, ..Record::blank(Verb::Lock, Duration::ZERO, TTL) };
+        let record = Record { state: State::Done, data, ..Record::blank(RunMode::Lock, Duration::ZERO, TTL) };
         Ok(Amend::Write(Box::new(record.stamped(stamp)), ()))
     });
     written.await.map(drop)

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use super::record::{Record, State, Verb};
+use super::record::{Record, RunMode, State};
 use super::{Store, StoreError, Stored};
 use crate::chain::chain;
 use crate::key::Consumer;
@@ -70,7 +70,7 @@ async fn write(store: &Store, consumers: &[Consumer]) -> Result<(), StoreError> 
         newest.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
         let names: Names = newest.into_iter().take(CONSUMERS).collect();
         let data = serde_json::to_vec(&names).map_err(|error| StoreError::refused(error.to_string()))?.into();
-        let record = Record { state: State::Done, data, ..Record::blank(Verb::Lock, Duration::ZERO, TTL) };
+        let record = Record { state: State::Done, data, ..Record::blank(RunMode::Lock, Duration::ZERO, TTL) };
         Ok(Amend::Write(Box::new(record.stamped(stamp)), ()))
     });
     written.await.map(drop)

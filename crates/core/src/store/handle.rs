@@ -25,7 +25,7 @@ use crate::timeouts::CLAIM_TIMEOUT;
 /// By the backend's address, so that handles which are made from one `Arc` share their load.
 static BACKENDS: Mutex<BTreeMap<usize, Weak<Shared>>> = Mutex::new(BTreeMap::new());
 
-/// A store, for the layer and the verbs. Its clones are the same store.
+/// A store, for the layer, `lock`, `mutex` and `at_most_once`. Its clones are the same store.
 ///
 /// ```
 /// use pushonce::Store;

@@ -114,7 +114,8 @@ impl Memory {
         if seen.is_none() && shard.len() == shard.capacity() {
             let now = micros(self.clock.wall() + self.advance.get());
             shard.retain(|other, entry| entry.record.expires > now || other.0 == *key);
-            // So that duplicates don't sweep a full map again and again.
+            // Normally the insert below grows a map that is still full. A duplicate inserts nothing, so the map would stay
+            // full, and every further duplicate would sweep it again. Grow it now.
             shard.reserve(1);
         }
         let (version, written) = (self.versions.fetch_add(1, Ordering::Relaxed) + 1, self.monotonic());

@@ -35,10 +35,10 @@ pub enum State {
     Done,
 }
 
-/// The verb of a run.
+/// The mode of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verb {
+pub enum RunMode {
     /// Once: recorded after a success, then skipped.
     Lock,
     /// One at a time: released after each run, never done.
@@ -47,14 +47,14 @@ pub enum Verb {
     AtMostOnce,
 }
 
-impl Verb {
-    /// Whether two verbs can't use the same key at the same time.
+impl RunMode {
+    /// Whether two modes can't use the same key at the same time.
     pub fn excludes(self, other: Self) -> bool {
         (self == Self::Mutex) != (other == Self::Mutex)
     }
 }
 
-impl fmt::Display for Verb {
+impl fmt::Display for RunMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Lock => "lock",
@@ -117,8 +117,9 @@ pub struct Record {
     pub format: u16,
     /// The state.
     pub state: State,
-    /// The verb of the last claim.
-    pub verb: Verb,
+    /// The mode of the last claim.
+    #[serde(rename = "verb")]
+    pub mode: RunMode,
     /// Rises with each claim and release. Your own database can use it to reject a holder that was replaced.
     pub fence: u64,
     /// The id of the last claim. `None` after a reset.
@@ -166,11 +167,11 @@ pub struct Record {
 
 impl Record {
     /// A released record without a history, for a new key.
-    pub fn blank(verb: Verb, lease: Duration, ttl: Duration) -> Self {
+    pub fn blank(mode: RunMode, lease: Duration, ttl: Duration) -> Self {
         Self {
             format: FORMAT,
             state: State::Released,
-            verb,
+            mode,
             fence: 0,
             holder: None,
             token: Id::from_bits(0),

@@ -149,13 +149,15 @@ pub async fn probe(limit: Duration) -> bool {
 
 async fn attempt(store: Store, state: Readiness, grant_deadline: Instant) {
     const FAILS: &str = "the startup probe fails until the store responds: check its URL, the network and the service's roles";
-    let ask = async {
+    let request = async {
         match Space::Startup.key("probe") {
             Ok(key) if state == Readiness::NeedsRead => store.read(&key).await.map(drop),
             _ => store.check().await,
         }
     };
-    match timeout(ATTEMPT_TIMEOUT, ask).await.unwrap_or_else(|_| Err(StoreError::unavailable("no response")))
+    match timeout(ATTEMPT_TIMEOUT, request)
+        .await
+        .unwrap_or_else(|_| Err(StoreError::unavailable("no response")))
     {
         Ok(()) => watch(&store, Readiness::Ready),
         Err(error) if store.is_access_denied(&error) && Instant::now() < grant_deadline => {

@@ -10,8 +10,8 @@ use serde_json::json;
 use super::client::{Client, expect, put};
 use super::trial::{LONG, Trial};
 use super::{Breach, must};
-use pushonce_core::lease::{Claim, HolderWrite, Op, Taken};
-use pushonce_core::store::record::{Ended, Record, State, Verb};
+use pushonce_core::lease::{Claim, ClaimDenied, HolderWrite, Op};
+use pushonce_core::store::record::{Ended, Record, RunMode, State};
 use pushonce_core::time::Clock;
 
 /// How many clients claim at once.
@@ -87,8 +87,8 @@ async fn one_wins(client: &Client) -> Result<(), Breach> {
                 claim.begin();
                 winners.push(claim);
             }
-            Err(Taken::Held { .. }) => {}
-            Err(Taken::Done { .. }) | Err(Taken::Misuse { .. }) => {
+            Err(ClaimDenied::Held { .. }) => {}
+            Err(ClaimDenied::Done { .. }) | Err(ClaimDenied::Misuse { .. }) => {
                 return Err(Breach::new("a racing claim was neither won nor held"));
             }
         }
@@ -105,7 +105,7 @@ async fn one_wins(client: &Client) -> Result<(), Breach> {
 
 pub(super) async fn a_mutex_is_never_done(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let client = t.client(&key).verb(Verb::Mutex);
+    let client = t.client(&key).mode(RunMode::Mutex);
     let mut fence = 0;
     for round in 0..4 {
         let mut claim = client.wins().await?;
@@ -122,32 +122,32 @@ pub(super) async fn a_mutex_is_never_done(t: &Trial) -> Result<(), Breach> {
 
 pub(super) async fn a_live_key_of_another_verb_is_misuse(t: &Trial) -> Result<(), Breach> {
     for (at, (current, asked)) in [
-        (Verb::Lock, Verb::Mutex),
-        (Verb::AtMostOnce, Verb::Mutex),
-        (Verb::Mutex, Verb::Lock),
-        (Verb::Mutex, Verb::AtMostOnce),
+        (RunMode::Lock, RunMode::Mutex),
+        (RunMode::AtMostOnce, RunMode::Mutex),
+        (RunMode::Mutex, RunMode::Lock),
+        (RunMode::Mutex, RunMode::AtMostOnce),
     ]
     .into_iter()
     .enumerate()
     {
         let key = t.key(&format!("k{at}"))?;
-        let mut claim = t.client(&key).verb(current).wins().await?;
-        t.client(&key).verb(asked).is_misused().await?;
-        if current == Verb::Lock {
+        let mut claim = t.client(&key).mode(current).wins().await?;
+        t.client(&key).mode(asked).is_misused().await?;
+        if current == RunMode::Lock {
             // A done key is live too.
             expect(&mut claim, &t.client(&key).completes(), HolderWrite::Recorded).await?;
-            t.client(&key).verb(asked).is_misused().await?;
+            t.client(&key).mode(asked).is_misused().await?;
         }
-        if current == Verb::Mutex {
+        if current == RunMode::Mutex {
             // A released key is not live, so another execution mode can claim it.
             expect(&mut claim, &Op::Release(Ended::Fresh), HolderWrite::Recorded).await?;
-            t.client(&key).verb(asked).crashes().await?;
-            t.client(&key).verb(current).is_misused().await?;
+            t.client(&key).mode(asked).crashes().await?;
+            t.client(&key).mode(current).is_misused().await?;
         }
     }
     let key = t.key("shared")?;
-    t.client(&key).verb(Verb::Lock).crashes().await?;
-    t.client(&key).verb(Verb::AtMostOnce).is_held().await.map(drop)
+    t.client(&key).mode(RunMode::Lock).crashes().await?;
+    t.client(&key).mode(RunMode::AtMostOnce).is_held().await.map(drop)
 }
 
 pub(super) async fn the_lease_and_ttl_in_the_record_count(t: &Trial) -> Result<(), Breach> {

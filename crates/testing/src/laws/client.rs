@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::trial::{LONG, Poller, Trial};
 use super::{Breach, must};
 use pushonce_core::key::Key;
-use pushonce_core::lease::{Ask, Note, Taken};
 use pushonce_core::lease::{Claim, Entry, HolderWrite, Op, claim};
+use pushonce_core::lease::{ClaimDenied, ClaimRequest, ReceiptFields};
 use pushonce_core::random;
-use pushonce_core::store::record::{Receipt, Verb};
+use pushonce_core::store::record::{Receipt, RunMode};
 use pushonce_core::store::{Store, StoreError};
 use pushonce_core::time::Clock;
 
@@ -17,24 +17,31 @@ use pushonce_core::time::Clock;
 #[derive(Debug, Clone)]
 pub(super) struct Client {
     entry: Entry,
-    verb: Verb,
+    mode: RunMode,
     lease: Duration,
     ttl: Duration,
     digest: Option<[u8; 32]>,
-    note: Note,
+    fields: ReceiptFields,
 }
 
 impl Trial {
     /// A client that uses `lock` with a long lease and ttl.
     pub(super) fn client(&self, key: &Key) -> Client {
         let entry = Entry { store: self.store().clone(), key: key.clone() };
-        Client { entry, verb: Verb::Lock, lease: LONG, ttl: LONG, digest: None, note: Note::default() }
+        Client {
+            entry,
+            mode: RunMode::Lock,
+            lease: LONG,
+            ttl: LONG,
+            digest: None,
+            fields: ReceiptFields::default(),
+        }
     }
 }
 
 impl Client {
-    pub(super) fn verb(mut self, verb: Verb) -> Self {
-        self.verb = verb;
+    pub(super) fn mode(mut self, mode: RunMode) -> Self {
+        self.mode = mode;
         self
     }
 
@@ -54,7 +61,7 @@ impl Client {
     }
 
     pub(super) fn message(mut self, message: &str) -> Self {
-        self.note.message = Some(message.into());
+        self.fields.message = Some(message.into());
         self
     }
 
@@ -71,15 +78,15 @@ impl Client {
     }
 
     /// Claims the key once.
-    pub(super) async fn try_claim(&self) -> Result<Result<Claim, Taken>, StoreError> {
-        let mut ask = Ask::new(self.verb, self.lease, self.ttl, random::id());
-        ask.digest = self.digest;
-        ask.note = self.note.clone();
-        claim(Arc::new(self.entry.clone()), ask).await
+    pub(super) async fn try_claim(&self) -> Result<Result<Claim, ClaimDenied>, StoreError> {
+        let mut request = ClaimRequest::new(self.mode, self.lease, self.ttl, random::id());
+        request.digest = self.digest;
+        request.fields = self.fields.clone();
+        claim(Arc::new(self.entry.clone()), request).await
     }
 
     /// Claims the key, and tries again while the store fails.
-    pub(super) async fn ask(&self) -> Result<Result<Claim, Taken>, Breach> {
+    pub(super) async fn ask(&self) -> Result<Result<Claim, ClaimDenied>, Breach> {
         Ok(self.poller("a claim gets a response").retry(|| self.try_claim()).await??)
     }
 
@@ -92,11 +99,11 @@ impl Client {
                     claim.begin();
                     return Ok(claim);
                 }
-                Err(Taken::Held { .. }) => poller.wait().await?,
+                Err(ClaimDenied::Held { .. }) => poller.wait().await?,
                 // Under faults, an abandoned mark looks done until it is undone.
-                Err(Taken::Done { .. }) if self.verb == Verb::AtMostOnce => poller.wait().await?,
-                Err(Taken::Done { .. }) => return Err(Breach::new("a free key was reported as done")),
-                Err(Taken::Misuse { current }) => {
+                Err(ClaimDenied::Done { .. }) if self.mode == RunMode::AtMostOnce => poller.wait().await?,
+                Err(ClaimDenied::Done { .. }) => return Err(Breach::new("a free key was reported as done")),
+                Err(ClaimDenied::Misuse { current }) => {
                     return Err(Breach::new(format!("a free key was reported as used by {current}")));
                 }
             }
@@ -118,7 +125,7 @@ impl Client {
     /// Checks that another client holds the key. Returns the rest of its lease.
     pub(super) async fn is_held(&self) -> Result<Duration, Breach> {
         match self.ask().await? {
-            Err(Taken::Held { left }) => Ok(left),
+            Err(ClaimDenied::Held { left }) => Ok(left),
             other => Err(Breach::new(format!("a held key was reported as {}", short(other)))),
         }
     }
@@ -126,7 +133,7 @@ impl Client {
     /// Checks that the key is done. Returns its receipt, and whether the payload is different.
     pub(super) async fn is_done(&self) -> Result<(Option<Receipt>, bool), Breach> {
         match self.ask().await? {
-            Err(Taken::Done { receipt, conflict }) => Ok((receipt, conflict)),
+            Err(ClaimDenied::Done { receipt, conflict }) => Ok((receipt, conflict)),
             other => Err(Breach::new(format!("a done key was reported as {}", short(other)))),
         }
     }
@@ -134,17 +141,17 @@ impl Client {
     /// Checks that another execution mode uses the key.
     pub(super) async fn is_misused(&self) -> Result<(), Breach> {
         match self.ask().await? {
-            Err(Taken::Misuse { .. }) => Ok(()),
+            Err(ClaimDenied::Misuse { .. }) => Ok(()),
             other => Err(Breach::new(format!("a key of another verb was reported as {}", short(other)))),
         }
     }
 
     pub(super) fn completes(&self) -> Op {
-        Op::Complete(self.note.clone())
+        Op::Complete(self.fields.clone())
     }
 
     pub(super) fn rejects(&self) -> Op {
-        Op::Reject(self.note.clone())
+        Op::Reject(self.fields.clone())
     }
 
     fn poller(&self, what: &'static str) -> Poller {
@@ -152,15 +159,15 @@ impl Client {
     }
 }
 
-fn short(claimed: Result<Claim, Taken>) -> &'static str {
+fn short(claimed: Result<Claim, ClaimDenied>) -> &'static str {
     match claimed {
         Ok(mut claim) => {
             claim.begin();
             "won"
         }
-        Err(Taken::Held { .. }) => "held",
-        Err(Taken::Done { .. }) => "done",
-        Err(Taken::Misuse { .. }) => "misuse",
+        Err(ClaimDenied::Held { .. }) => "held",
+        Err(ClaimDenied::Done { .. }) => "done",
+        Err(ClaimDenied::Misuse { .. }) => "misuse",
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::trial::Trial;
 use super::{Breach, must};
 use pushonce_core::random;
-use pushonce_core::store::record::{DATA_LIMIT, Ended, Progress, Receipt, Record, State, Verb};
+use pushonce_core::store::record::{DATA_LIMIT, Ended, Progress, Receipt, Record, RunMode, State};
 use pushonce_core::store::{StoreError, Swap};
 
 /// Writes a record and checks that it comes back unchanged.
@@ -30,7 +30,7 @@ pub(super) async fn every_field_comes_back(t: &Trial) -> Result<(), Breach> {
     };
     let full = Record {
         state: State::Done,
-        verb: Verb::AtMostOnce,
+        mode: RunMode::AtMostOnce,
         // A floating-point number would round this.
         fence: (1 << 53) + 1,
         aged: Duration::from_micros(1),
@@ -44,7 +44,7 @@ pub(super) async fn every_field_comes_back(t: &Trial) -> Result<(), Breach> {
     comes_back(t, "full", &full).await?;
     let extreme = Record {
         state: State::Released,
-        verb: Verb::Mutex,
+        mode: RunMode::Mutex,
         fence: u64::MAX,
         lease: Duration::from_micros(u64::MAX),
         ttl: Duration::ZERO,

@@ -7,7 +7,7 @@ use super::trial::{LONG, Trial, expect_progress};
 use super::{Breach, must};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{HolderWrite, Op};
-use pushonce_core::store::record::{Ended, Progress, State, Verb};
+use pushonce_core::store::record::{Ended, Progress, RunMode, State};
 use pushonce_core::time::{duration_micros, micros};
 
 pub(super) async fn a_completed_key_skips_duplicates_with_its_receipt(t: &Trial) -> Result<(), Breach> {
@@ -105,9 +105,9 @@ pub(super) async fn a_done_key_is_neither_renewed_nor_released(t: &Trial) -> Res
 }
 
 pub(super) async fn a_release_never_deletes(t: &Trial) -> Result<(), Breach> {
-    for (verb, ended) in [(Verb::Lock, Ended::Failed), (Verb::Mutex, Ended::Fresh)] {
-        let key = t.key(&verb.to_string())?;
-        let mut claim = t.client(&key).verb(verb).wins().await?;
+    for (mode, ended) in [(RunMode::Lock, Ended::Failed), (RunMode::Mutex, Ended::Fresh)] {
+        let key = t.key(&mode.to_string())?;
+        let mut claim = t.client(&key).mode(mode).wins().await?;
         let fence = claim.record.fence;
         expect(&mut claim, &Op::Release(ended), HolderWrite::Recorded).await?;
         let current = t.current(&key).await?.record;
@@ -202,7 +202,7 @@ pub(super) async fn a_crash_is_remembered(t: &Trial) -> Result<(), Breach> {
 
 pub(super) async fn a_successful_mutex_leaves_no_history(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let client = t.client(&key).verb(Verb::Mutex);
+    let client = t.client(&key).mode(RunMode::Mutex);
     for ended in [Ended::Failed, Ended::Fresh] {
         let mut claim = client.wins().await?;
         expect(&mut claim, &Op::Release(ended), HolderWrite::Recorded).await?;

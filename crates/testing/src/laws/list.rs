@@ -150,7 +150,7 @@ Lease {
         broken by [KeepsReleased];
     claims::a_live_key_of_another_verb_is_misuse,
         "a live key of a mutex, claimed by lock or at_most_once, or the reverse: misuse",
-        broken by [Loses(Verb)];
+        broken by [Loses(RunMode)];
     claims::the_lease_and_ttl_in_the_record_count,
         "the lease and the ttl in the record decide, not those of a new claim",
         broken by [Loses(Lease), Loses(Ttl)];

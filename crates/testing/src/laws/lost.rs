@@ -9,7 +9,7 @@ use super::{Breach, must};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Claim, HolderWrite, Op};
 use pushonce_core::store::chaos::{Chaos, Fault, On};
-use pushonce_core::store::record::{Ended, Progress, State, Verb};
+use pushonce_core::store::record::{Ended, Progress, RunMode, State};
 
 /// Three ways to lose a response: the write never arrives, has arrived, or arrives later.
 pub(super) const LOST: [Fault; 3] =
@@ -83,11 +83,11 @@ pub(super) async fn a_takeover_whose_answer_was_lost_is_won_once(t: &Trial) -> R
 
 pub(super) async fn a_mark_whose_answer_was_lost_is_won_once(t: &Trial) -> Result<(), Breach> {
     for (key, fault) in cases(t)? {
-        let (client, chaos) = faulty(t, &t.client(&key).verb(Verb::AtMostOnce));
+        let (client, chaos) = faulty(t, &t.client(&key).mode(RunMode::AtMostOnce));
         chaos.next(On::Claim, fault);
         let mut claim = wins(&client, fault).await?;
         must!(!chaos.has_next(), "there was no mark for the fault {fault:?}");
-        t.client(&key).verb(Verb::AtMostOnce).is_held().await?;
+        t.client(&key).mode(RunMode::AtMostOnce).is_held().await?;
         is_won_once(t, &mut claim, fault).await?;
     }
     Ok(())

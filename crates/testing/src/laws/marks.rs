@@ -5,10 +5,10 @@ use super::trial::{LONG, Trial, progress};
 use super::{Breach, must};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{HolderWrite, Op};
-use pushonce_core::store::record::{Ended, Progress, Receipt, State, Verb};
+use pushonce_core::store::record::{Ended, Progress, Receipt, RunMode, State};
 
 fn marker(t: &Trial, key: &Key) -> Client {
-    t.client(key).verb(Verb::AtMostOnce)
+    t.client(key).mode(RunMode::AtMostOnce)
 }
 
 async fn learns(client: &Client, right: Progress) -> Result<Option<Receipt>, Breach> {

@@ -9,7 +9,7 @@ use super::{Breach, must};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Claim, Force, HolderWrite, Op, Reset};
 use pushonce_core::store::chaos::{Chaos, On};
-use pushonce_core::store::record::{Ended, Record, State, Verb};
+use pushonce_core::store::record::{Ended, Record, RunMode, State};
 use pushonce_core::store::{Backend, BoxFuture, Store, StoreError, Stored, Swap, Version};
 
 /// Resets a key, and tries again while the store fails.
@@ -31,13 +31,13 @@ async fn frees(t: &Trial, key: &Key, force: Force) -> Result<Record, Breach> {
 /// Holders to reset, and whether that needs force.
 async fn holders(t: &Trial) -> Result<Vec<(Claim, Force)>, Breach> {
     let mut holders = Vec::new();
-    for verb in [Verb::Lock, Verb::Mutex, Verb::AtMostOnce] {
-        let live = t.client(&t.key(&format!("{verb} live"))?).verb(verb);
+    for mode in [RunMode::Lock, RunMode::Mutex, RunMode::AtMostOnce] {
+        let live = t.client(&t.key(&format!("{mode} live"))?).mode(mode);
         holders.push((live.wins().await?, Force::Yes));
-        let lapsed = t.client(&t.key(&format!("{verb} lapsed"))?).verb(verb).lease(t.short());
+        let lapsed = t.client(&t.key(&format!("{mode} lapsed"))?).mode(mode).lease(t.short());
         holders.push((lapsed.wins().await?, Force::No));
-        if verb != Verb::Mutex {
-            let done = t.client(&t.key(&format!("{verb} done"))?).verb(verb);
+        if mode != RunMode::Mutex {
+            let done = t.client(&t.key(&format!("{mode} done"))?).mode(mode);
             let claim = done.wins().await?;
             // This claim doesn't know that its key is done, as after a lost response.
             expect(&mut claim.twin(), &done.completes(), HolderWrite::Recorded).await?;
@@ -88,14 +88,14 @@ pub(super) async fn a_reset_raises_the_fence_and_deletes_nothing(t: &Trial) -> R
 }
 
 pub(super) async fn a_live_claim_is_reset_only_when_forced(t: &Trial) -> Result<(), Breach> {
-    for verb in [Verb::Lock, Verb::Mutex, Verb::AtMostOnce] {
-        let key = t.key(&verb.to_string())?;
-        let client = t.client(&key).verb(verb);
+    for mode in [RunMode::Lock, RunMode::Mutex, RunMode::AtMostOnce] {
+        let key = t.key(&mode.to_string())?;
+        let client = t.client(&key).mode(mode);
         let mut claim = client.wins().await?;
         let before = t.current(&key).await?;
         match resets(t, &key, Force::No).await? {
             Reset::Held { left } => must!(left <= LONG, "a lease of {LONG:?} has {left:?} left"),
-            other => return Err(Breach::new(format!("a reset of a live {verb} returned {other:?}"))),
+            other => return Err(Breach::new(format!("a reset of a live {mode} returned {other:?}"))),
         }
         must!(t.current(&key).await?.version == before.version, "a reset that was refused wrote something");
         let op = Op::Undo(claim.found.clone());
@@ -103,7 +103,7 @@ pub(super) async fn a_live_claim_is_reset_only_when_forced(t: &Trial) -> Result<
         client.crashes().await?;
         let record = frees(t, &key, Force::Yes).await?;
         let history = (record.ended, record.runs);
-        must!(history == (Ended::Unknown, 1), "a reset of a live {verb} left the history {history:?}");
+        must!(history == (Ended::Unknown, 1), "a reset of a live {mode} left the history {history:?}");
     }
     Ok(())
 }
@@ -112,11 +112,12 @@ pub(super) async fn a_reset_key_runs_again(t: &Trial) -> Result<(), Breach> {
     for (claim, force) in holders(t).await? {
         let key = claim.entry.key.clone();
         frees(t, &key, force).await?;
-        let client = t.client(&key).verb(claim.record.verb);
+        let client = t.client(&key).mode(claim.record.mode);
         let mut next = client.wins().await?;
         let history = (next.record.ended, next.record.runs);
         must!(history == (Ended::Unknown, 1), "after a reset {key} has the history {history:?}");
-        let op = if next.record.verb == Verb::Mutex { Op::Release(Ended::Fresh) } else { client.completes() };
+        let op =
+            if next.record.mode == RunMode::Mutex { Op::Release(Ended::Fresh) } else { client.completes() };
         expect(&mut next, &op, HolderWrite::Recorded).await?;
     }
     let key = t.key("expired")?;

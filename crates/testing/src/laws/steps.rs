@@ -4,10 +4,10 @@ use super::client::{expect, put};
 use super::trial::Trial;
 use super::{Breach, must};
 use pushonce_core::__private::VALUE_LIMIT;
+use pushonce_core::execution::lock;
 use pushonce_core::lease::{HolderWrite, Lease, Op};
 use pushonce_core::store::BoxError;
 use pushonce_core::store::record::{Ended, State};
-use pushonce_core::verbs::lock;
 
 const STEPS: &[u8] = br#"{"steps":[{"name":"charge","at_us":1,"value":12}]}"#;
 

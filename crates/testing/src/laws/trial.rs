@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Breach, Subject, must};
 use pushonce_core::key::{Consumer, Key, join};
 use pushonce_core::random;
-use pushonce_core::store::record::{Ended, Progress, Receipt, Record, State, Verb};
+use pushonce_core::store::record::{Ended, Progress, Receipt, Record, RunMode, State};
 use pushonce_core::store::{Store, StoreError, Stored, Swap, Version};
 use pushonce_core::time::{Clock, Stopwatch, micros};
 
@@ -81,7 +81,7 @@ impl Trial {
             written: micros(self.store.clock().wall()),
             // Far in the future, so that garbage collection doesn't remove it.
             expires: 4_000_000_000_000_000,
-            ..Record::blank(Verb::Lock, LONG, LONG)
+            ..Record::blank(RunMode::Lock, LONG, LONG)
         }
     }
 

@@ -11,7 +11,7 @@ use super::{Breach, must};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{HolderWrite, Op};
 use pushonce_core::store::chaos::{Chaos, Fault, On};
-use pushonce_core::store::record::{Ended, Progress, Record, State, Verb};
+use pushonce_core::store::record::{Ended, Progress, Record, RunMode, State};
 use pushonce_core::store::{Backend, BoxFuture, Store, StoreError, Stored, Swap, Version};
 use pushonce_core::time::Clock;
 
@@ -123,7 +123,7 @@ pub(super) async fn a_failed_takeover_leaves_the_holder_its_claim(t: &Trial) -> 
 
 pub(super) async fn an_unconfirmed_mark_is_undone(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let client = t.client(&key).verb(Verb::AtMostOnce);
+    let client = t.client(&key).mode(RunMode::AtMostOnce);
     gives_up(t, &client, Fault::LoseAnswer).await?;
     let free = is_free(t, &key).await?;
     must!(free.is_some_and(|record| record.receipt.is_none()), "an undone mark left no record, or a receipt");
@@ -131,8 +131,8 @@ pub(super) async fn an_unconfirmed_mark_is_undone(t: &Trial) -> Result<(), Breac
 }
 
 pub(super) async fn a_dropped_claim_restores_the_record(t: &Trial) -> Result<(), Breach> {
-    for (at, (verb, fault)) in
-        [(Verb::Lock, None), (Verb::AtMostOnce, None), (Verb::AtMostOnce, Some(Fault::LoseAnswer))]
+    for (at, (mode, fault)) in
+        [(RunMode::Lock, None), (RunMode::AtMostOnce, None), (RunMode::AtMostOnce, Some(Fault::LoseAnswer))]
             .into_iter()
             .enumerate()
     {
@@ -149,7 +149,7 @@ pub(super) async fn a_dropped_claim_restores_the_record(t: &Trial) -> Result<(),
         if let Some(fault) = fault {
             chaos.next(On::Claim, fault);
         }
-        let dropped = t.client(&key).verb(verb).message("dropped").store(chaos.clone());
+        let dropped = t.client(&key).mode(mode).message("dropped").store(chaos.clone());
         match dropped.try_claim().await? {
             Ok(claim) => drop(claim),
             other => return Err(Breach::new(format!("a claim of a released key returned {other:?}"))),
@@ -160,12 +160,12 @@ pub(super) async fn a_dropped_claim_restores_the_record(t: &Trial) -> Result<(),
         };
         must!(free.fence > second.record.fence, "dropping a claim did not raise the fence");
         let found = (free.ended, free.runs);
-        must!(found == (Ended::Failed, 1), "a dropped {verb} left the history {found:?}");
+        must!(found == (Ended::Failed, 1), "a dropped {mode} left the history {found:?}");
         let receipt = free.receipt;
         must!(
             progress(receipt.as_ref()) == Some(Progress::Finished)
                 && receipt.as_ref().is_some_and(|receipt| receipt.message.as_deref() == Some("first")),
-            "a dropped {verb} left the receipt {receipt:?}"
+            "a dropped {mode} left the receipt {receipt:?}"
         );
     }
     Ok(())

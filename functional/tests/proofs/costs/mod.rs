@@ -68,7 +68,7 @@ fn the_operations_match_the_counted_trips() {
 fn record_size_and_retention_match_the_assumptions() {
     let sheet = Sheet::read();
     // A done record is kept for its ttl and a day; TTL policies and lifecycle rules can take another day to delete it.
-    let retention = pushonce_core::verbs::DEFAULT_TTL.as_secs() / seconds_of(1.0) as u64 + 1;
+    let retention = pushonce_core::execution::DEFAULT_TTL.as_secs() / seconds_of(1.0) as u64 + 1;
     let [datastore, bucket] = &sheet.by_use[..] else { panic!("expected two stores that are billed by use") };
     assert_eq!(datastore.days_kept, retention + 1);
     assert_eq!([sheet.redis.days_kept, sheet.sql.days_kept], [retention; 2]);

@@ -8,7 +8,7 @@ use pushonce_testing::support::log::Log;
 use super::script::Scripted;
 use crate::simulation::rng::Rng;
 
-const PAGE: &str = include_str!("../../../../crates/core/src/lease/steps/audit/findings.md");
+const PAGE: &str = include_str!("../../../../crates/core/src/steps/audit/findings.md");
 
 /// Each case has its runs and signals, between semicolons.
 const CASES: [(&str, &str); 63] = [

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use pushonce_core::store::record::Verb;
+use pushonce_core::store::record::RunMode;
 
 /// In hours, which are the steps of time. Two, so that half a lease can pass.
 pub(super) const LEASE: u8 = 2;
@@ -31,13 +31,13 @@ pub(super) enum Role {
 
 impl Role {
     /// The keys to claim, in order: the message's key, then the entity.
-    pub(super) const fn claims(self) -> &'static [(usize, Verb)] {
+    pub(super) const fn claims(self) -> &'static [(usize, RunMode)] {
         match self {
-            Self::Lock => &[(0, Verb::Lock)],
-            Self::Mutex => &[(0, Verb::Mutex)],
-            Self::AtMostOnce => &[(0, Verb::AtMostOnce)],
-            Self::Serialize => &[(0, Verb::Lock), (1, Verb::Mutex)],
-            Self::Entity => &[(1, Verb::Mutex)],
+            Self::Lock => &[(0, RunMode::Lock)],
+            Self::Mutex => &[(0, RunMode::Mutex)],
+            Self::AtMostOnce => &[(0, RunMode::AtMostOnce)],
+            Self::Serialize => &[(0, RunMode::Lock), (1, RunMode::Mutex)],
+            Self::Entity => &[(1, RunMode::Mutex)],
         }
     }
 }

@@ -7,8 +7,8 @@ use super::reached::Reached;
 use super::records::{Kept, Seen};
 use super::rules::{Gone, Run};
 use super::walk::{Answer, Attempt, Call, Claim, Holder, Stage, Walk, Wish};
-use pushonce_core::lease::machine::{self, Taken};
-use pushonce_core::store::record::{Ended, State, Verb};
+use pushonce_core::lease::machine::{self, ClaimDenied};
+use pushonce_core::store::record::{Ended, RunMode, State};
 
 impl Play<'_> {
     /// A delivery arrives.
@@ -23,14 +23,14 @@ impl Play<'_> {
     /// `claim::claim`.
     fn enter(&mut self, me: u8, part: usize) {
         let attempt = Attempt::default();
-        if self.verb(me, part) == Some(Verb::Mutex) {
+        if self.mode(me, part) == Some(RunMode::Mutex) {
             let walk = Walk::Claiming { attempt, earlier: false, call: Call::Read };
             return self.put(me, part, walk);
         }
         self.decide(me, part, attempt);
     }
 
-    pub(super) fn verb(&mut self, me: u8, part: usize) -> Option<Verb> {
+    pub(super) fn mode(&mut self, me: u8, part: usize) -> Option<RunMode> {
         self.world.holder(me)?.role.claims().get(part).map(|role| role.1)
     }
 
@@ -45,7 +45,7 @@ impl Play<'_> {
             let since = self.since(&attempt);
             return self.won(me, part, Claim { kept, version, found: attempt.found, since });
         }
-        let Some(verb) = self.verb(me, part) else { return };
+        let Some(mode) = self.mode(me, part) else { return };
         let mut stored = attempt.standing.as_ref().map(Seen::stored);
         if let (Some(stored), true) = (&mut stored, self.planted(Plant::EarlyTakeOver)) {
             stored.record.lease /= 2;
@@ -53,7 +53,7 @@ impl Play<'_> {
         if let (Some(stored), true) = (&mut stored, self.planted(Plant::DoneForALease)) {
             stored.record.ttl = stored.record.lease;
         }
-        match machine::claim(&self.ask(verb, me), None, stored.as_ref(), self.stamp(me)) {
+        match machine::claim(&self.ask(mode, me), None, stored.as_ref(), self.stamp(me)) {
             Ok(mut next) => {
                 if self.planted(Plant::FenceFromOne) {
                     next.fence = stored.as_ref().map_or(1, |stored| stored.record.fence + 1);
@@ -74,18 +74,18 @@ impl Play<'_> {
                 let call = Call::Swap { seen, next: Kept::of(*next) };
                 self.put(me, part, Walk::Claiming { attempt, earlier, call });
             }
-            Err(Taken::Held { .. }) if !self.planted(Plant::HeldIsDone) => {
+            Err(ClaimDenied::Held { .. }) if !self.planted(Plant::HeldIsDone) => {
                 self.reached(Reached::Held);
                 self.refused(me, part, attempt);
             }
-            Err(Taken::Held { .. }) | Err(Taken::Done { .. }) => {
+            Err(ClaimDenied::Held { .. }) | Err(ClaimDenied::Done { .. }) => {
                 if let Some(standing) = &attempt.standing {
                     let (key, standing) = (self.key(me, part), standing.clone());
                     self.skipped(key, &standing);
                 }
                 self.refused(me, part, attempt);
             }
-            Err(Taken::Misuse { .. }) => {
+            Err(ClaimDenied::Misuse { .. }) => {
                 self.reached(Reached::Misuse);
                 self.refused(me, part, attempt);
             }
@@ -176,7 +176,7 @@ impl Play<'_> {
     }
 
     fn is_fresh(&self, claim: &Claim) -> bool {
-        claim.kept.verb == Verb::AtMostOnce || claim.since * 2 < LEASE || self.planted(Plant::StaleWin)
+        claim.kept.mode == RunMode::AtMostOnce || claim.since * 2 < LEASE || self.planted(Plant::StaleWin)
     }
 
     /// `Attempt::ensure_fresh`, after this many renewals.

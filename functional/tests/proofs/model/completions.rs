@@ -7,19 +7,19 @@ use super::reached::Reached;
 use super::records::{Kept, Seen};
 use super::rules::Gone;
 use super::walk::{Answer, Call, Claim, Stage, Walk, Wish};
-use pushonce_core::lease::machine::{self, Decision, HolderWrite, Note, Op};
-use pushonce_core::store::record::{Ended, State, Verb};
+use pushonce_core::lease::machine::{self, Decision, HolderWrite, Op, ReceiptFields};
+use pushonce_core::store::record::{Ended, RunMode, State};
 
 /// The operation for a wish.
-fn op(wish: Wish, verb: Verb, claim: &Claim) -> Op {
+fn op(wish: Wish, mode: RunMode, claim: &Claim) -> Op {
     match wish {
         Wish::Check(_) | Wish::Keep | Wish::Send => Op::Renew,
         Wish::Undo { .. } | Wish::Withdraw => Op::Undo(claim.found.0.clone()),
-        Wish::End(How::Succeeded) if verb == Verb::Mutex => Op::Release(Ended::Fresh),
-        Wish::End(How::Succeeded) => Op::Complete(Note::default()),
+        Wish::End(How::Succeeded) if mode == RunMode::Mutex => Op::Release(Ended::Fresh),
+        Wish::End(How::Succeeded) => Op::Complete(ReceiptFields::default()),
         // An entity is released as if the work had failed.
-        Wish::End(How::Rejected) if verb == Verb::Mutex => Op::Release(Ended::Failed),
-        Wish::End(How::Rejected) => Op::Reject(Note::default()),
+        Wish::End(How::Rejected) if mode == RunMode::Mutex => Op::Release(Ended::Failed),
+        Wish::End(How::Rejected) => Op::Reject(ReceiptFields::default()),
         Wish::End(How::Failed) => Op::Release(Ended::Failed),
         Wish::End(How::Panicked | How::Cancelled) => Op::Release(Ended::Unknown),
     }
@@ -28,8 +28,8 @@ fn op(wish: Wish, verb: Verb, claim: &Claim) -> Op {
 impl Play<'_> {
     /// The start of the loop in `Claim::write`.
     pub(super) fn write(&mut self, me: u8, part: usize, claim: Claim, wish: Wish) {
-        let Some(verb) = self.verb(me, part) else { return };
-        let op = op(wish, verb, &claim);
+        let Some(mode) = self.mode(me, part) else { return };
+        let op = op(wish, mode, &claim);
         let mine = if self.planted(Plant::AnyHolder) { claim.kept.holder } else { None };
         let guarded = self.planted(Plant::LeaseGuardOnComplete) && matches!(op, Op::Complete(_));
         let step = if guarded && claim.since >= LEASE {
@@ -108,7 +108,7 @@ impl Play<'_> {
             Wish::End(how) => {
                 let key = self.key(me, part);
                 let completes =
-                    claim.kept.verb != Verb::Mutex && matches!(how, How::Succeeded | How::Rejected);
+                    claim.kept.mode != RunMode::Mutex && matches!(how, How::Succeeded | How::Rejected);
                 self.settled(key, me, completes, commit);
                 self.put(me, part, Walk::Off);
                 self.leave(me);
@@ -192,15 +192,15 @@ impl Play<'_> {
     }
 
     fn block_claim_since(&mut self, me: u8, part: usize, condition: Option<Seen>, began: u8) {
-        let Some(verb) = self.verb(me, part) else { return };
-        if began >= LEASE && verb != Verb::AtMostOnce {
+        let Some(mode) = self.mode(me, part) else { return };
+        if began >= LEASE && mode != RunMode::AtMostOnce {
             return self.gave_up(me, part);
         }
         let call = if self.planted(Plant::LookUpOnly) {
             Call::Read
         } else {
             let stored = condition.as_ref().map(Seen::stored);
-            let next = machine::block_claim(&self.ask(verb, me), stored.as_ref(), self.stamp(me));
+            let next = machine::block_claim(&self.ask(mode, me), stored.as_ref(), self.stamp(me));
             Call::Swap { seen: condition.as_ref().map(|seen| seen.version), next: Kept::of(next) }
         };
         self.put(me, part, Walk::BlockingClaim { condition, began, call });

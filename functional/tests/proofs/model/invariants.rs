@@ -8,7 +8,7 @@ use super::records::{Kept, Seen};
 use super::rules::{Gone, Rule, finished, number};
 use super::walk::{Holder, Stage, Walk};
 use pushonce_core::lease::Status;
-use pushonce_core::store::record::{State, Verb};
+use pushonce_core::store::record::{RunMode, State};
 use pushonce_core::time::duration_micros;
 
 impl Play<'_> {
@@ -41,7 +41,7 @@ impl Play<'_> {
             else {
                 return false;
             };
-            let span = if claim.kept.verb == Verb::AtMostOnce { TTL } else { LEASE };
+            let span = if claim.kept.mode == RunMode::AtMostOnce { TTL } else { LEASE };
             let knows = holder.lost || self.world.runs[usize::from(holder.number)].reset;
             holder.stage == Stage::Working && claim.since < span && !knows
         };

@@ -5,8 +5,8 @@
 //! `pushonce_core::lease::machine` and `Status::of`, all on real records.
 //!
 //! **Written again**, function by function: the async code around these decisions, because a model checker must
-//! compare states and can't compare futures. `claims` repeats `claim.rs` and `verbs/admit.rs`; `ends` repeats
-//! `write.rs`, `undo.rs` and `verbs/settle.rs`. The test `the_real_code_takes_the_same_steps` runs the real code
+//! compare states and can't compare futures. `claims` repeats `claim.rs` and `execution/admit.rs`; `ends` repeats
+//! `write.rs`, `undo.rs` and `execution/settle.rs`. The test `the_real_code_takes_the_same_steps` runs the real code
 //! along random paths of the model, and compares every call, every record and every write in flight. It does so
 //! for one key; only the simulation tests the real code with a key and an entity.
 //!
@@ -128,7 +128,7 @@ impl Model for Protocol {
                 if let (Walk::Held(claim), Stage::Working, true) = (walk, holder.stage, renews)
                     && claim.since > 0
                     && !holder.lost
-                    && claim.kept.verb != pushonce_core::store::record::Verb::AtMostOnce
+                    && claim.kept.mode != pushonce_core::store::record::RunMode::AtMostOnce
                 {
                     actions.push(Action::Renew(me, part));
                 }

@@ -6,8 +6,8 @@ use super::plant::Plant;
 use super::records::{Kept, Seen};
 use super::walk::{Answer, Call, Walk};
 use super::world::World;
-use pushonce_core::lease::machine::{Ask, Stamp};
-use pushonce_core::store::record::{Id, Verb};
+use pushonce_core::lease::machine::{ClaimRequest, Stamp};
+use pushonce_core::store::record::{Id, RunMode};
 
 /// The id of the holder with this number.
 pub(super) const fn id(number: u8) -> Id {
@@ -29,9 +29,9 @@ impl Play<'_> {
         if self.planted(Plant::NoToken) { Id::from_bits(0) } else { id(number) }
     }
 
-    pub(super) fn ask(&self, verb: Verb, number: u8) -> Ask {
+    pub(super) fn ask(&self, mode: RunMode, number: u8) -> ClaimRequest {
         let lease = if self.planted(Plant::LeaseForEver) { 1000 } else { LEASE.into() };
-        Ask::new(verb, hours(lease), hours(TTL.into()), self.id(number))
+        ClaimRequest::new(mode, hours(lease), hours(TTL.into()), self.id(number))
     }
 
     pub(super) fn stamp(&self, number: u8) -> Stamp {

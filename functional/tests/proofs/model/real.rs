@@ -14,9 +14,9 @@ use super::bounds::{BEGIN, How, LEASE, TTL, hours};
 use super::gate::{Gate, Shelf, Waiting};
 use super::play::id;
 use pushonce_core::key::{Consumer, Key};
-use pushonce_core::lease::machine::{Ask, Note, Op};
+use pushonce_core::lease::machine::{ClaimRequest, Op, ReceiptFields};
 use pushonce_core::lease::{Claim, Entry, HolderWrite, claim};
-use pushonce_core::store::record::{Ended, Record, Verb};
+use pushonce_core::store::record::{Ended, Record, RunMode};
 use pushonce_core::store::{Standing, StoreError, Swap};
 use pushonce_core::task;
 use pushonce_core::time::Clock;
@@ -58,11 +58,11 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    fn begin(number: u8, verb: Verb, clock: Hours) -> Self {
+    fn begin(number: u8, mode: RunMode, clock: Hours) -> Self {
         let gate = Gate::default();
         let key = Key::new(Consumer::default(), "k").unwrap();
         let entry = Arc::new(Entry { store: Store::new(gate.clone()).with_clock(Arc::new(clock)), key });
-        let ask = Ask::new(verb, hours(LEASE.into()), hours(TTL.into()), id(number));
+        let ask = ClaimRequest::new(mode, hours(LEASE.into()), hours(TTL.into()), id(number));
         let (orders, ordered) = mpsc::unbounded_channel();
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
@@ -107,14 +107,14 @@ impl Holder {
     }
 }
 
-/// One delivery, as in `verbs/`: claims, works by the orders, and ends.
+/// One delivery, as in `execution/`: claims, works by the orders, and ends.
 async fn hold(
     entry: Arc<Entry>,
-    ask: Ask,
+    ask: ClaimRequest,
     mut orders: mpsc::UnboundedReceiver<Order>,
     returned: Arc<AtomicU64>,
 ) {
-    let verb = ask.verb;
+    let mode = ask.mode;
     let claimed = claim(entry, ask).await;
     returned.fetch_add(1, Ordering::Relaxed);
     let Ok(Ok(mut claim)) = claimed else { return };
@@ -132,7 +132,7 @@ async fn hold(
                     }
                 };
             }
-            Some(Order::End(how)) => return end(claim, verb, how, orders, &returned).await,
+            Some(Order::End(how)) => return end(claim, mode, how, orders, &returned).await,
             Some(Order::Again) | None => return,
         }
     }
@@ -140,7 +140,7 @@ async fn hold(
 
 async fn end(
     mut claim: Claim,
-    verb: Verb,
+    mode: RunMode,
     mut how: How,
     mut orders: mpsc::UnboundedReceiver<Order>,
     returned: &AtomicU64,
@@ -153,10 +153,10 @@ async fn end(
         }
     }
     let op = match how {
-        How::Succeeded if verb == Verb::Mutex => Op::Release(Ended::Fresh),
-        How::Succeeded => Op::Complete(Note::default()),
-        How::Rejected if verb == Verb::Mutex => Op::Release(Ended::Failed),
-        How::Rejected => Op::Reject(Note::default()),
+        How::Succeeded if mode == RunMode::Mutex => Op::Release(Ended::Fresh),
+        How::Succeeded => Op::Complete(ReceiptFields::default()),
+        How::Rejected if mode == RunMode::Mutex => Op::Release(Ended::Failed),
+        How::Rejected => Op::Reject(ReceiptFields::default()),
         How::Failed => Op::Release(Ended::Failed),
         How::Panicked => Op::Release(Ended::Unknown),
         How::Cancelled => return,
@@ -192,9 +192,9 @@ impl Real {
         self.holders.iter().find(|holder| holder.number == number).unwrap()
     }
 
-    pub(super) fn begin(&mut self, number: u8, verb: Verb, behind: u64) {
+    pub(super) fn begin(&mut self, number: u8, mode: RunMode, behind: u64) {
         let behind = if number % 2 == 1 { behind } else { 0 };
-        self.holders.push(Holder::begin(number, verb, Hours { now: self.now.clone(), behind }));
+        self.holders.push(Holder::begin(number, mode, Hours { now: self.now.clone(), behind }));
         self.holder(number).pump();
     }
 

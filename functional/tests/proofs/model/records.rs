@@ -50,18 +50,18 @@ impl Deref for Kept {
 
 impl Hash for Kept {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let states = [self.state as u8, self.verb as u8, self.ended as u8, progress(self.receipt.as_ref())];
+        let states = [self.state as u8, self.mode as u8, self.ended as u8, progress(self.receipt.as_ref())];
         (states, self.fence, self.holder, self.aged, self.runs, self.expires, self.steps()).hash(hasher);
     }
 }
 
 impl fmt::Debug for Kept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Record { state, verb, fence, holder, aged, runs, ended, receipt, .. } = &*self.0;
+        let Record { state, mode, fence, holder, aged, runs, ended, receipt, .. } = &*self.0;
         let progress = receipt.as_ref().map(|receipt| receipt.progress);
         write!(
             f,
-            "{state:?} by {holder:?} ({verb}, fence {fence}, aged {aged:?}, runs {runs} {ended:?}, {progress:?})"
+            "{state:?} by {holder:?} ({mode}, fence {fence}, aged {aged:?}, runs {runs} {ended:?}, {progress:?})"
         )
     }
 }

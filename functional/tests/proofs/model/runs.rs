@@ -8,12 +8,12 @@ use super::rules::{Rule, finished};
 use super::walk::Claim;
 use pushonce_core::lease::History;
 use pushonce_core::lease::machine::HolderWrite;
-use pushonce_core::store::record::{State, Verb};
+use pushonce_core::store::record::{RunMode, State};
 
 impl Play<'_> {
     /// Work begins under a claim.
     pub(super) fn began(&mut self, key: usize, claim: &Claim, me: u8) {
-        let marks = claim.kept.verb == Verb::AtMostOnce;
+        let marks = claim.kept.mode == RunMode::AtMostOnce;
         if !marks && claim.since * 2 >= LEASE {
             self.broken(Rule::FreshWin);
         }

@@ -6,7 +6,7 @@ use super::reached::Reached;
 use super::records::{Kept, Seen};
 use super::rules::{Gone, Rule, finished, number};
 use pushonce_core::lease::{Status, is_started};
-use pushonce_core::store::record::{Ended, State, Verb};
+use pushonce_core::store::record::{Ended, RunMode, State};
 
 impl Play<'_> {
     /// A write that landed: `next` over `before`.
@@ -96,7 +96,7 @@ impl Play<'_> {
             return self.reached(Reached::Undone);
         }
         match run.ended {
-            Some(How::Succeeded) if next.verb == Verb::Mutex && next.ended == Ended::Fresh => {
+            Some(How::Succeeded) if next.mode == RunMode::Mutex && next.ended == Ended::Fresh => {
                 self.world.logs[key].forget();
             }
             Some(How::Cancelled) => self.broken(Rule::CancelLapses),

@@ -11,7 +11,7 @@ use functional::programs::program;
 use functional::sql::{Server as _, TestDb};
 use functional::supplier::Supplier;
 use pushonce::store::Backend as _;
-use pushonce::store::record::{Record, State, Verb};
+use pushonce::store::record::{Record, RunMode, State};
 use serde_json::{Value, json};
 use sqlx::Sqlite;
 
@@ -194,7 +194,7 @@ const LEDGER: [&str; 2] = [
 async fn a_scan_reports_the_ledger_of_uncertain_keys() {
     let db = TestDb::<Sqlite>::ready().await;
     for (name, entry) in ["a", "b"].into_iter().zip(LEDGER) {
-        let blank = Record::blank(Verb::Lock, Duration::ZERO, Duration::from_secs(3600));
+        let blank = Record::blank(RunMode::Lock, Duration::ZERO, Duration::from_secs(3600));
         let record = Record { state: State::Done, data: entry.into(), ..blank };
         let key = Space::Uncertain.key(name).unwrap();
         functional::sql::written(db.store().swap(&key, None, &record).await.unwrap());

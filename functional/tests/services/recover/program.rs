@@ -9,7 +9,7 @@ use bytes::Bytes;
 use functional::process::{listen, rerun};
 use http::Request;
 use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Lease};
-use pushonce_core::verbs::DEFAULT_LEASE;
+use pushonce_core::execution::DEFAULT_LEASE;
 use pushonce_sql::{CommitExt as _, Sql};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use sqlx::PgPool;

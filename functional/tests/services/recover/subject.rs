@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pushonce_core::verbs::DEFAULT_LEASE;
+use pushonce_core::execution::DEFAULT_LEASE;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Command;
 

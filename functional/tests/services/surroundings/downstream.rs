@@ -74,7 +74,7 @@ async fn a_hanging_vendor_delays_no_other_message() {
     // Handlers hang for the time limit of 15 minutes, out of 20 minutes of messages.
     let most = most.load(Ordering::SeqCst);
     assert!((3400..3800).contains(&most), "{most} handlers were at work");
-    tokio::time::sleep(pushonce_core::verbs::DEFAULT_TIME_LIMIT).await;
+    tokio::time::sleep(pushonce_core::execution::DEFAULT_TIME_LIMIT).await;
     assert_eq!(at_work.load(Ordering::SeqCst), 0, "handlers are still at work");
 }
 

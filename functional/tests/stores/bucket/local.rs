@@ -98,7 +98,7 @@ fn the_builder_refuses_invalid_bucket_settings() {
 /// A rule must keep a record longer than its default lease, its ttl and a day.
 #[test]
 fn the_documented_lifecycle_rules_outlive_every_record() {
-    let least = (pushonce_core::verbs::DEFAULT_LEASE + pushonce_core::verbs::DEFAULT_TTL).as_secs()
+    let least = (pushonce_core::execution::DEFAULT_LEASE + pushonce_core::execution::DEFAULT_TTL).as_secs()
         / (24 * 60 * 60)
         + 2;
     let s3: Value =

@@ -12,7 +12,7 @@ use pushonce::key::{KeyRule, attribute, message_id};
 use pushonce::store::record::State;
 use pushonce::store::{Memory, Page};
 use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Outcome};
-use pushonce_core::verbs::DEFAULT_LEASE;
+use pushonce_core::execution::DEFAULT_LEASE;
 use pushonce_submit::dead_letter::receiver;
 use pushonce_testing::support::fake_topic::FakeTopic;
 use pushonce_testing::{ManualClock, Push};

@@ -3,6 +3,6 @@
 use functional::{proxy, report, site};
 
 mod counted;
+mod modes;
 mod rows;
 mod submissions;
-mod verbs;

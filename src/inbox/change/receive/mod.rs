@@ -15,7 +15,7 @@ use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records;
 use crate::inbox::storage::upsert::{Merge, Upserted, renew, upsert};
 use crate::inbox::{Source, StoredRequest};
-use crate::pubsub::BadData;
+use crate::pubsub::PayloadError;
 use crate::{Delivery, document};
 use pushonce_core::__private::DEAD_LETTER_TTL;
 use pushonce_core::key::spaces::Space;
@@ -158,7 +158,7 @@ pub enum NotKept {
     Unnamed,
     /// Status 400. The data is unreadable.
     #[error(transparent)]
-    Data(BadData),
+    Data(PayloadError),
     /// Status 503. Another call is redriving or discarding the dead letter.
     #[error("another call is using this dead letter, for up to {}", seconds(*.left))]
     InProgress {

@@ -28,7 +28,7 @@ use pushonce_core::__private::{Acquired, Approval, ClaimOptions, NoWait, NotAcqu
 use pushonce_core::key::Key;
 use pushonce_core::lease::{RunError, Skip};
 use pushonce_core::store::Stored;
-use pushonce_core::store::record::{Progress, Verb};
+use pushonce_core::store::record::{Progress, RunMode};
 use pushonce_core::task::Caller;
 
 /// Limits the loop in `apply`, which calls `decide` again each time that a record changes during admission.
@@ -136,7 +136,7 @@ impl<'a> Gate<'a> {
         // Store the request before claiming in three cases: an at-most-once claim is irreversible, uploading a large request
         // could outlast the lease, and a claim with an entity may have to wait (the `match` below checks for an entity).
         let is_concurrent = matches!(deferral, Ok(None))
-            && self.config.settings.verb != Verb::AtMostOnce
+            && self.config.settings.mode != RunMode::AtMostOnce
             && self.writer.arrived(self.event).fits()?;
         let (options, event, writer) = (self.options(), &*self.event, &mut *self.writer);
         let wait = deferral.as_ref().ok().and_then(Option::as_ref).map(|deferral| &deferral.wait);
@@ -397,7 +397,7 @@ impl<'a> Gate<'a> {
     }
 
     fn check_service(&self) -> Option<Rejection> {
-        let is_down = self.config.settings.verb == Verb::AtMostOnce
+        let is_down = self.config.settings.mode == RunMode::AtMostOnce
             && self.head.extensions.get::<ServiceDown>().is_some();
         is_down.then_some(Rejection::ServiceDown)
     }
@@ -433,7 +433,7 @@ impl<'a> Gate<'a> {
         Arrival {
             trigger: self.trigger(),
             at_us: self.writer.arrival(),
-            message: event.delivery.note().message,
+            message: event.delivery.receipt_fields().message,
             tag: self.writer.tag(event),
             digests: [digest, event.canonical_digest(&self.head.headers)],
             needs_own_payload: identity::needs_own_payload(self.config, event),

@@ -14,7 +14,7 @@ use pushonce_core::key::spaces::Space;
 use pushonce_core::key::spaces::hash;
 use pushonce_core::key::{Key, KeyInLogs, join, split};
 use pushonce_core::lease::{Amend, Entry, First, Inspected, RunError, Skip, Status};
-use pushonce_core::store::record::{Record, State, Verb};
+use pushonce_core::store::record::{Record, RunMode, State};
 
 /// The minimum time between renewals of a tenant's reservation of a key. The reservation can't expire in between, because
 /// stores keep a record for a day past its TTL.
@@ -126,7 +126,7 @@ fn check_unowned(delivery: &Delivery, key: &Key, found: &Inspected) -> Result<()
     let is_foreign = match (status, &record.receipt) {
         (Status::Held { left }, _) => return Err(RunError::Skipped(Skip::InProgress { left: *left }).into()),
         (Status::Done { .. } | Status::Started { .. }, Some(receipt)) => {
-            if receipt.message == delivery.note().message {
+            if receipt.message == delivery.receipt_fields().message {
                 return Ok(());
             }
             receipt.result.is_some()
@@ -168,7 +168,7 @@ async fn reserve(
         // Renew the reservation even if it is another tenant's. If it expired, this tenant could take the unprefixed key,
         // and repeat the work that it has already done under its prefixed key.
         let record =
-            Record { state: State::Done, digest: owner, ..Record::blank(Verb::Lock, Duration::ZERO, ttl) };
+            Record { state: State::Done, digest: owner, ..Record::blank(RunMode::Lock, Duration::ZERO, ttl) };
         Ok(Amend::Write(Box::new(record.stamped(stamp)), is_ours))
     });
     Ok(reserved.await.map_err(RunError::Store)?.value)

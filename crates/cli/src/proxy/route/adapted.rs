@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use pushonce::__private::Signing;
 use pushonce::Outcome;
-use pushonce::sender::{Content, NotAccepted, Patience, Request, Sender};
+use pushonce::sender::{Content, NotAccepted, Request, RetryPolicy, Sender};
 
 type Read = Result<Content, NotAccepted>;
 
@@ -35,8 +35,8 @@ impl<F: Fn(&Request<'_>, Read) -> Read + Send + Sync + 'static> Sender for Adapt
         self.0.status(outcome, status)
     }
 
-    fn patience(&self) -> Patience {
-        self.0.patience()
+    fn retry_policy(&self) -> RetryPolicy {
+        self.0.retry_policy()
     }
 
     fn resend_window(&self) -> Duration {

@@ -74,20 +74,52 @@ impl Route {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use serde_json::json;
 
     use super::*;
 
+    /// The Python and the TypeScript type of an option's value.
+    fn types_of(flag: &clap::Arg) -> (String, String) {
+        let choices: Vec<_> =
+            flag.get_possible_values().iter().map(|it| format!("{:?}", it.get_name())).collect();
+        let (python, typescript) =
+            match (flag.get_action(), flag.get_value_names().map(|names| names[0].as_str())) {
+                (clap::ArgAction::SetTrue, _) | (_, Some("BOOL")) => ("bool", "boolean"),
+                _ if !choices.is_empty() => {
+                    return (format!("Literal[{}]", choices.join(", ")), choices.join(" | "));
+                }
+                (clap::ArgAction::Append, _) => ("str | list[str]", "string | readonly string[]"),
+                (_, Some("TIME")) => ("str | int | timedelta", "string"),
+                (_, Some("RUNS" | "BYTES" | "N")) => ("int", "number"),
+                _ => ("str", "string"),
+            };
+        (python.to_owned(), typescript.to_owned())
+    }
+
+    /// `PUSHONCE_WRITE_DOCS=1` writes both files.
     #[test]
-    fn the_typescript_client_declares_every_option() {
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packages/node/src/function.ts");
-        let source = std::fs::read_to_string(file).unwrap();
-        let members = source.split_once("interface RouteOptions {\n").unwrap().1.split_once("\n}").unwrap().0;
-        let names = members.lines().map(|line| line.trim().split(['?', ':']).next().unwrap().to_lowercase());
-        let known = options_in(FUNCTION).into_iter().map(|name| name.replace('-', ""));
-        assert_eq!(BTreeSet::from_iter(names), BTreeSet::from_iter(known));
+    fn the_clients_declare_every_option() {
+        let (mut python, mut typescript) = (String::new(), String::new());
+        for flag in super::super::flags_in(FUNCTION) {
+            let (name, types) = (flag.get_id().as_str(), types_of(flag));
+            let mut words = name.split('_');
+            let first = words.next().unwrap().to_owned();
+            let camel = words.fold(first, |camel, word| camel + &word[..1].to_uppercase() + &word[1..]);
+            python += &format!("    {name}: {}\n", types.0);
+            typescript += &format!("  {camel}{}: {};\n", if name == "consumer" { "" } else { "?" }, types.1);
+        }
+        for (file, start, members) in [
+            ("python/pushonce/_options.py", "have.\"\"\"\n\n", python),
+            ("node/src/options.ts", "{\n", typescript + "}\n"),
+        ] {
+            let file = format!("{}/../../packages/{file}", env!("CARGO_MANIFEST_DIR"));
+            let source = std::fs::read_to_string(&file).unwrap();
+            let expected = [source.split_once(start).unwrap().0, start, &members].concat();
+            match std::env::var_os("PUSHONCE_WRITE_DOCS") {
+                Some(_) => std::fs::write(file, expected).unwrap(),
+                None => assert_eq!(source, expected, "run this test with PUSHONCE_WRITE_DOCS=1"),
+            }
+        }
     }
 
     #[test]

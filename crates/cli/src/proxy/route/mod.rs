@@ -1,8 +1,7 @@
 //! The options of one route, and the layer that they describe.
 //!
 //! Each field of [`Route`] is both a flag and a key of `routes.toml`, and [`Route::layer`] passes it to the layer. The
-//! field's group says where else the option is allowed. An option in [`FUNCTION`] also needs its type in `RouteOptions`
-//! of `packages/node/src/function.ts`.
+//! field's group says where else the option is allowed. A test generates both clients' types from the group [`FUNCTION`].
 
 mod adapted;
 mod endpoint;
@@ -23,8 +22,8 @@ use pushonce::IdempotentLayer;
 use pushonce::key::KeyInLogs;
 use pushonce::layer::PayloadCheck;
 use pushonce::sender::Sender;
-use pushonce_core::store::record::Verb;
-use pushonce_core::verbs::{DEFAULT_LEASE, DEFAULT_TIME_LIMIT, DEFAULT_TTL, Settings};
+use pushonce_core::execution::{DEFAULT_LEASE, DEFAULT_TIME_LIMIT, DEFAULT_TTL, Settings};
+use pushonce_core::store::record::RunMode;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::endpoint::Endpoint;
@@ -136,7 +135,7 @@ pub(super) struct Route {
     #[arg(long, group = FUNCTION, value_name = "TIME", value_parser = duration::parse)]
     #[serde(deserialize_with = "deserialize_duration")]
     ttl: Option<Duration>,
-    #[arg(help = format!("How long a concurrent duplicate waits [default: {}]", show(Settings::new(Verb::Lock).wait)))]
+    #[arg(help = format!("How long a concurrent duplicate waits [default: {}]", show(Settings::new(RunMode::Lock).wait)))]
     #[arg(long, group = FUNCTION, value_name = "TIME", value_parser = duration::parse)]
     #[serde(deserialize_with = "deserialize_duration")]
     wait: Option<Duration>,
@@ -275,14 +274,19 @@ fn set_if_some<B, T>(builder: B, value: Option<T>, set: impl Fn(B, T) -> B) -> B
 
 /// The names of the options in a group, as keys of `routes.toml`.
 fn options_in(group: &str) -> Vec<String> {
+    flags_in(group).map(|flag| flag.get_id().as_str().replace('_', "-")).collect()
+}
+
+fn flags_in(group: &str) -> impl Iterator<Item = &'static clap::Arg> {
     // clap adds the flags to their groups only when it builds the command.
     static FLAGS: LazyLock<Command> = LazyLock::new(|| {
         let mut flags = Route::augment_args(Command::new("route"));
         flags.build();
         flags
     });
-    let members = FLAGS.get_groups().filter(|found| found.get_id() == group).flat_map(ArgGroup::get_args);
-    members.map(|field| field.as_str().replace('_', "-")).collect()
+    let members =
+        FLAGS.get_groups().filter(move |found| found.get_id() == group).flat_map(ArgGroup::get_args);
+    members.filter_map(|member| FLAGS.get_arguments().find(|flag| flag.get_id() == member))
 }
 
 impl Route {

@@ -20,8 +20,8 @@ fn entry(store: impl Into<Store>) -> Arc<Entry> {
     Arc::new(Entry { store: store.into(), key })
 }
 
-fn ask(verb: Verb) -> Ask {
-    Ask::new(verb, Duration::from_secs(900), Duration::from_secs(900), random::id())
+fn ask(mode: RunMode) -> ClaimRequest {
+    ClaimRequest::new(mode, Duration::from_secs(900), Duration::from_secs(900), random::id())
 }
 
 #[tokio::test(start_paused = true)]
@@ -37,7 +37,7 @@ async fn a_transient_read_error_is_tried_again_for_a_while() {
             chaos.next(On::Read, fault);
         }
         // A mutex reads first.
-        let claimed = claim(entry(chaos.clone()), ask(Verb::Mutex)).await;
+        let claimed = claim(entry(chaos.clone()), ask(RunMode::Mutex)).await;
         assert_eq!(matches!(claimed, Ok(Ok(_))), won, "{fault:?} {times}: {claimed:?}");
         assert_eq!(chaos.take().reads, u64::from(reads), "{fault:?} {times}");
     }
@@ -48,7 +48,7 @@ async fn a_claim_that_takes_too_long_says_why_its_write_failed() {
     let chaos = Chaos::new(Arc::new(Memory::new()));
     chaos.next(On::Swap, Fault::Fail);
     chaos.always(On::Read, Fault::Stall(Duration::from_secs(60)));
-    let error = claim(entry(chaos.clone()), ask(Verb::Lock)).await.unwrap_err();
+    let error = claim(entry(chaos.clone()), ask(RunMode::Lock)).await.unwrap_err();
     let cause = std::error::Error::source(&error).unwrap().to_string();
     assert!(error.to_string().contains("not confirmed within 10s"), "{error}");
     assert!(cause.contains("unavailable"), "{cause}");
@@ -58,7 +58,7 @@ async fn a_claim_that_takes_too_long_says_why_its_write_failed() {
 async fn an_error_says_that_no_claim_can_have_landed() {
     let chaos = Chaos::new(Arc::new(Memory::new()));
     chaos.always(On::Swap, Fault::Fail);
-    let error = claim(entry(chaos.clone()), ask(Verb::Lock)).await.unwrap_err();
+    let error = claim(entry(chaos.clone()), ask(RunMode::Lock)).await.unwrap_err();
     assert!(error.is_transient() && !error.may_have_written(), "{error:?}");
     // The last write needs no read, because it can't have landed.
     assert_eq!(
@@ -108,10 +108,10 @@ impl Backend for Silent {
 #[tokio::test(start_paused = true)]
 async fn a_held_key_is_reported_without_a_pause() {
     let entry = entry(Arc::new(Silent::default()));
-    let holder = at_work(claim(entry.clone(), ask(Verb::Lock)).await);
+    let holder = at_work(claim(entry.clone(), ask(RunMode::Lock)).await);
     let began = Instant::now();
-    let second = claim(entry, ask(Verb::Lock)).await;
-    assert!(matches!(second, Ok(Err(Taken::Held { .. }))), "{second:?}");
+    let second = claim(entry, ask(RunMode::Lock)).await;
+    assert!(matches!(second, Ok(Err(ClaimDenied::Held { .. }))), "{second:?}");
     assert_eq!(began.elapsed(), Duration::ZERO);
     drop(holder);
 }
@@ -120,7 +120,7 @@ async fn a_held_key_is_reported_without_a_pause() {
 async fn a_claim_that_always_loses_gives_up() {
     let began = Instant::now();
     let store = Arc::new(Silent { rival: true, ..Silent::default() });
-    let error = claim(entry(store), ask(Verb::Lock)).await.unwrap_err();
+    let error = claim(entry(store), ask(RunMode::Lock)).await.unwrap_err();
     assert!(error.is_transient(), "{error:?}");
     assert!(began.elapsed() >= Duration::from_millis(100), "{:?}", began.elapsed());
 }
@@ -128,12 +128,12 @@ async fn a_claim_that_always_loses_gives_up() {
 #[test]
 fn a_claim_can_be_dropped_outside_of_a_runtime() {
     // The memory store answers at once.
-    let claimed = claim(entry(Arc::new(Memory::new())), ask(Verb::Lock)).now_or_never();
+    let claimed = claim(entry(Arc::new(Memory::new())), ask(RunMode::Lock)).now_or_never();
     assert!(matches!(claimed, Some(Ok(Ok(_)))), "{claimed:?}");
     drop(claimed);
 }
 
-fn at_work(claimed: Result<Result<Claim, Taken>, StoreError>) -> Claim {
+fn at_work(claimed: Result<Result<Claim, ClaimDenied>, StoreError>) -> Claim {
     let Ok(Ok(mut claim)) = claimed else { panic!("not won: {claimed:?}") };
     claim.begin();
     claim
@@ -146,7 +146,7 @@ async fn a_late_first_write_is_undone_after_later_ones_failed() {
     chaos.next(On::Swap, Fault::Late(Duration::from_secs(60)));
     chaos.always(On::Swap, Fault::Fail);
     let entry = entry(chaos.clone());
-    assert!(claim(entry.clone(), ask(Verb::Lock)).await.is_err());
+    assert!(claim(entry.clone(), ask(RunMode::Lock)).await.is_err());
     chaos.heal();
     tokio::time::sleep(Duration::from_secs(120)).await;
     let latest = memory.read(&entry.key).await.unwrap().map(|stored| stored.record.state);
@@ -157,10 +157,10 @@ async fn a_late_first_write_is_undone_after_later_ones_failed() {
 async fn a_claim_that_lost_to_another_needs_no_undo() {
     let memory = Arc::new(Memory::new());
     let chaos = Chaos::new(memory.clone());
-    let holder = at_work(claim(entry(memory), ask(Verb::Lock)).await);
+    let holder = at_work(claim(entry(memory), ask(RunMode::Lock)).await);
     chaos.next(On::Swap, Fault::LoseBefore);
-    let second = claim(entry(chaos.clone()), ask(Verb::Lock)).await;
-    assert!(matches!(second, Ok(Err(Taken::Held { .. }))), "{second:?}");
+    let second = claim(entry(chaos.clone()), ask(RunMode::Lock)).await;
+    assert!(matches!(second, Ok(Err(ClaimDenied::Held { .. }))), "{second:?}");
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(chaos.trips().swaps, 1);
     drop(holder);
@@ -171,9 +171,9 @@ async fn an_undo_ends_when_its_claim_can_no_longer_land() {
     let memory = Arc::new(Memory::new());
     let chaos = Chaos::new(memory.clone());
     chaos.always(On::Swap, Fault::LoseBefore);
-    assert!(claim(entry(chaos.clone()), ask(Verb::Lock)).await.is_err());
+    assert!(claim(entry(chaos.clone()), ask(RunMode::Lock)).await.is_err());
     // While the undo fails, another run takes the key.
-    let holder = at_work(claim(entry(memory.clone()), ask(Verb::Lock)).await);
+    let holder = at_work(claim(entry(memory.clone()), ask(RunMode::Lock)).await);
     chaos.heal();
     chaos.take();
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -187,7 +187,7 @@ async fn a_swap_lost_without_a_conflict_is_tried_again() {
     let silent = Arc::new(Silent::default());
     let lose = |swaps| silent.lost.store(swaps, Ordering::Relaxed);
     lose(2);
-    let mut first = at_work(claim(entry(silent.clone()), ask(Verb::Lock)).await);
+    let mut first = at_work(claim(entry(silent.clone()), ask(RunMode::Lock)).await);
     lose(2);
     assert_eq!(first.write(&Op::Release(Ended::Failed)).await.unwrap(), HolderWrite::Recorded);
     let released = silent.memory.read(&first.entry.key).await.unwrap().unwrap();
@@ -196,7 +196,7 @@ async fn a_swap_lost_without_a_conflict_is_tried_again() {
     let chaos = Chaos::new(silent.clone());
     chaos.always(On::Claim, Fault::LoseBefore);
     lose(2);
-    assert!(claim(entry(chaos), ask(Verb::Lock)).await.is_err());
+    assert!(claim(entry(chaos), ask(RunMode::Lock)).await.is_err());
     tokio::time::sleep(Duration::from_secs(10)).await;
     let latest = silent.memory.read(&first.entry.key).await.unwrap().unwrap();
     assert_eq!((latest.record.state, silent.lost.load(Ordering::Relaxed)), (State::Released, 0));
@@ -247,21 +247,22 @@ impl Backend for Suspended {
 
 #[tokio::test]
 async fn a_claim_is_renewed_until_more_than_half_of_its_lease_is_left() {
-    for (verb, naps, nap, writes, won) in [
-        (Verb::Lock, 1, 449, 1, true),
-        (Verb::Lock, 1, 450, 2, true),
-        (Verb::Lock, 2, 450, 3, true),
-        (Verb::Lock, 3, 450, 3, false),
-        (Verb::AtMostOnce, 1, 450, 1, true),
+    for (mode, naps, nap, writes, won) in [
+        (RunMode::Lock, 1, 449, 1, true),
+        (RunMode::Lock, 1, 450, 2, true),
+        (RunMode::Lock, 2, 450, 3, true),
+        (RunMode::Lock, 3, 450, 3, false),
+        (RunMode::AtMostOnce, 1, 450, 1, true),
     ] {
         let clock = Arc::new(Hands::default());
         let memory = Memory::with_clock(clock.clone());
         let backend =
             Arc::new(Suspended { memory, clock: clock.clone(), naps, nap, writes: AtomicU32::new(0) });
-        let ask = Ask::new(verb, Duration::from_millis(900), Duration::from_secs(900), random::id());
-        let claimed = claim(entry(Store::from(backend.clone()).with_clock(clock)), ask).await;
-        assert_eq!(matches!(claimed, Ok(Ok(_))), won, "{verb} {naps} {nap}: {claimed:?}");
-        assert_eq!(backend.writes.load(Ordering::Relaxed), writes, "{verb} {naps} {nap}");
+        let request =
+            ClaimRequest::new(mode, Duration::from_millis(900), Duration::from_secs(900), random::id());
+        let claimed = claim(entry(Store::from(backend.clone()).with_clock(clock)), request).await;
+        assert_eq!(matches!(claimed, Ok(Ok(_))), won, "{mode} {naps} {nap}: {claimed:?}");
+        assert_eq!(backend.writes.load(Ordering::Relaxed), writes, "{mode} {naps} {nap}");
     }
 }
 
@@ -271,8 +272,13 @@ async fn work_begins_only_if_half_of_both_leases_is_left() {
     let store = Store::new(Memory::with_clock(clock.clone())).with_clock(clock.clone());
     let claimed = async |key: &str| {
         let key = Key::new(Consumer::default(), key).unwrap();
-        let ask = Ask::new(Verb::Lock, Duration::from_millis(900), Duration::from_secs(900), random::id());
-        at_work(claim(Arc::new(Entry { store: store.clone(), key }), ask).await)
+        let request = ClaimRequest::new(
+            RunMode::Lock,
+            Duration::from_millis(900),
+            Duration::from_secs(900),
+            random::id(),
+        );
+        at_work(claim(Arc::new(Entry { store: store.clone(), key }), request).await)
     };
     for (key_first, millis, fresh) in [(true, 449, true), (true, 450, false), (false, 450, false)] {
         let first = claimed(&format!("first {key_first} {millis}")).await;

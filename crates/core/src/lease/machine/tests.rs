@@ -17,8 +17,8 @@ fn receipt(progress: Progress, at: u64) -> Option<Receipt> {
     Some(Receipt { progress, at, message: Some("m".into()), delivery: None, result: None })
 }
 
-fn note() -> Note {
-    Note { message: Some("m".into()), ..Note::default() }
+fn receipt_fields() -> ReceiptFields {
+    ReceiptFields { message: Some("m".into()), ..ReceiptFields::default() }
 }
 
 /// A record of `ME` with a value in every field. It was rewritten when it was 3 s old.
@@ -33,7 +33,7 @@ fn record(state: State, progress: Progress) -> Record {
         digest: Some([1; 32]),
         receipt: receipt(progress, 7),
         data: Bytes::from_static(b"data"),
-        ..Record::blank(Verb::Lock, secs(10), secs(100))
+        ..Record::blank(RunMode::Lock, secs(10), secs(100))
     }
 }
 
@@ -41,8 +41,11 @@ fn stored(record: Record, age: Duration) -> Stored {
     Stored { record, version: Version::number(1), age }
 }
 
-fn ask(verb: Verb) -> Ask {
-    Ask { note: note(), ..Ask::new(verb, secs(20), secs(200), Id::from_bits(2)) }
+fn ask(mode: RunMode) -> ClaimRequest {
+    ClaimRequest {
+        fields: receipt_fields(),
+        ..ClaimRequest::new(mode, secs(20), secs(200), Id::from_bits(2))
+    }
 }
 
 fn written(decision: Decision) -> Record {
@@ -52,7 +55,7 @@ fn written(decision: Decision) -> Record {
     }
 }
 
-fn taken(verdict: Result<Box<Record>, Taken>) -> Record {
+fn taken(verdict: Result<Box<Record>, ClaimDenied>) -> Record {
     match verdict {
         Ok(next) => *next,
         other => panic!("not taken: {other:?}"),
@@ -67,8 +70,8 @@ fn writes() -> Vec<(String, Record, Record)> {
     let undo = || Op::Undo(receipt(Progress::Rejected, 5));
     for op in [
         Op::Renew,
-        Op::Complete(note()),
-        Op::Reject(note()),
+        Op::Complete(receipt_fields()),
+        Op::Reject(receipt_fields()),
         Op::Release(Ended::Failed),
         Op::Release(Ended::Unknown),
         Op::Release(Ended::Fresh),
@@ -84,9 +87,9 @@ fn writes() -> Vec<(String, Record, Record)> {
         ("lapsed", claimed, 8),
         ("expired", record(State::Done, Progress::Finished), 98),
     ] {
-        for verb in [Verb::Lock, Verb::Mutex, Verb::AtMostOnce] {
-            let next = taken(claim(&ask(verb), None, Some(&stored(found.clone(), secs(age))), STAMP));
-            writes.push((format!("{verb} takes {name}"), found.clone(), next));
+        for mode in [RunMode::Lock, RunMode::Mutex, RunMode::AtMostOnce] {
+            let next = taken(claim(&ask(mode), None, Some(&stored(found.clone(), secs(age))), STAMP));
+            writes.push((format!("{mode} takes {name}"), found.clone(), next));
         }
         if name != "released" {
             let Reset::Write(next) = reset(&stored(found.clone(), secs(age)), Force::No, STAMP) else {
@@ -117,7 +120,7 @@ fn steps_are_kept_until_the_work_succeeds_or_the_ttl_has_passed() {
     }
     let released = record(State::Released, Progress::Finished);
     for (age, kept) in [(106, true), (107, false)] {
-        let next = taken(claim(&ask(Verb::Lock), None, Some(&stored(released.clone(), secs(age))), STAMP));
+        let next = taken(claim(&ask(RunMode::Lock), None, Some(&stored(released.clone(), secs(age))), STAMP));
         assert_eq!(!next.data.is_empty(), kept, "after {age} s");
     }
 }
@@ -137,18 +140,18 @@ fn only_claims_and_releases_raise_the_fence() {
 #[test]
 fn a_claim_writes_its_own_settings() {
     let found = record(State::Released, Progress::Rejected);
-    for verb in [Verb::Lock, Verb::Mutex, Verb::AtMostOnce] {
-        let next = taken(claim(&ask(verb), None, Some(&stored(found.clone(), secs(0))), STAMP));
-        let (state, ttl, receipt) = match verb {
-            Verb::Lock => (State::Claimed, 200, found.receipt.clone()),
-            Verb::Mutex => (State::Claimed, 0, found.receipt.clone()),
-            Verb::AtMostOnce => (State::Done, 200, receipt(Progress::Started, NOW)),
+    for mode in [RunMode::Lock, RunMode::Mutex, RunMode::AtMostOnce] {
+        let next = taken(claim(&ask(mode), None, Some(&stored(found.clone(), secs(0))), STAMP));
+        let (state, ttl, receipt) = match mode {
+            RunMode::Lock => (State::Claimed, 200, found.receipt.clone()),
+            RunMode::Mutex => (State::Claimed, 0, found.receipt.clone()),
+            RunMode::AtMostOnce => (State::Done, 200, receipt(Progress::Started, NOW)),
         };
-        assert_eq!((next.state, next.verb, next.lease, next.ttl), (state, verb, secs(20), secs(ttl)));
+        assert_eq!((next.state, next.mode, next.lease, next.ttl), (state, mode, secs(20), secs(ttl)));
         assert_eq!(
             (next.holder, next.digest, next.receipt),
             (Some(Id::from_bits(2)), None, receipt),
-            "{verb}"
+            "{mode}"
         );
     }
 }
@@ -192,8 +195,13 @@ fn the_record_decides_what_its_holder_may_write() {
             [Some(FencedOut), Some(FencedOut), Some(FencedOut), Some(Recorded), Some(Recorded)],
         ),
     ] {
-        let ops =
-            [Op::Renew, Op::Complete(note()), Op::Reject(note()), Op::Release(Ended::Failed), Op::Undo(None)];
+        let ops = [
+            Op::Renew,
+            Op::Complete(receipt_fields()),
+            Op::Reject(receipt_fields()),
+            Op::Release(Ended::Failed),
+            Op::Undo(None),
+        ];
         for (op, expected) in ops.iter().zip(answers) {
             let answer = match write(op, ME, &record, || secs(4), STAMP) {
                 Decision::Write(next) => {
@@ -217,10 +225,10 @@ fn a_holder_cannot_prolong_its_mark() {
         let next = |op| written(write(&op, ME, &mark, || secs(held), STAMP));
         let renewed = next(Op::Renew);
         assert_eq!((renewed.aged, &renewed.receipt), (secs(aged), &mark.receipt));
-        let finished = next(Op::Complete(note()));
+        let finished = next(Op::Complete(receipt_fields()));
         assert_eq!((finished.aged, finished.receipt), (secs(aged), receipt(Progress::Finished, NOW)));
         assert!(finished.data.is_empty());
-        let rejected = next(Op::Reject(note()));
+        let rejected = next(Op::Reject(receipt_fields()));
         assert_eq!((rejected.aged, rejected.receipt), (secs(aged), receipt(Progress::Rejected, NOW)));
         let failed = next(Op::Release(Ended::Failed));
         assert_eq!((failed.aged, failed.lease), (secs(aged), Duration::ZERO));
@@ -241,37 +249,37 @@ fn an_undo_restores_the_receipt() {
 #[test]
 fn blocking_a_claim_keeps_the_current_holder() {
     let found = record(State::Claimed, Progress::Finished);
-    let next = block_claim(&ask(Verb::Lock), Some(&stored(found.clone(), secs(5))), STAMP);
+    let next = block_claim(&ask(RunMode::Lock), Some(&stored(found.clone(), secs(5))), STAMP);
     // The age stays.
     assert_eq!((next.aged, next.token), (secs(8), STAMP.token));
     let restored = Record { aged: found.aged, token: found.token, written: 0, expires: 0, ..next };
     assert_eq!(restored, found);
 
     // Without a record, it writes a released one that has no run.
-    let next = block_claim(&ask(Verb::Lock), None, STAMP);
+    let next = block_claim(&ask(RunMode::Lock), None, STAMP);
     assert_eq!((next.state, next.holder, next.fence), (State::Released, Some(Id::from_bits(2)), NOW));
     assert_eq!((next.runs, next.ended), (0, Ended::Fresh));
 }
 
 #[test]
 fn a_verb_that_excludes_the_live_one_is_misuse() {
-    for (verb, asked, misuse) in [
-        (Verb::Lock, Verb::Mutex, true),
-        (Verb::Mutex, Verb::Lock, true),
-        (Verb::Mutex, Verb::AtMostOnce, true),
-        (Verb::Lock, Verb::AtMostOnce, false),
-        (Verb::Mutex, Verb::Mutex, false),
+    for (mode, asked, misuse) in [
+        (RunMode::Lock, RunMode::Mutex, true),
+        (RunMode::Mutex, RunMode::Lock, true),
+        (RunMode::Mutex, RunMode::AtMostOnce, true),
+        (RunMode::Lock, RunMode::AtMostOnce, false),
+        (RunMode::Mutex, RunMode::Mutex, false),
     ] {
-        let held = Record { verb, ..record(State::Claimed, Progress::Finished) };
+        let held = Record { mode, ..record(State::Claimed, Progress::Finished) };
         for (age, live) in [(1, true), (7, false)] {
             let verdict = claim(&ask(asked), None, Some(&stored(held.clone(), secs(age))), STAMP);
-            let case = format!("{asked} on {verb} after {age} s: {verdict:?}");
+            let case = format!("{asked} on {mode} after {age} s: {verdict:?}");
             match verdict {
-                Err(Taken::Misuse { current }) => assert!(misuse && live && current == verb, "{case}"),
+                Err(ClaimDenied::Misuse { current }) => assert!(misuse && live && current == mode, "{case}"),
                 // The lease is 10 s, and the record was 3 s old when it was rewritten.
-                Err(Taken::Held { left }) => assert!(!misuse && live && left == secs(6), "{case}"),
+                Err(ClaimDenied::Held { left }) => assert!(!misuse && live && left == secs(6), "{case}"),
                 Ok(_) => assert!(!live, "{case}"),
-                Err(Taken::Done { .. }) => panic!("{case}"),
+                Err(ClaimDenied::Done { .. }) => panic!("{case}"),
             }
         }
     }

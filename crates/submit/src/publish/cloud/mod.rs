@@ -23,7 +23,7 @@ use self::error::{not_connected, publish_error};
 pub use self::tasks::CloudTasksPublisher;
 use super::limits;
 use pushonce::publish::{InvalidTopic, Message, PublishError, Publisher};
-use pushonce_core::disabled::{self, Misplaced};
+use pushonce_core::disabled::{self, TestVariableError};
 use pushonce_core::google;
 use pushonce_core::store::{BoxError, BoxFuture};
 
@@ -282,7 +282,7 @@ pub enum InvalidPublisher {
     },
     /// `PUBSUB_EMULATOR_HOST` is set on Cloud Run. Unset it.
     #[error(transparent)]
-    Misplaced(#[from] Misplaced),
+    TestVariableError(#[from] TestVariableError),
     /// The Application Default Credentials are invalid.
     #[error("cannot use the Application Default Credentials")]
     Credentials {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pushonce_core::key::Key;
-use pushonce_core::store::record::{DATA_LIMIT, Ended, Record, State, Verb};
+use pushonce_core::store::record::{DATA_LIMIT, Ended, Record, RunMode, State};
 use pushonce_core::store::{
     Backend, BoxFuture, Filter, Listing, Memory, Page, Standing, StoreError, Stored, Swap, Version,
 };
@@ -84,7 +84,7 @@ pub(super) enum Flaw {
 /// A field that a store drops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Field {
-    Verb,
+    RunMode,
     Fence,
     Holder,
     Lease,
@@ -102,7 +102,7 @@ pub(super) enum Field {
 impl Field {
     fn dropped_from(self, record: &mut Record) {
         match self {
-            Self::Verb => record.verb = Verb::Lock,
+            Self::RunMode => record.mode = RunMode::Lock,
             Self::Fence => record.fence = 0,
             Self::Holder => record.holder = None,
             Self::Lease => record.lease = Duration::ZERO,

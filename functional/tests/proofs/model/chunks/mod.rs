@@ -1,6 +1,6 @@
 //! A model of large step values: chunks, the head record that names them, their extension, expiry and erasure.
 //!
-//! It checks the order of the writes in `lease/blob.rs` and `lease/steps/storage.rs`, and shares no code with them. The
+//! It checks the order of the writes in `lease/blob.rs` and `steps/storage.rs`, and shares no code with them. The
 //! simulation runs the real code. From the model of the lease it assumes that only the latest holder can write the head
 //! or begin a step.
 //!

@@ -1,7 +1,7 @@
 //! The rules that are checked at every write.
 
 use pushonce::key::Key;
-use pushonce::store::record::{Ended, Record, State, Verb};
+use pushonce::store::record::{Ended, Record, RunMode, State};
 use tokio::time::Instant;
 
 use super::{End, Entry, Ledger, Rule, Won, finished};
@@ -99,7 +99,7 @@ impl Ledger {
         log.recorded.push(fence);
         log.open.clear();
         // The ttl of a mark counts from the mark.
-        let since = if next.verb == Verb::AtMostOnce { log.marked.unwrap_or(now) } else { now };
+        let since = if next.mode == RunMode::AtMostOnce { log.marked.unwrap_or(now) } else { now };
         log.done = Some(since);
     }
 
@@ -107,7 +107,7 @@ impl Ledger {
         let Some(run) = self.run_under(key, fence) else { return self.totals.add(Seen::Undone) };
         let end = run.end.map(|(end, _)| end);
         match end {
-            Some(End::Succeeded) if next.verb == Verb::Mutex && next.ended == Ended::Fresh => {
+            Some(End::Succeeded) if next.mode == RunMode::Mutex && next.ended == Ended::Fresh => {
                 self.forget(key);
                 self.log(key).recorded.push(fence);
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use pushonce::guard::{RunError, Skip, mutex};
 use pushonce::key::Key;
 use pushonce::store::Backend;
-use pushonce::store::record::{State, Verb};
+use pushonce::store::record::{RunMode, State};
 use pushonce::{History, Lease, lock};
 use tokio::time::timeout;
 
@@ -111,12 +111,12 @@ impl Cell {
     }
 
     /// The handler: checks that it runs alone and that a rival can't claim the key.
-    pub(crate) async fn work(self: Arc<Self>, verb: Verb, lease: Lease) -> (u64, History) {
+    pub(crate) async fn work(self: Arc<Self>, mode: RunMode, lease: Lease) -> (u64, History) {
         assert!(!self.activity.busy.swap(true, Ordering::SeqCst), "two runs hold the key at once");
         self.enter();
         // On another task, because a run that claims its own key gets an error.
         let rival = self.clone();
-        let rival = async move { rival.claim(verb, &rival.direct(), |_| async { Ok(()) }).await };
+        let rival = async move { rival.claim(mode, &rival.direct(), |_| async { Ok(()) }).await };
         match tokio::spawn(rival).await.expect("the rival panicked") {
             Err(RunError::Skipped(Skip::InProgress { .. })) => {}
             // The server may be down.
@@ -138,7 +138,7 @@ impl Cell {
     /// Runs the handler under the key.
     pub(crate) async fn claim<T, W>(
         &self,
-        verb: Verb,
+        mode: RunMode,
         store: &Store,
         work: impl FnOnce(Lease) -> W + Send + 'static,
     ) -> Result<T, RunError>
@@ -147,19 +147,19 @@ impl Cell {
         W: Future<Output = Result<T, pushonce::store::BoxError>> + Send + 'static,
     {
         let lease = self.leases.plain;
-        match verb {
-            Verb::Mutex => mutex(&self.key, store).wait(Duration::ZERO).lease(lease).run_with(work).await,
+        match mode {
+            RunMode::Mutex => mutex(&self.key, store).wait(Duration::ZERO).lease(lease).run_with(work).await,
             _ => lock(&self.key, store).lease(lease).run_with(work).await,
         }
     }
 
     /// Checks that the next run gets the key, at once or after the lease.
-    pub(crate) async fn next(self: &Arc<Self>, verb: Verb) -> (u64, History) {
+    pub(crate) async fn next(self: &Arc<Self>, mode: RunMode) -> (u64, History) {
         let direct = self.direct();
         eventually("the next run has the key", async || {
             let cell = self.clone();
             match self
-                .claim(verb, &direct, move |lease| async move { Ok(cell.work(verb, lease).await) })
+                .claim(mode, &direct, move |lease| async move { Ok(cell.work(mode, lease).await) })
                 .await
             {
                 Ok(ran) => Some(ran),

@@ -4,7 +4,7 @@ use pushonce::Store;
 use std::sync::Arc;
 
 use pushonce::guard::{RunError, Skip};
-use pushonce::store::record::Verb;
+use pushonce::store::record::RunMode;
 use pushonce::store::{Filter, Force, Inspected, Page, Reset, Status, StoreError};
 use pushonce::{History, lock};
 
@@ -40,7 +40,7 @@ pub(crate) async fn find(row: Row, cell: &Arc<Cell>) -> &'static str {
         Row::Purge => _ = answer(direct, async |store| store.purge_expired(1000).await).await,
         _ => {
             _ = answer(direct, async |store| store.reset(&cell.key, Force::No).await).await;
-            let (fence, _) = cell.next(Verb::Lock).await;
+            let (fence, _) = cell.next(RunMode::Lock).await;
             assert_done(&cell.direct(), &cell.key, fence).await;
         }
     }
@@ -56,7 +56,7 @@ fn is_done(found: &Inspected) {
 
 /// Records a success from another process.
 async fn done_before(cell: &Arc<Cell>) {
-    let (fence, _) = cell.next(Verb::Lock).await;
+    let (fence, _) = cell.next(RunMode::Lock).await;
     assert_done(&cell.direct(), &cell.key, fence).await;
 }
 
@@ -93,7 +93,7 @@ async fn reset_step(cell: &Arc<Cell>) -> &'static str {
         (true, Reset::Freed) | (false, Reset::Freed | Reset::Free) => {}
         found => panic!("{found:?}"),
     }
-    let (fence, history) = cell.next(Verb::Lock).await;
+    let (fence, history) = cell.next(RunMode::Lock).await;
     assert_eq!(history, History::Unknown { runs: 1 }, "the key was not reset once");
     assert_done(&cell.direct(), key, fence).await;
     if at_once { "freed" } else { "unavailable, then freed" }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pushonce::guard::{RunError, Skip, at_most_once};
-use pushonce::store::record::Verb;
+use pushonce::store::record::RunMode;
 use pushonce_testing::chaos::Chaos;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{Connection as _, Executor as _};
@@ -114,9 +114,9 @@ pub(crate) async fn found(cell: Arc<Cell>) -> &'static str {
         }
         row if row.is_admin() => operator::find(row, &cell).await,
         _ => {
-            let (direct, verb) =
-                (cell.direct(), if cell.row == Row::ReclaimRead { Verb::Mutex } else { Verb::Lock });
-            let attempt = async || match cell.claim(verb, &direct, |_| async { Ok(()) }).await {
+            let (direct, mode) =
+                (cell.direct(), if cell.row == Row::ReclaimRead { RunMode::Mutex } else { RunMode::Lock });
+            let attempt = async || match cell.claim(mode, &direct, |_| async { Ok(()) }).await {
                 Ok(()) => Some("killed, then won"),
                 Err(RunError::Skipped(Skip::Duplicate { .. })) => Some("killed, then a duplicate"),
                 Err(RunError::Skipped(Skip::InProgress { .. })) => None,
@@ -125,9 +125,9 @@ pub(crate) async fn found(cell: Arc<Cell>) -> &'static str {
             };
             let said = eventually("the next run has an answer", attempt).await;
             // Later runs are duplicates.
-            if verb == Verb::Lock {
+            if mode == RunMode::Lock {
                 let again = eventually("the store answers", async || {
-                    let again = cell.claim(verb, &direct, |_| async { Ok(()) }).await;
+                    let again = cell.claim(mode, &direct, |_| async { Ok(()) }).await;
                     Some(again).filter(|again| !matches!(again, Err(RunError::Store(_))))
                 });
                 let again = again.await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pushonce::guard::{RunError, Skip, at_most_once};
 use pushonce::key::Key;
-use pushonce::store::record::{Ended, State, Verb};
+use pushonce::store::record::{Ended, RunMode, State};
 use pushonce::{History, Lease, lock};
 use pushonce_testing::chaos::{self, Chaos, On};
 use tokio::sync::oneshot;
@@ -24,8 +24,8 @@ const OLD_LEASE: Duration = Duration::from_secs(3);
 pub(crate) async fn make(cell: Arc<Cell>) -> &'static str {
     let said = match cell.row {
         Row::FirstClaimCreate | Row::FirstClaimRead => first_claim(&cell).await,
-        Row::ReclaimCreate | Row::ReclaimSwap => reclaim(&cell, Verb::Lock).await,
-        Row::ReclaimRead => reclaim(&cell, Verb::Mutex).await,
+        Row::ReclaimCreate | Row::ReclaimSwap => reclaim(&cell, RunMode::Lock).await,
+        Row::ReclaimRead => reclaim(&cell, RunMode::Mutex).await,
         Row::RenewSwap | Row::RenewRead => renew(&cell).await,
         Row::CompleteSwap | Row::CompleteRead => complete(&cell).await,
         Row::ReleaseSwap | Row::ReleaseRead => release(&cell).await,
@@ -39,21 +39,21 @@ pub(crate) async fn make(cell: Arc<Cell>) -> &'static str {
 }
 
 /// Claims the key with the fault, and again without it if that failed. One run must win and be recorded.
-async fn claimed(cell: &Arc<Cell>, verb: Verb) -> (&'static str, (u64, History)) {
+async fn claimed(cell: &Arc<Cell>, mode: RunMode) -> (&'static str, (u64, History)) {
     let worker = cell.clone();
     let store = cell.store();
-    let ran = cell.claim(verb, &store, move |lease| async move { Ok(worker.work(verb, lease).await) }).await;
+    let ran = cell.claim(mode, &store, move |lease| async move { Ok(worker.work(mode, lease).await) }).await;
     cell.answered().await;
     let (said, ran) = match ran {
         Ok(ran) => ("won", ran),
         Err(RunError::Store(error)) if error.is_transient() => {
             assert_eq!(cell.runs(), 0, "a handler ran without a claim");
-            ("unavailable, then won", cell.next(verb).await)
+            ("unavailable, then won", cell.next(mode).await)
         }
         other => panic!("the claim got {other:?}"),
     };
-    match verb {
-        Verb::Mutex => _ = settled(&cell.direct(), &cell.key, State::Released).await,
+    match mode {
+        RunMode::Mutex => _ = settled(&cell.direct(), &cell.key, State::Released).await,
         _ => assert_done(&cell.direct(), &cell.key, ran.0).await,
     }
     assert_eq!(cell.runs(), 1, "the handler did not run once");
@@ -62,21 +62,21 @@ async fn claimed(cell: &Arc<Cell>, verb: Verb) -> (&'static str, (u64, History))
 
 async fn first_claim(cell: &Arc<Cell>) -> &'static str {
     cell.aim().await;
-    let (said, (_, history)) = claimed(cell, Verb::Lock).await;
+    let (said, (_, history)) = claimed(cell, RunMode::Lock).await;
     if said == "won" {
         assert_eq!(history, History::Fresh, "its own claim counts as an earlier run");
     }
     said
 }
 
-async fn reclaim(cell: &Arc<Cell>, verb: Verb) -> &'static str {
+async fn reclaim(cell: &Arc<Cell>, mode: RunMode) -> &'static str {
     // The old holder is still alive and tries to complete later.
     let old_holder = StaleHolder::holds(cell).await;
     let lapsed =
         async || cell.direct.read(&cell.key).await.ok().flatten().filter(|stored| stored.age > OLD_LEASE);
     eventually("the lease expires", lapsed).await;
     cell.aim().await;
-    let (said, (fence, history)) = claimed(cell, verb).await;
+    let (said, (fence, history)) = claimed(cell, mode).await;
     assert!(fence > old_holder.fence, "the fence did not rise");
     assert!(matches!(history, History::Unknown { runs: 1.. }), "{history:?}");
     let stored = existing(&cell.direct(), &cell.key).await;
@@ -155,7 +155,7 @@ async fn renew(cell: &Arc<Cell>) -> &'static str {
                 () = renewed => "renewed",
                 () = held.lost() => "lost",
             };
-            Ok((worker.work(Verb::Lock, held).await.0, said))
+            Ok((worker.work(RunMode::Lock, held).await.0, said))
         };
         let uncertain = |key: &Key| panic!("{key} is uncertain");
         lock(&cell.key, cell.store()).lease(lease).on_uncertain(uncertain).run_with(work).await
@@ -175,7 +175,7 @@ async fn complete(cell: &Arc<Cell>) -> &'static str {
             .lease(cell.leases.plain)
             .on_uncertain(move |_| is_uncertain.store(true, Ordering::SeqCst))
             .run_with(move |lease| async move {
-                let (fence, _) = worker.clone().work(Verb::Lock, lease).await;
+                let (fence, _) = worker.clone().work(RunMode::Lock, lease).await;
                 worker.aim().await;
                 Ok(fence)
             })
@@ -195,7 +195,7 @@ async fn release(cell: &Arc<Cell>) -> &'static str {
         lock(&cell.key, cell.store())
             .lease(cell.leases.plain)
             .run_with(move |lease| async move {
-                worker.clone().work(Verb::Lock, lease).await;
+                worker.clone().work(RunMode::Lock, lease).await;
                 worker.aim().await;
                 Err::<(), _>("no".into())
             })
@@ -206,7 +206,7 @@ async fn release(cell: &Arc<Cell>) -> &'static str {
     cell.answered().await;
     let record = settled(&cell.direct(), &cell.key, State::Released).await.record;
     assert_eq!((record.ended, record.runs), (Ended::Failed, 1));
-    let (fence, history) = cell.next(Verb::Lock).await;
+    let (fence, history) = cell.next(RunMode::Lock).await;
     assert_eq!(history, History::Failed { runs: 1 });
     assert_done(&cell.direct(), &cell.key, fence).await;
     "released, then won"
