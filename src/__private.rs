@@ -22,10 +22,10 @@ pub mod timer {
 
 pub mod letters {
     pub use crate::delivery::GRANT_HEADER;
+    pub use crate::inbox::change::receive::index::Origins;
+    pub use crate::inbox::change::receive::origin::Hazard;
     pub use crate::inbox::change::receive::{message::parse, store_letter};
     pub use crate::inbox::change::redrive::copy::{Prediction, first_published};
-    pub use crate::inbox::list::index::Origins;
-    pub use crate::inbox::list::origin::Hazard;
     pub use crate::inbox::storage::address::{MAX_SKIPPING, skipping};
     pub use crate::inbox::storage::grant::issue_grant;
     pub use crate::inbox::storage::http::FUNCTION_PATH;

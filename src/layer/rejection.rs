@@ -300,7 +300,7 @@ pub(super) enum ReplayRefusal {
     HistoryGone,
     #[error("{LOST}")]
     Lost,
-    #[error("held back: {}", crate::inbox::list::origin::Hazard::PastTtl)]
+    #[error("held back: {}", crate::inbox::change::receive::origin::Hazard::PastTtl)]
     PastTtl,
 }
 

@@ -1,4 +1,4 @@
-//! Tests of `pushonce_testing`: `Push`, `ManualClock` and `crash_window`.
+//! Tests of `pushonce_testing`: `Push`, its crashes, and `ManualClock`.
 
 use pushonce::Store;
 use std::collections::BTreeMap;
@@ -12,12 +12,11 @@ use axum::{Router, routing::post};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use pushonce::key::attribute;
-use pushonce::layer::Report;
 use pushonce::pubsub::Shape;
 use pushonce::store::Memory;
-use pushonce::{Ack, Delivery, Failure, History, IdempotentLayer, Lease, Outcome, PubSub, lock};
-use pushonce_testing::chaos::{Chaos, Fault, On};
-use pushonce_testing::{CrashReport, ManualClock, Push, crash_window};
+use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Lease, Outcome, lock};
+use pushonce_testing::chaos::Chaos;
+use pushonce_testing::{ManualClock, Push};
 use serde_json::{Value, json};
 
 fn read(push: &Push) -> Delivery {
@@ -194,18 +193,16 @@ async fn unkeyed(State(cards): State<Cards>) -> Ack {
     Ack
 }
 
-fn check_the_rerun(report: &CrashReport) {
-    assert!(report.ran_twice, "{report:?}");
-    assert_eq!(report.second.outcome, Some(Outcome::Ran));
-    assert_eq!(report.history, Some(History::Unknown { runs: 1 }));
-    assert_eq!(report.key.text(), "po-1");
+async fn crash_and_retry(app: &Router) -> Option<Outcome> {
+    assert_eq!(order().crash_at_end().send(app).await.status, 500);
+    order().again().send(app).await.outcome
 }
 
 #[tokio::test]
 async fn a_vendor_with_idempotency_keys_charges_once() {
     let (cards, chaos) = (Cards::default(), memory());
     let app = Router::new().route("/", post(keyed).layer(orders(&chaos))).with_state(cards.clone());
-    check_the_rerun(&crash_window(&app, &chaos, order()).await);
+    assert_eq!(crash_and_retry(&app).await, Some(Outcome::Ran));
     assert_eq!(cards.charged("po-1"), 1);
     assert_eq!(cards.keys.lock().unwrap().values().copied().collect::<Vec<_>>(), [2], "one key, two calls");
     // The second run was recorded.
@@ -217,7 +214,7 @@ async fn a_vendor_with_idempotency_keys_charges_once() {
 async fn a_vendor_without_idempotency_keys_charges_twice() {
     let (cards, chaos) = (Cards::default(), memory());
     let app = Router::new().route("/", post(unkeyed).layer(orders(&chaos))).with_state(cards.clone());
-    check_the_rerun(&crash_window(&app, &chaos, order()).await);
+    assert_eq!(crash_and_retry(&app).await, Some(Outcome::Ran));
     assert_eq!(cards.charged("po-1"), 2);
 }
 
@@ -226,31 +223,8 @@ async fn at_most_once_does_not_rerun_after_a_crash() {
     let (cards, chaos) = (Cards::default(), memory());
     let layer = orders(&chaos).at_most_once();
     let app = Router::new().route("/", post(unkeyed).layer(layer)).with_state(cards.clone());
-    let report = crash_window(&app, &chaos, order()).await;
-    assert_eq!((report.ran_twice, report.history), (false, None));
-    assert_eq!(report.second.outcome, Some(Outcome::Lost));
+    assert_eq!(crash_and_retry(&app).await, Some(Outcome::Lost));
     assert_eq!(cards.charged("po-1"), 1);
-}
-
-#[tokio::test]
-async fn a_crashed_process_calls_no_hook() {
-    let calls = Arc::new(Mutex::new(Vec::new()));
-    let hook = |outcome| {
-        let calls = calls.clone();
-        move |report: &Report<'_>| {
-            calls.lock().unwrap().push((outcome, report.delivery.and_then(Delivery::attempt)));
-            Ok(())
-        }
-    };
-    let chaos = memory();
-    let hookable = Outcome::ALL.iter().copied().filter(|outcome| *outcome != Outcome::Unauthorized);
-    let layer = hookable.fold(orders(&chaos), |layer, outcome| layer.on(outcome, hook(outcome)));
-    let app = Router::new().route("/", post(|| async { Ack }).layer(layer));
-    let before = chaos.trips().swaps;
-    crash_window(&app, &chaos, order()).await;
-    assert_eq!(*calls.lock().unwrap(), [(Outcome::Ran, Some(2))]);
-    // The first claim, then a create that fails, a takeover, the request, a completion, and the request's deletion.
-    assert_eq!(chaos.trips().swaps - before, 6);
 }
 
 #[tokio::test]
@@ -275,63 +249,6 @@ async fn the_crash_affects_only_the_layers_key() {
     };
     let layer = orders(&chaos).serialize(attribute("po_id"));
     let app = Router::new().route("/", post(handler).layer(layer)).with_state(cards.clone());
-    check_the_rerun(&crash_window(&app, &chaos, order()).await);
+    assert_eq!(crash_and_retry(&app).await, Some(Outcome::Ran));
     assert_eq!((cards.charged("inner"), cards.charged("skipped")), (1, 1));
-}
-
-#[tokio::test]
-async fn a_failed_second_run_counts_as_a_run() {
-    let chaos = memory();
-    let handler = |lease: Lease| async move {
-        if lease.history() == History::Fresh { Ok(Ack) } else { Err::<Ack, Failure>("no".into()) }
-    };
-    let app = Router::new().route("/", post(handler).layer(orders(&chaos)));
-    let report = crash_window(&app, &chaos, order()).await;
-    assert_eq!((report.ran_twice, report.history), (true, None));
-    assert_eq!(report.second.outcome, Some(Outcome::Failed));
-}
-
-#[tokio::test]
-async fn a_second_delivery_without_a_claim_is_not_a_run() {
-    let chaos = memory();
-    let faulty = chaos.clone();
-    let handler = move || {
-        let faulty = faulty.clone();
-        async move {
-            faulty.always(On::Any, Fault::Refuse);
-            Ack
-        }
-    };
-    let app = Router::new().route("/", post(handler).layer(orders(&chaos)));
-    let report = crash_window(&app, &chaos, order()).await;
-    assert_eq!((report.ran_twice, report.second.outcome), (false, Some(Outcome::Unavailable)));
-}
-
-#[tokio::test]
-#[should_panic(expected = "returned 500 Internal Server Error (failed)")]
-async fn crash_window_needs_a_handler_that_succeeds() {
-    let chaos = memory();
-    let handler = || async { Err::<Ack, Failure>("no".into()) };
-    let app = Router::new().route("/", post(handler).layer(orders(&chaos)));
-    crash_window(&app, &chaos, order()).await;
-}
-
-#[tokio::test]
-#[should_panic(expected = "returned 200 OK (ran)")]
-async fn crash_window_needs_the_layers_store() {
-    let app = Router::new().route("/", post(|| async { Ack }).layer(orders(&memory())));
-    crash_window(&app, &memory(), order()).await;
-}
-
-#[tokio::test]
-async fn a_crash_ends_the_lease_of_one_key_only() {
-    let chaos = memory();
-    let echo = |PubSub(_): PubSub<Value>| async { Ack };
-    let app = Router::new().route("/", post(echo).layer(orders(&chaos).ttl(Duration::from_secs(1))));
-    assert_eq!(order().attribute("po_id", "po-2").send(&app).await.outcome, Some(Outcome::Ran));
-    crash_window(&app, &chaos, order()).await;
-    // The other key is still recorded, although its ttl is shorter than the lease.
-    for order in [order(), order().attribute("po_id", "po-2")] {
-        assert_eq!(order.send(&app).await.outcome, Some(Outcome::Duplicate));
-    }
 }

@@ -16,6 +16,7 @@ pub(crate) struct Google {
 }
 
 /// Why a call has failed.
+#[derive(Debug)]
 pub(crate) struct CallError {
     /// `None` if there was no response.
     pub(crate) status: Option<StatusCode>,

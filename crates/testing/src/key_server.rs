@@ -179,11 +179,6 @@ impl KeyServer {
         self.behaviour().headers.insert(name, value);
     }
 
-    /// Removes a header from each response.
-    pub fn without_header(&self, name: HeaderName) {
-        self.behaviour().headers.remove(name);
-    }
-
     fn newest(&self) -> Signer {
         match self.behaviour().keys.last() {
             Some(signer) => signer.clone(),

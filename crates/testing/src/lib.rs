@@ -19,9 +19,8 @@
 //!
 //! - [`rehearse`] plays duplicates, crashes, failures and signals against a handler, and compares its effects.
 //! - [`rehearse_together`] plays two events for one entity against each other, and checks your rule.
-//! - [`Push`] is one delivery. [`PushSimulator`] is a whole subscription, with retries, faults and dead
+//! - [`Push`] is one delivery, which can crash. [`PushSimulator`] is a whole subscription, with retries, faults and dead
 //!   letters.
-//! - [`crash_window`] shows what happens if the process dies after the handler's side effect.
 //! - [`Push::webhook`] signs a push as a webhook, and [`replay_all`] runs the stored requests again.
 //! - [`ManualTimer`] lets days pass at once, and sends signals.
 //! - [`Chaos`] is a store that fails on request.
@@ -30,7 +29,6 @@
 //! - `KeyServer` (feature `oidc`) signs push tokens.
 
 mod clock;
-mod crash;
 #[cfg(feature = "oidc")]
 mod key_server;
 #[doc(alias = "conformance")]
@@ -52,7 +50,6 @@ pub use pushonce_core::store::chaos::{self, Chaos};
 pub use pushonce_rehearsal::{History, Moment};
 
 pub use self::clock::{ManualClock, TokioClock};
-pub use self::crash::{CrashReport, crash_window};
 #[cfg(feature = "oidc")]
 pub use self::key_server::KeyServer;
 pub use self::push::Push;

@@ -1,9 +1,8 @@
 //! Adds a request's id to its key's record, so that the request can be found from the key without a search.
 
-use crate::inbox::storage::last_attempt::Original;
 use pushonce_core::__private::KeyHistory;
 use pushonce_core::lease::{Amend, Entry, First, Status};
-use pushonce_core::store::{Record, Store, StoreError, Stored, Version};
+use pushonce_core::store::{Record, StoreError, Stored, Version};
 
 /// A key's record lists the ids of its 16 latest requests. Events keep arriving after a key is rejected, and their ids would
 /// push out the id of the rejected event. So a rejected key accepts no more ids once it has this many.
@@ -40,20 +39,6 @@ pub(crate) async fn name_in_used_key(key: &Entry, request_id: &str) -> Result<()
             && KeyHistory::of(&stored.record).into_requests().len() < MAX_NAMED_BEHIND
     };
     name_in_key(key, request_id, |stored| stored.has_succeeded() || is_idle(stored)).await.map(drop)
-}
-
-/// Names a forwarded dead letter in the key of its origin, so that no twin resumes that key too. False if the key is busy.
-pub(super) async fn name_letter(
-    store: &Store,
-    original: &Original,
-    seen: &Stored,
-    id: &str,
-) -> Result<bool, StoreError> {
-    let Some(key) = original.key() else { return Ok(false) };
-    if KeyHistory::of(&seen.record).into_requests().iter().any(|named| named == id) {
-        return Ok(true);
-    }
-    name_in_idle_key(&Entry { store: store.clone(), key }, id, Some(&seen.version)).await
 }
 
 async fn name_in_key(

@@ -101,7 +101,8 @@ impl Inbox {
     pub async fn show(&self, id: &str) -> Result<Option<StoredRequest>, StoreError> {
         let Some(found) = records::find(&self.store, id).await? else { return Ok(None) };
         let found = found.with_payload().await?.filter(|found| !found.is_done());
-        Ok(found.map(|found| StoredRequest { chunks: Default::default(), ..found.request }))
+        Ok(found
+            .map(|found| StoredRequest { chunks: Default::default(), ..found.request.without_progress() }))
     }
 
     /// The audit's findings about one key, oldest first. [`failures`](Self::failures) has those of all keys.

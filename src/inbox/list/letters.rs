@@ -62,9 +62,10 @@ async fn unless_done_or_waiting(
 ) -> Result<Option<StoredRequest>, StoreError> {
     let mut record = record?;
     if record.is_tombstone() || !record.is_deleted_when_done() {
-        return Ok((!record.is_done()).then_some(record.request));
+        return Ok((!record.is_done()).then(|| record.request.without_progress()));
     }
     backlogs.check(&mut record).await?;
     let status = assess(record.read_work_key().await?.as_ref(), Some(&record)).status;
-    Ok((!matches!(status, EventStatus::Done | EventStatus::Waiting)).then_some(record.request))
+    Ok((!matches!(status, EventStatus::Done | EventStatus::Waiting))
+        .then(|| record.request.without_progress()))
 }

@@ -3,9 +3,7 @@
 pub(super) mod by_key;
 mod collector;
 mod failures;
-pub(crate) mod index;
 mod letters;
-pub(crate) mod origin;
 pub(super) mod search;
 pub(super) mod sources;
 mod waiting;

@@ -6,17 +6,16 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::marker::parse_key;
-use super::progress::{Binding, Flags};
+use super::origin::Original;
 use super::records::id_of;
 use super::request::StoredRequest;
 use super::subscriptions::with_part;
 use crate::delivery::unwrapped::is_transport;
 use crate::document::{Document, read_key};
 use crate::pubsub::dead_letter::is_of_dead_letter;
-use pushonce_core::__private::{Identity, OtherWork};
+use pushonce_core::__private::OtherWork;
+use pushonce_core::key::hex;
 use pushonce_core::key::spaces::Space;
-use pushonce_core::key::{Key, hex};
 use pushonce_core::lease::Entry;
 use pushonce_core::store::{Store, StoreError};
 
@@ -29,21 +28,6 @@ pub(crate) struct LastAttempt {
     /// The id of the dead letter that has taken `original`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) taken_by: Option<String>,
-}
-
-/// What a forwarded message no longer says about itself.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Original {
-    /// The key as `consumer:text`.
-    pub(crate) key: String,
-    pub(crate) message_id: String,
-    /// When the delivery arrived, in microseconds since the Unix epoch.
-    pub(crate) arrival_us: u64,
-    /// The payload's short digest, if a success with another payload must not make the message done.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) own_payload: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) identity: Option<Identity>,
 }
 
 impl Document for LastAttempt {
@@ -83,20 +67,6 @@ impl LastAttempt {
 }
 
 impl Original {
-    pub(crate) fn new(key: &Key, message_id: &str, arrival_us: u64) -> Self {
-        Self {
-            key: key.in_full(),
-            message_id: message_id.to_owned(),
-            arrival_us,
-            own_payload: None,
-            identity: None,
-        }
-    }
-
-    pub(crate) fn key(&self) -> Option<Key> {
-        parse_key(&self.key)
-    }
-
     /// A delivery that has failed early names the plain key, even if another route has that.
     async fn leave_other_route(&mut self, store: &Store, subscription: &str) -> Result<(), StoreError> {
         if let Some((key, identity)) = self.key().zip(self.identity)
@@ -107,18 +77,6 @@ impl Original {
             self.key = own.in_full();
         }
         Ok(())
-    }
-
-    /// Makes a forwarded message an event of its key, as if its route had stored it during its last delivery.
-    pub(crate) fn apply_to(&self, event: &mut StoredRequest) {
-        let key = self.key();
-        event.consumer = key.as_ref().map(|key| key.consumer().to_string());
-        event.key = key.map(|key| key.text().to_owned());
-        event.source_message_id = Some(self.message_id.clone());
-        (event.meta.since_us, event.meta.last_arrival_us) = (Some(self.arrival_us), Some(self.arrival_us));
-        event.meta.checked_digest.clone_from(&self.own_payload);
-        event.meta.flags = Flags::new(Binding::Named, self.own_payload.is_some());
-        event.note_run(None);
     }
 }
 

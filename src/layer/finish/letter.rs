@@ -4,7 +4,7 @@ use super::ending::Ending;
 use crate::document::read_key;
 use crate::inbox::change::naming::name_in_idle_key;
 use crate::inbox::change::tidy::delete_done;
-use crate::inbox::storage::last_attempt::Original;
+use crate::inbox::storage::origin::Original;
 use crate::inbox::storage::records::RequestRecord;
 use crate::layer::read::key::Event;
 use crate::layer::request::marker::warn_outdated;

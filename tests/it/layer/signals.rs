@@ -570,12 +570,14 @@ async fn a_copy_of_a_cancelled_event_does_not_replace_its_tie() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replaced_event_that_no_wake_has_closed_is_stale_and_a_listing_removes_its_payload() {
+async fn a_replaced_event_that_no_wake_has_closed_is_stale_and_tidying_removes_its_payload() {
     let (shop, tasks) = (Shop::new(), Arc::new(Tasks::default()));
     let app = shop.bookings(shop.world.layer().timers_in(tasks));
     for (message_id, key, version) in [("a", "first", 1), ("b", "first", 1), ("c", "moved", 2)] {
         assert_eq!(book(&app, message_id, key, version).await, 202);
     }
+    assert!(shop.inbox.failures().await.unwrap().found.is_empty());
+    assert!(shop.has_stored(&encode("first")).await, "a listing only reads");
     for _ in 0..2 {
         let waiting = shop.inbox.waiting().await.unwrap();
         assert_eq!(
@@ -584,7 +586,7 @@ async fn a_replaced_event_that_no_wake_has_closed_is_stale_and_a_listing_removes
         );
         assert_eq!(shop.inbox.key_status(&key("first")).await.unwrap(), Some(EventStatus::Stale));
         assert_eq!([shop.pay("first", "v").await, shop.pay("first", "v").await], [Signalled::Late; 2]);
-        assert!(shop.inbox.failures().await.unwrap().found.is_empty());
+        assert!(shop.world.failures().await.is_empty());
         assert!(!shop.has_stored(&encode("first")).await && shop.has_stored(&encode("moved")).await);
     }
 }

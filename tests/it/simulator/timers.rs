@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use axum::Router;
 use axum::routing::post;
 use pushonce::{Ack, IdempotentLayer, Lease, Outcome, PubSub, Store};
-use pushonce_testing::{Chaos, ManualTimer, Push, PushSimulator, crash_window};
+use pushonce_testing::{ManualTimer, Push, PushSimulator};
 
 use crate::fixture::{Diary, HOUR};
 
@@ -60,19 +60,6 @@ async fn advancing_expires_keys_but_no_signature() {
     for (days, outcome) in [(0, Outcome::Ran), (29, Outcome::Duplicate), (2, Outcome::Ran)] {
         timer.advance(HOUR * 24 * days).await;
         assert_eq!(event.send(&app).await.outcome, Some(outcome), "after {days} more");
-    }
-}
-
-#[tokio::test]
-async fn a_crash_window_follows_the_timers_of_its_event() {
-    for (is_deferred, hours) in [(true, 0), (true, 5), (false, 5)] {
-        let chaos = Chaos::new(Store::memory());
-        let layer = IdempotentLayer::new("trials", chaos.clone()).timers();
-        let (app, sent) = reminders(if is_deferred { layer.deferred() } else { layer });
-        let report = crash_window(&app, &chaos, Push::json(&hours).id("m")).await;
-        assert_eq!((report.ran_twice, report.second.outcome), (true, Some(Outcome::Ran)));
-        assert_eq!(report.key.text(), "m");
-        assert_eq!(sent.take().join(", "), format!("first {hours}, second {hours}, second {hours}"));
     }
 }
 

@@ -7,9 +7,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::endpoint::origin;
-use super::google::{Google, ReadError};
+use super::google::Google;
 use super::iam::{Grant, Policy};
 use super::report::Verdict;
+use crate::google::CallError;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -27,7 +28,7 @@ pub(super) struct Service {
     traffic: Vec<Traffic>,
     traffic_statuses: Vec<Traffic>,
     #[serde(skip)]
-    policy: Option<Result<Policy, ReadError>>,
+    policy: Option<Result<Policy, CallError>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -70,7 +71,7 @@ struct Variable {
 }
 
 impl Service {
-    pub(super) async fn read(google: &Google, name: &str) -> Result<Self, ReadError> {
+    pub(super) async fn read(google: &Google, name: &str) -> Result<Self, CallError> {
         let path = format!("v2/{name}");
         let (service, policy) =
             tokio::join!(google.get("run", &path), Grant::Invoke(name).read_policy(google));

@@ -23,21 +23,9 @@ pub(super) struct Google {
     deadline: Instant,
 }
 
-/// Why a resource could not be read.
-#[derive(Debug)]
-pub(super) struct ReadError {
-    /// The API says that the resource doesn't exist.
-    pub(super) not_found: bool,
-    pub(super) reason: String,
-}
-
-impl ReadError {
-    fn new(reason: impl Into<String>) -> Self {
-        Self { not_found: false, reason: reason.into() }
-    }
-
+impl CallError {
     fn caused_by(error: &(dyn Error + 'static)) -> Self {
-        Self::new(chain(error))
+        Self::unanswered(chain(error))
     }
 
     /// For a resource that must exist.
@@ -57,15 +45,15 @@ impl ReadError {
     }
 }
 
-impl From<google_cloud_gax::error::Error> for ReadError {
+impl From<google_cloud_gax::error::Error> for CallError {
     fn from(error: google_cloud_gax::error::Error) -> Self {
         match (error.status(), error.http_status_code()) {
             (Some(status), _) => {
-                Self { not_found: status.code == Code::NotFound, reason: status.message.clone() }
+                Self { not_found: status.code == Code::NotFound, ..Self::unanswered(&status.message) }
             }
-            (None, Some(code)) => Self::new(format!("HTTP {code}")),
+            (None, Some(code)) => Self::unanswered(format!("HTTP {code}")),
             // The parser's message can quote a value of the response.
-            _ if error.is_deserialization() => Self::new("unexpected response"),
+            _ if error.is_deserialization() => Self::unanswered("unexpected response"),
             _ => Self::caused_by(&error),
         }
     }
@@ -76,17 +64,17 @@ impl Google {
         Ok(Self { pubsub: PubSub::new(emulator)?, deadline })
     }
 
-    pub(super) async fn subscription(&self, name: &str) -> Result<Subscription, ReadError> {
+    pub(super) async fn subscription(&self, name: &str) -> Result<Subscription, CallError> {
         self.bounded(Box::pin(async {
-            let client = self.pubsub.subscriptions().await.map_err(|error| ReadError::caused_by(&*error))?;
+            let client = self.pubsub.subscriptions().await.map_err(|error| CallError::caused_by(&*error))?;
             Ok(client.get_subscription().set_subscription(name).send().await?)
         }))
         .await
     }
 
-    pub(super) async fn has_subscription(&self, topic: &str) -> Result<bool, ReadError> {
+    pub(super) async fn has_subscription(&self, topic: &str) -> Result<bool, CallError> {
         self.bounded(Box::pin(async {
-            let client = self.pubsub.topics().await.map_err(|error| ReadError::caused_by(&*error))?;
+            let client = self.pubsub.topics().await.map_err(|error| CallError::caused_by(&*error))?;
             let mut request = client.list_topic_subscriptions().set_topic(topic);
             loop {
                 let page = request.clone().send().await?;
@@ -99,7 +87,7 @@ impl Google {
         .await
     }
 
-    pub(super) async fn get<T: DeserializeOwned>(&self, api: &str, path: &str) -> Result<T, ReadError> {
+    pub(super) async fn get<T: DeserializeOwned>(&self, api: &str, path: &str) -> Result<T, CallError> {
         self.send(api, path, None).await
     }
 
@@ -109,7 +97,7 @@ impl Google {
         api: &str,
         path: &str,
         body: &Value,
-    ) -> Result<T, ReadError> {
+    ) -> Result<T, CallError> {
         self.send(api, path, Some(body)).await
     }
 
@@ -118,17 +106,13 @@ impl Google {
         api: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<T, ReadError> {
-        self.bounded(Box::pin(async {
-            let response = self.pubsub.0.call(api, path, body).await;
-            response.map_err(|CallError { not_found, reason, .. }| ReadError { not_found, reason })
-        }))
-        .await
+    ) -> Result<T, CallError> {
+        self.bounded(Box::pin(self.pubsub.0.call(api, path, body))).await
     }
 
-    async fn bounded<T>(&self, read: impl Future<Output = Result<T, ReadError>>) -> Result<T, ReadError> {
+    async fn bounded<T>(&self, read: impl Future<Output = Result<T, CallError>>) -> Result<T, CallError> {
         let deadline = self.deadline.min(Instant::now() + READ_TIMEOUT);
-        timeout_at(deadline, read).await.unwrap_or_else(|_| Err(ReadError::new("timed out")))
+        timeout_at(deadline, read).await.unwrap_or_else(|_| Err(CallError::unanswered("timed out")))
     }
 }
 

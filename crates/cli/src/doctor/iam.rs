@@ -4,8 +4,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::google::{Google, ReadError, project_of};
+use super::google::{Google, project_of};
 use super::report::{Checked, Verdict};
+use crate::google::CallError;
 
 const RESOURCE_MANAGER: &str = "cloudresourcemanager";
 /// Only version 3 shows conditions.
@@ -80,7 +81,7 @@ impl<'a> Grant<'a> {
     }
 
     /// The policy of the resource itself, without inherited bindings.
-    pub(super) async fn read_policy(self, google: &Google) -> Result<Policy, ReadError> {
+    pub(super) async fn read_policy(self, google: &Google) -> Result<Policy, CallError> {
         match self {
             Self::Publish(name) | Self::Acknowledge(name) => {
                 google.get("pubsub", &format!("v1/{name}:{GET_POLICY}")).await
@@ -222,7 +223,7 @@ struct Ancestor {
     parent: Option<String>,
 }
 
-async fn read_parent(google: &Google, resource: &str) -> Result<Option<String>, ReadError> {
+async fn read_parent(google: &Google, resource: &str) -> Result<Option<String>, CallError> {
     if resource.starts_with("organizations/") {
         return Ok(None);
     }

@@ -59,7 +59,7 @@ struct NotConnected;
 pub(super) struct Forward {
     pub(super) upstream: Arc<Upstream>,
     pub(super) runs: Runs,
-    /// Whether a task shows the service's response as its result.
+    /// Whether the proxy tracks submitted tasks (`--tasks`). The service's response then becomes the result of a message's task.
     pub(super) has_tasks: bool,
     pub(super) is_strict: bool,
     /// `None` unless the handler is a function.

@@ -122,7 +122,7 @@ pub fn short_digest(digest: &[u8; 32]) -> String {
     hex(&digest[..8])
 }
 
-/// The name of the event with this id.
+/// A short hash of an event's id. Records refer to events by this *name*, because an id can be long, or be personal data.
 pub fn event_name(id: &str) -> String {
     crate::key::spaces::hash(id)[..16].to_owned()
 }

@@ -108,7 +108,6 @@ where
     Tx: Send + 'static,
 {
     if let Some(TransactionClaim { mut claim, fields, .. }) = given {
-        claim.entry.store.before_transaction_completes(&claim.entry.key).await;
         claim.write_in_transaction::<B, Tx>(&Op::Complete(fields), &mut tx).await?;
         holder.confirm_entity().await?;
     }
@@ -167,7 +166,6 @@ impl<B> Completion<B> {
         Tx: Send,
     {
         let Some(TransactionClaim { claim, fields, holder }) = &self.given else { return Ok(()) };
-        claim.entry.store.before_transaction_completes(&claim.entry.key).await;
         claim.twin().write_in_transaction::<B, Tx>(&Op::Complete(fields.clone()), tx).await?;
         holder.confirm_entity().await
     }

@@ -84,7 +84,7 @@ pub struct Claims {
     pub commit: Option<Result<(), CommitError>>,
     /// Whether the record of the key has steps that may not be stored yet.
     pub(crate) has_new_steps: bool,
-    /// Why the run must not call its handler. It may have no claim of its entity.
+    /// Set if `newest` has found the event stale, so that the run must not call its handler. `entity` may then be `None`.
     pub(crate) stale: Option<Box<Stale>>,
 }
 

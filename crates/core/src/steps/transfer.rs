@@ -83,7 +83,8 @@ pub(crate) async fn retain(holder: &Holder) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Reads and extends the chunks of earlier runs, before the work begins. The lease is renewed meanwhile.
+/// Before the work begins, reads the chunks that hold the steps of earlier runs, and postpones their expiry.
+/// The lease is renewed meanwhile.
 pub(crate) async fn load_steps(holder: &Holder) -> Result<(), StoreError> {
     let claimed =
         holder.with_claims(|claims| (claims.key.record.clone(), claims.key.chunk_retention())).await;

@@ -152,15 +152,6 @@ pub trait Backend: Any + fmt::Debug + Send + Sync {
         false
     }
 
-    /// Lets a test crash the run, whose completion doesn't pass `swap`.
-    #[doc(hidden)]
-    fn before_transaction_completes<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, ()> {
-        self.inner().map_or_else(
-            || Box::pin(std::future::ready(())) as _,
-            |inner| inner.before_transaction_completes(key),
-        )
-    }
-
     /// The backend that this one wraps, if any. [`Store::backend`] looks there too.
     fn inner(&self) -> Option<&dyn Backend> {
         None

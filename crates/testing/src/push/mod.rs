@@ -155,6 +155,11 @@ impl Push {
         self
     }
 
+    /// Like [`crash_before`](Self::crash_before), but after the handler's work and before its success is stored or committed.
+    pub fn crash_at_end(self) -> Self {
+        Self { crash: Some(Fault::CrashAtEnd), ..self }
+    }
+
     /// The path of the request. Default `/`.
     pub fn path(mut self, path: impl Into<String>) -> Self {
         self.path = path.into();

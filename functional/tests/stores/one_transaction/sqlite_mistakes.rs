@@ -12,7 +12,7 @@ use pushonce::key::IntoKey as _;
 use pushonce::store::Force;
 use pushonce::{Ack, IdempotentLayer, Lease, Store};
 use pushonce_sql::CommitExt as _;
-use pushonce_testing::{Chaos, Push, crash_window};
+use pushonce_testing::Push;
 use sqlx::{Sqlite, SqlitePool, Transaction};
 
 async fn shop() -> (TestDb<Sqlite>, SqlitePool) {
@@ -46,10 +46,12 @@ fn committing(pool: SqlitePool, layer: IdempotentLayer, ignores_step: bool) -> R
 #[tokio::test]
 async fn a_crash_at_the_commit_leaves_one_row() {
     let (db, pool) = shop().await;
-    let chaos = Chaos::new(Store::new(db.store()));
-    let app = committing(pool.clone(), IdempotentLayer::new("orders", chaos.clone()), false);
-    let report = crash_window(&app, &chaos, Push::empty()).await;
-    assert_eq!((report.ran_twice, report.second.status.as_u16(), count(&pool).await), (true, 200, 1));
+    let (app, push) = (
+        committing(pool.clone(), IdempotentLayer::new("orders", Store::new(db.store())), false),
+        Push::empty(),
+    );
+    assert_eq!((push.clone().crash_at_end().send(&app).await.status.as_u16(), count(&pool).await), (500, 0));
+    assert_eq!((push.again().send(&app).await.status.as_u16(), count(&pool).await), (200, 1));
 }
 
 #[tokio::test]

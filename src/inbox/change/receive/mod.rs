@@ -1,15 +1,19 @@
 //! `Receiver`: keeps the dead letters of a subscription and marks their tasks as failed.
+//!
+//! `message.rs` parses a dead letter, `origin.rs` finds the key of its earlier runs, and `store_letter` stores it.
 
+pub(crate) mod index;
 pub(crate) mod message;
+pub(crate) mod origin;
 mod route;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::naming::name_letter;
+use self::index::Origins;
+use self::origin::Match;
+use self::origin::name_letter;
 use crate::follow::{End, Follow};
-use crate::inbox::list::index::Origins;
-use crate::inbox::list::origin::Match;
 use crate::inbox::storage::lock::{LockError, seconds, with_lock};
 use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::records;

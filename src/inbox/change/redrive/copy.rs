@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
-use crate::inbox::list::origin::Hazard;
+use crate::inbox::change::receive::origin::Hazard;
 use crate::inbox::storage::address::{self, Role};
 use crate::inbox::storage::marker::parse_key;
 use crate::inbox::storage::progress::has_part;

@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use self::copy::Prediction;
 use self::error::RedriveError;
-use super::reopen::reopen_for_letter;
-use super::replay::resolve::hold_back;
+use super::replay::resolve::{hold_back, reopen_for_letter};
 use crate::document;
 use crate::follow::{End, Follow};
-use crate::inbox::list::index::Origins;
+use crate::inbox::change::receive::index::Origins;
 use crate::inbox::storage::lock::with_lock;
 use crate::inbox::storage::records::{self, RequestRecord};
 use crate::inbox::{Inbox, Republished, StoredRequest};

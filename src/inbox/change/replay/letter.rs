@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use http::uri::PathAndQuery;
 
-use super::resolve::hold_back;
+use super::resolve::{hold_back, reopen_for_letter};
 use super::{Conclusion, HISTORY_GONE, LOST, Replay, ReplayOutcome, Replayed, refused, unknown};
 use crate::inbox::RedriveError;
-use crate::inbox::change::reopen::reopen_for_letter;
+use crate::inbox::change::receive::index::Origins;
+use crate::inbox::change::receive::origin::Hazard;
 use crate::inbox::change::tidy::sweep;
-use crate::inbox::list::index::Origins;
-use crate::inbox::list::origin::Hazard;
 use crate::inbox::storage::push::{Push, PushFormat};
 use crate::inbox::storage::records::RequestRecord;
 use pushonce_core::store::{StoreError, Stored};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, StatusCode};
 
-use crate::inbox::list::index::Origins;
+use crate::inbox::change::receive::index::Origins;
 use crate::inbox::state::assess::assess;
 use crate::inbox::state::rerun::{Rerun, can_correct, rerun};
 use crate::inbox::storage::grant::Overrides;

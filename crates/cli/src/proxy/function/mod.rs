@@ -95,7 +95,7 @@ async fn start(start: Start) -> Result<(String, CancellationToken), BoxError> {
     let store = open_store()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let runs = Runs::at(listener.local_addr()?, Inbox::new(&store));
-    // Nothing is sent to it, because each request has a `Caller`.
+    // The upstream is a placeholder. A function has no HTTP service: its process asks for each event's run itself.
     let parts = Parts::new(store, runs, Arc::new(Upstream::new(&Uri::default(), None)), None);
     let path = format!("/events/{}", random::id());
     let seconds = timeout_seconds.or_else(|| env::var("CLOUD_RUN_TIMEOUT_SECONDS").ok()?.parse().ok());

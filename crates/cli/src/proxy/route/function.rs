@@ -96,10 +96,10 @@ mod tests {
         (python.to_owned(), typescript.to_owned())
     }
 
-    /// `PUSHONCE_WRITE_DOCS=1` writes both files.
+    /// If a file is out of date, this rewrites it and fails.
     #[test]
     fn the_clients_declare_every_option() {
-        let (mut python, mut typescript) = (String::new(), String::new());
+        let (mut python, mut typescript, mut outdated) = (String::new(), String::new(), Vec::new());
         for flag in super::super::flags_in(FUNCTION) {
             let (name, types) = (flag.get_id().as_str(), types_of(flag));
             let mut words = name.split('_');
@@ -115,11 +115,12 @@ mod tests {
             let file = format!("{}/../../packages/{file}", env!("CARGO_MANIFEST_DIR"));
             let source = std::fs::read_to_string(&file).unwrap();
             let expected = [source.split_once(start).unwrap().0, start, &members].concat();
-            match std::env::var_os("PUSHONCE_WRITE_DOCS") {
-                Some(_) => std::fs::write(file, expected).unwrap(),
-                None => assert_eq!(source, expected, "run this test with PUSHONCE_WRITE_DOCS=1"),
+            if source != expected {
+                std::fs::write(&file, expected).unwrap();
+                outdated.push(file);
             }
         }
+        assert!(outdated.is_empty(), "commit these files: {outdated:?}");
     }
 
     #[test]

@@ -1,12 +1,9 @@
 //! `Chaos`: wraps a store and makes faults, for tests.
 
-mod crash;
-
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use self::crash::{Older, Trap, aged};
 use super::record::{Id, Progress, State};
 use super::{
     Backend, BoxFuture, Filter, Listing, Page, Record, Standing, Store, StoreError, Stored, Swap, Version,
@@ -77,7 +74,6 @@ pub struct Chaos {
     plan: Mutex<Plan>,
     // The newest version and holder of each key, to distinguish a renewal from a take-over.
     newest: Arc<Newest>,
-    older: Arc<Older>,
 }
 
 type Newest = Mutex<HashMap<Key, (Version, Option<Id>)>>;
@@ -90,7 +86,6 @@ struct Plan {
     share: f64,
     longest: Duration,
     trips: Trips,
-    trap: Option<Trap>,
 }
 
 impl Chaos {
@@ -103,12 +98,7 @@ impl Chaos {
     /// order of the calls. [`Fault::Refuse`] is not among them.
     pub fn random(inner: impl Into<Store>, seed: u64, share: f64) -> Arc<Self> {
         let plan = Plan { seed, share, longest: Duration::from_millis(100), ..Plan::default() };
-        Arc::new(Self {
-            inner: inner.into(),
-            plan: Mutex::new(plan),
-            newest: Arc::default(),
-            older: Arc::default(),
-        })
+        Arc::new(Self { inner: inner.into(), plan: Mutex::new(plan), newest: Arc::default() })
     }
 
     /// The longest random delay of a late write or a stall. Default 100 ms.
@@ -171,7 +161,6 @@ impl Chaos {
         Sent {
             inner: self.inner.clone(),
             newest: self.newest.clone(),
-            older: self.older.clone(),
             key: key.clone(),
             seen: seen.cloned(),
             next: next.clone(),
@@ -183,7 +172,6 @@ impl Chaos {
 struct Sent {
     inner: Store,
     newest: Arc<Newest>,
-    older: Arc<Older>,
     key: Key,
     seen: Option<Version>,
     next: Record,
@@ -198,9 +186,8 @@ impl Sent {
                 Swap::Written(version)
             }
             Swap::Lost(Standing::Is(stored)) => {
-                let stored = aged(&self.older, &self.key, *stored);
                 lock(&self.newest).insert(self.key, (stored.version.clone(), stored.record.holder));
-                Swap::Lost(Standing::Is(Box::new(stored)))
+                Swap::Lost(Standing::Is(stored))
             }
             lost @ Swap::Lost(_) => lost,
         })
@@ -247,7 +234,7 @@ impl Backend for Chaos {
                 Some(Fault::Refuse) => return Err(refused()),
                 Some(_) => return Err(StoreError::unavailable("a planned fault of a read")),
             }
-            let stored = self.inner.read(key).await?.map(|stored| aged(&self.older, key, stored));
+            let stored = self.inner.read(key).await?;
             if let Some(stored) = &stored {
                 lock(&self.newest).insert(key.clone(), (stored.version.clone(), stored.record.holder));
             }
@@ -266,7 +253,6 @@ impl Backend for Chaos {
     ) -> BoxFuture<'a, Result<Swap, StoreError>> {
         Box::pin(async move {
             let kind = self.kind(key, seen, next);
-            self.survive(key, kind).await;
             let fault = {
                 let mut plan = lock(&self.plan);
                 plan.trips.swaps += 1;
@@ -312,10 +298,6 @@ impl Backend for Chaos {
     /// The record is then blanked by a swap, which can have faults.
     fn delete<'a>(&'a self, _: &'a Key, _: &'a Version) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(std::future::ready(Ok(false)))
-    }
-
-    fn before_transaction_completes<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, ()> {
-        Box::pin(self.survive(key, On::Complete))
     }
 
     fn inner(&self) -> Option<&dyn Backend> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use tokio::sync::OnceCell;
 
-use super::sources::PAGE_SIZE;
 use crate::inbox::StoredRequest;
+use crate::inbox::list::sources::PAGE_SIZE;
 use crate::inbox::storage::marker::parse_key;
 use crate::inbox::storage::origin::{hash_time, short, short_data};
 use crate::inbox::storage::progress::has_part;

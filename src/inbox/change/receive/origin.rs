@@ -9,9 +9,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::index::Origins;
 use crate::document::read_key;
+use crate::inbox::change::naming::name_in_idle_key;
 use crate::inbox::state::rerun::{Rerun, rerun};
-use crate::inbox::storage::last_attempt::{LastAttempt, Original};
-use crate::inbox::storage::origin::{UNKNOWN_ATTRIBUTES, hash_attributes, origin_of, short_data};
+use crate::inbox::storage::last_attempt::LastAttempt;
+use crate::inbox::storage::origin::{Original, UNKNOWN_ATTRIBUTES, hash_attributes, origin_of, short_data};
 use crate::inbox::storage::progress::has_part;
 use crate::inbox::storage::records::{self, ID_PREFIX, RequestRecord};
 use crate::inbox::{Source, StoredRequest};
@@ -19,6 +20,7 @@ use crate::pubsub::dead_letter::is_of_dead_letter;
 use pushonce_core::__private::{KeyHistory, Origin, short_digest};
 use pushonce_core::key::Key;
 use pushonce_core::key::spaces::Space;
+use pushonce_core::lease::Entry;
 use pushonce_core::store::{Store, StoreError, Stored};
 
 /// Why running a dead letter may repeat work.
@@ -232,4 +234,18 @@ async fn find_published_request(
         }
     }
     Ok(None)
+}
+
+/// Names a forwarded dead letter in the key of its origin, so that no twin resumes that key too. False if the key is busy.
+pub(in crate::inbox) async fn name_letter(
+    store: &Store,
+    original: &Original,
+    seen: &Stored,
+    id: &str,
+) -> Result<bool, StoreError> {
+    let Some(key) = original.key() else { return Ok(false) };
+    if KeyHistory::of(&seen.record).into_requests().iter().any(|named| named == id) {
+        return Ok(true);
+    }
+    name_in_idle_key(&Entry { store: store.clone(), key }, id, Some(&seen.version)).await
 }
