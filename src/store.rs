@@ -151,7 +151,7 @@ pub enum ConnectError {
     },
     /// `PUSHONCE_STORE` is not set, and a local file is no substitute.
     #[error(
-        "`PUSHONCE_STORE` is not set, but is required on Cloud Run, once `PUSHONCE_PUSH_AUTH` checks tokens, and \
+        "`PUSHONCE_STORE` is not set, but is required on Cloud Run, once `PUSHONCE_PUSH_AUTH` checks tokens, or \
          without the feature `sqlite`; expected {KNOWN}"
     )]
     Unset,

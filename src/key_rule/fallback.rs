@@ -18,7 +18,8 @@ impl KeyRule {
         self.parts.iter().find_map(|part| {
             let Part::Either(rules) = part else { return None };
             let (first, _, misses) = &**rules;
-            // A closure may have side effects, so it isn't called once more.
+            // Stops watching a rule that has matched or was reported. A custom closure, which names no attributes, is
+            // never watched, because calling it a second time could have side effects.
             if misses.load(Relaxed) >= MAX_MISSES
                 || first.attributes().is_none()
                 || !matches!(first.find(delivery, None), Ok(None))

@@ -69,7 +69,7 @@ impl BucketBuilder {
         Self { request_timeout: limit, ..self }
     }
 
-    /// For a fake that takes more than one write a second.
+    /// The least time between two writes to one object. Cloud Storage needs a second, and a test's fake server doesn't.
     #[doc(hidden)]
     pub fn write_interval(self, interval: Duration) -> Self {
         Self { write_interval: interval, ..self }

@@ -22,7 +22,6 @@ pub(crate) const FUNCTION_STORE: &str = "sqlite://.pushonce.db";
 /// The parameters that tell two stores on one server apart.
 const NAMING_PARAMETERS: [&str; 7] = ["collection", "host", "kind", "namespace", "prefix", "schema", "table"];
 
-/// How many times to try a call that fails transiently, and the first pause between tries.
 /// How long one call may take. Most stores have shorter limits.
 const STORE_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 

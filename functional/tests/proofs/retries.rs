@@ -30,7 +30,8 @@ fn the_table_of_retry_times_is_computed() {
     let page = read_to_string(root().join("docs/cloud-run.md")).unwrap();
     let rows = [5, 12, 26, 50, 100].map(|attempts| {
         let [shortest, longest] = minutes(attempts);
-        format!("| {attempts} | {shortest} to {longest} |\n")
+        let to = if longest > shortest { format!(" to {longest}") } else { String::new() };
+        format!("| {attempts} | {shortest}{to} |\n")
     });
     let table = format!("| attempts or failures | minutes |\n|---|---|\n{}\n", rows.concat());
     assert!(page.contains(&table), "{table}");

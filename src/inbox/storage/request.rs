@@ -200,8 +200,8 @@ impl StoredRequest {
         self.http.as_ref().map(|request| (&*request.method, &*request.path))
     }
 
-    /// The fields that were not stored, which a replay lacks unless you supply them: `header:NAME`, `query:NAME` or
-    /// `path:NAME`. Empty for a request that was stored without those names.
+    /// The parts of the request that were not stored, such as credentials, as `header:NAME`, `query:NAME` or `path:NAME`.
+    /// A replay lacks them unless you supply them. Older records don't list them.
     pub fn omitted(&self) -> &[String] {
         self.http.as_ref().map_or(&[], |request| &request.omitted)
     }
