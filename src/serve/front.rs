@@ -23,9 +23,10 @@ pub fn serve_front(front: impl Front + 'static) -> Serve {
     Serve { front: Some(Arc::new(front)), ..serve(Router::new()) }
 }
 
-/// For a second port of the process, which nobody should take for the public one.
+/// For the port that only the service calls. It never closes a connection to make room, because a step's value could be on
+/// its way there, and the step would run again.
 pub fn serve_steps(router: Router) -> Serve {
-    Serve { announcement: "the service's steps use", starts_timer: false, ..serve(router) }
+    Serve { is_public: false, ..serve(router) }
 }
 
 /// Sends the wakes of the in-process timer through the front.

@@ -81,8 +81,7 @@ pub fn serve(router: Router) -> Serve {
     Serve {
         router,
         front: None,
-        announcement: "listening on",
-        starts_timer: true,
+        is_public: true,
         listener: None,
         drain: DRAIN_TIMEOUT,
         header_timeout: None,
@@ -96,9 +95,8 @@ pub struct Serve {
     router: Router,
     /// Replaces the router and the probes.
     front: Option<Arc<dyn Front>>,
-    /// The start of the log line that has the address.
-    announcement: &'static str,
-    starts_timer: bool,
+    /// False for the proxy's port for steps.
+    is_public: bool,
     listener: Option<TcpListener>,
     drain: Duration,
     header_timeout: Option<Duration>,
@@ -145,7 +143,7 @@ impl Serve {
     }
 
     async fn run(self) -> io::Result<()> {
-        let mut announcement = self.announcement;
+        let mut announcement = if self.is_public { "listening on" } else { "the service's steps use" };
         let listener = match self.listener {
             Some(listener) => listener,
             None => {
@@ -173,10 +171,10 @@ impl Serve {
         };
         match &self.front {
             Some(front) => crate::timer::start_with(&front::target_of(front.clone()))?,
-            None if self.starts_timer => crate::timer::start(&self.router)?,
+            None if self.is_public => crate::timer::start(&self.router)?,
             None => {}
         }
-        if self.starts_timer {
+        if self.is_public {
             pushonce_core::__private::startup::register_consumers();
         }
         tracing::info!("{announcement} {}", listener.local_addr()?);
@@ -186,7 +184,7 @@ impl Serve {
             .max_headers(MAX_HEADERS)
             .max_header_size(MAX_HEADER_BYTES);
         let connections = watch::Sender::new(());
-        let waiting = Waiting::new();
+        let waiting = if self.is_public { Waiting::new() } else { Waiting::unlimited() };
         loop {
             tokio::select! {
                 biased;

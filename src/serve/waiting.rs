@@ -20,8 +20,10 @@ const MIN_IDLE: usize = 8;
 #[derive(Clone)]
 pub(super) struct Waiting(Arc<Mutex<Queue>>);
 
+#[derive(Default)]
 struct Queue {
-    most: usize,
+    /// `None` if no connection is ever closed.
+    most: Option<usize>,
     next: u64,
     /// In the order in which they began to wait.
     connections: BTreeMap<u64, Arc<Notify>>,
@@ -29,14 +31,18 @@ struct Queue {
 
 impl Waiting {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Queue { most: MAX_IDLE, next: 0, connections: BTreeMap::new() })))
+        Self(Arc::new(Mutex::new(Queue { most: Some(MAX_IDLE), ..Queue::default() })))
+    }
+
+    pub(super) fn unlimited() -> Self {
+        Self(Arc::default())
     }
 
     /// Adds a connection that has just been accepted.
     pub(super) fn connection(&self) -> Connection {
         // After `make_room` the limit rises again, by one for each accepted connection.
         let mut queue = self.queue();
-        queue.most = (queue.most + 1).min(MAX_IDLE);
+        queue.most = queue.most.map(|most| (most + 1).min(MAX_IDLE));
         drop(queue);
         let connection =
             Connection { waiting: self.clone(), position: Mutex::default(), closed: Arc::new(Notify::new()) };
@@ -47,7 +53,7 @@ impl Waiting {
     /// Closes a quarter of the connections, because the process has no file descriptors left and its store needs some.
     pub(super) fn make_room(&self) {
         let mut queue = self.queue();
-        queue.most = (queue.connections.len() * 3 / 4).max(MIN_IDLE);
+        queue.most = queue.most.and(Some((queue.connections.len() * 3 / 4).max(MIN_IDLE)));
         queue.close_surplus();
     }
 
@@ -58,7 +64,7 @@ impl Waiting {
 
 impl Queue {
     fn close_surplus(&mut self) {
-        while self.connections.len() > self.most
+        while self.most.is_some_and(|most| self.connections.len() > most)
             && let Some((_, longest)) = self.connections.pop_first()
         {
             longest.notify_one();
@@ -204,6 +210,14 @@ mod tests {
         }
         let _idle: Vec<_> = (0..MAX_IDLE).map(|_| waiting.connection()).collect();
         assert!(streaming.closed().now_or_never().is_none() && finished.closed().now_or_never().is_some());
+    }
+
+    #[test]
+    fn no_connection_for_steps_is_closed() {
+        let waiting = Waiting::unlimited();
+        let connections: Vec<_> = (0..2 * MAX_IDLE).map(|_| waiting.connection()).collect();
+        waiting.make_room();
+        assert!(connections.iter().all(|connection| connection.closed().now_or_never().is_none()));
     }
 
     #[test]

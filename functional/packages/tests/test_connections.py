@@ -45,7 +45,7 @@ class Relay:
 
     def __init__(self, port, fault):
         self.port, self.fault, self.connections, self.struck = port, fault, 0, 0
-        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.listener = socket.create_server(("127.0.0.1", 0), backlog=512)
         Thread(target=self.accept, daemon=True).start()
 
     def accept(self):
@@ -163,6 +163,34 @@ def work(number):
         assert 1 < relay.connections < 80
 
 
+BURSTS = {
+    "async": """
+async def main():
+    step = pushonce.AsyncSteps(headers)
+    async def work(_):
+        print("RAN")
+        await asyncio.sleep(0.2)
+    await asyncio.gather(*(step.do(f"mail/{it}", work) for it in range(3000)))
+asyncio.run(main())
+""",
+    "node": """
+const step = require("pushonce").steps(JSON.parse(process.argv[1]));
+const work = () => (console.log("RAN"), require("node:timers/promises").setTimeout(200));
+Promise.all(Array.from({ length: 3000 }, (_, it) => step(`mail/${it}`, work)));
+""",
+}
+
+
+@pytest.mark.parametrize("client", BURSTS)
+def test_a_burst_of_steps_runs_once_with_few_file_descriptors(url, client):
+    command = ["node", "--eval", BURSTS[client]] if client == "node" else ["python", "-c", PYTHON + BURSTS[client]]
+    event_id = str(uuid4())
+    for runs in 3000, 0:
+        with delivery(url, event_id) as (headers, _):
+            status, output = run(PROJECT, "sh", "-c", 'ulimit -n 400 && exec "$@"', "sh", *command, headers)
+        assert (status, output.split()) == (0, ["RAN"] * runs)
+
+
 def test_a_batch_ends_if_gevent_patches_after_the_import(url):
     program = """
 import faulthandler, gevent.monkey
@@ -205,7 +233,7 @@ gevent.monkey.patch_all()
 import contextlib, gc, select, socket
 from pushonce import _http
 
-with socket.create_server(("127.0.0.1", 0)) as server:
+with socket.create_server(("127.0.0.1", 0), backlog=512) as server:
     def send():
         with contextlib.suppress(gevent.Timeout):
             _http.send(server.getsockname(), "PUT", "/", b"value")

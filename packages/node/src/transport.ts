@@ -71,11 +71,32 @@ export function findLocalTransport(): Transport {
   return connect(host, port, "/signals");
 }
 
+/** Runs at most 128 calls at once, and the others in turn, so that a burst of steps doesn't use up the file descriptors. */
+function createLane(): (call: () => Promise<Reply>) => Promise<Reply> {
+  const waiting: (() => void)[] = [];
+  let free = 128;
+  return async (call) => {
+    if (free) free--;
+    else await new Promise<void>((resolve) => waiting.push(resolve));
+    try {
+      return await call();
+    } finally {
+      if (waiting.length) waiting.shift()?.();
+      else free++;
+    }
+  };
+}
+
+/** A result never waits behind steps that have not begun, because until it is recorded a crash repeats its work. */
+const [begins, results] = [createLane(), createLane()];
+
 export function connect(host: string, port: string | undefined, run: string | undefined): Transport {
   return async (method, name, query, body) => {
     const path = `${run}${name && "/"}${encodeURIComponent(name)}${query && "?"}${query}`;
+    const call = () => send(host, Number(port), `${method} ${path}`, body);
+    const isOfStep = name && query !== "sleep" && query !== "wait";
     try {
-      return await send(host, Number(port), `${method} ${path}`, body);
+      return await (isOfStep ? (method === "POST" ? begins : results)(call) : call());
     } catch (cause) {
       throw markAsFatal(new StepFailed(`${name || "pushonce"}: the proxy does not respond`, { cause }));
     }

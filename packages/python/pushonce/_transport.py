@@ -2,14 +2,17 @@
 
 import os
 import re
-from collections.abc import Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from functools import lru_cache, partial
 from ipaddress import ip_address
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 from urllib.parse import quote
 
 from ._errors import NotGuarded, StepFailed, mark_as_fatal
 from ._http import Address, Reply, close_idle, send, send_async
+
+if TYPE_CHECKING:
+    from asyncio import Semaphore
 
 T = TypeVar("T")
 Request = tuple[str, str, str, bytes]
@@ -87,7 +90,9 @@ class Listener:
 
     async def call_async(self, method: str, name: str, query: str, body: bytes) -> Reply:
         try:
-            return await send_async(self._address, method, self._write_target(name, query), body)
+            call = partial(send_async, self._address, method, self._write_target(name, query), body)
+            is_of_step = name and query not in ("sleep", "wait")
+            return await (_call_in_turn(call, is_begin=method == "POST") if is_of_step else call())
         except OSError as error:
             raise _build_unanswered(name) from error
 
@@ -96,6 +101,28 @@ class Listener:
 
     def _write_target(self, name: str, query: str) -> str:
         return f"{self._path}{name and '/' + _quote_name(name)}{query and '?'}{query}"
+
+
+async def _call_in_turn(call: Callable[[], Awaitable[Reply]], *, is_begin: bool) -> Reply:
+    """Limits the calls at once, so that a burst of steps doesn't use up the file descriptors."""
+    import asyncio
+
+    lane = _find_lane(asyncio.get_running_loop(), is_begin)
+
+    async def take_turn() -> Reply:
+        async with lane:
+            return await call()
+
+    # A result that has to wait is still sent if its task is cancelled.
+    return await (asyncio.shield(take_turn()) if lane.locked() and not is_begin else take_turn())
+
+
+@lru_cache(64)
+def _find_lane(_loop: object, _is_begin: bool) -> "Semaphore":
+    """A result never waits behind steps that have not begun, because until it is recorded a crash repeats its work."""
+    import asyncio
+
+    return asyncio.Semaphore(128)
 
 
 @lru_cache(256)
