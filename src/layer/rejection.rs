@@ -213,6 +213,16 @@ pub(super) struct Unkeyed {
 }
 
 impl Unkeyed {
+    /// A longer text wouldn't fit into the records of its event, so its failure could not be listed.
+    pub(super) fn check_length(what: &'static str, text: &str) -> Result<(), Self> {
+        if text.len() <= 256 * 1024 {
+            return Ok(());
+        }
+        let hint =
+            format!("its rule finds {} bytes, and the limit is 256 KiB. Use an id instead", text.len());
+        Err(Self { what, hint, is_unidentified: false })
+    }
+
     pub(super) fn if_unidentified(self, hint: String) -> Self {
         if self.is_unidentified { Self { hint, ..self } } else { self }
     }

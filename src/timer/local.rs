@@ -167,7 +167,12 @@ impl Lane {
                     }
                 }
             }
+            let polled = Instant::now();
             sleep(random::jitter(interval)).await;
+            // A poll would read the whole backlog again, and nothing that it finds could run yet.
+            while self.slots.has_backlog() && polled.elapsed() < MAX_POLL_INTERVAL {
+                sleep(POLL_INTERVAL).await;
+            }
         }
     }
 

@@ -57,6 +57,12 @@ impl Slots {
         state.limit = Some(state.limit.map_or(limit, |earlier| earlier.min(limit)));
     }
 
+    /// Whether every slot is taken, and many more wakes wait for one.
+    pub(super) fn has_backlog(&self) -> bool {
+        let state = lock(&self.state);
+        state.running >= state.limit.unwrap_or(self.default_limit) && state.waiting.len() >= 64
+    }
+
     pub(crate) fn try_acquire(self: &Arc<Self>, entity: Option<&String>) -> Option<Slot> {
         lock(&self.state).try_take(self, entity)
     }
@@ -125,6 +131,15 @@ mod tests {
 
     fn place(due_us: u64, entity: Option<&str>) -> Place {
         Place { due_us, received_us: 0, entity: entity.map(str::to_owned) }
+    }
+
+    #[test]
+    fn a_long_line_is_a_backlog_only_if_no_slot_is_free() {
+        let slots = Slots::new(2);
+        let _line: Vec<_> = (0..100).map(|_| slots.acquire(place(0, Some("a")))).collect();
+        assert!(!slots.has_backlog());
+        let _last = slots.acquire(place(0, None));
+        assert!(slots.has_backlog());
     }
 
     #[test]

@@ -17,10 +17,10 @@ use crate::actions::FORWARDED;
 use crate::event_row::{FIELDS, Printed};
 use crate::filter::Filter;
 use crate::finding::FindingRow;
-use crate::lookup::sample_size;
 use crate::output::{line, time};
 use crate::rows::{Limit, print_many};
 use crate::store::StoreArgs;
+use crate::survey::sample_size;
 use crate::target::refuse_unknown_consumer;
 use crate::{BoxError, Output, uncertain};
 

@@ -4,20 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use pushonce::Store;
-use pushonce::inbox::{Inbox, StoredRequest, Unfinished};
+use pushonce::inbox::Inbox;
 use pushonce::key::{Consumer, Key, KeyInLogs};
-use pushonce::store::{Filter, Page, Stored};
+use pushonce::store::Stored;
 use pushonce_core::__private::{KeyHistory, event_name};
 use pushonce_core::key::split;
 
 use crate::BoxError;
 use crate::key_text::{display, full_readings, readings};
 use crate::scan::{Scan, parse_key};
-use crate::store::{StoreArgs, retry};
-
-/// How many records are read without a scan. They are all of a small store.
-const SAMPLE_SIZE: usize = 1000;
-const BILLED_SAMPLE_SIZE: usize = 200;
+use crate::store::retry;
+use crate::survey::{Reach, Survey};
 
 const NO_RECORD: &str = "No record has this key or event id, and every record was read. An event under a business key \
     may still have run, because a key doesn't remember each of its events: search for that key. Only the log has an \
@@ -28,18 +25,6 @@ const NEW_ID: &str =
 
 const CUT_SHORT: &str =
     "Unknown. It has no record, and only the first stored events were searched. --scan searches all of them.";
-
-/// How far the stored requests are searched for an event's id.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Reach {
-    /// For a command that also takes a key without a record. Its cost must not grow with the inbox.
-    FirstPage,
-    WholeInbox,
-}
-
-pub(crate) fn sample_size(args: &StoreArgs) -> usize {
-    if args.bills_reads() { BILLED_SAMPLE_SIZE } else { SAMPLE_SIZE }
-}
 
 pub(crate) struct Lookup<'a> {
     /// A key as it is displayed or logged, any of its parts, an event's id, or a request's id.
@@ -58,7 +43,7 @@ pub(crate) struct Hits {
     /// Keys that have this text, or an event with this id.
     pub(crate) exact: BTreeMap<Key, Stored>,
     pub(crate) similar: BTreeMap<Key, Stored>,
-    pub(crate) events: Vec<StoredRequest>,
+    pub(crate) request_ids: Vec<String>,
     consumers: BTreeSet<Consumer>,
     /// Whether every record was read.
     pub(crate) is_complete: bool,
@@ -81,7 +66,8 @@ impl Hits {
 }
 
 impl Lookup<'_> {
-    pub(crate) async fn run(&self, args: &StoreArgs, store: &Store) -> Result<Hits, BoxError> {
+    pub(crate) async fn run(&self, survey: &Survey<'_>) -> Result<Hits, BoxError> {
+        let store = survey.store;
         if self.text.trim().is_empty() {
             return Err("the text to find is blank".into());
         }
@@ -102,12 +88,12 @@ impl Lookup<'_> {
             };
             self.scan.run(store, visit).await?;
             hits.is_complete = true;
-            self.search_inbox(store, true, &mut hits).await?;
+            self.search_inbox(survey, Reach::WholeInbox, &mut hits).await?;
         } else if hits.exact.is_empty() {
-            self.search_keys(store, sample_size(args), &mut hits).await?;
+            self.search_keys(survey, &mut hits).await?;
             // A large inbox must not delay the answer once a key is found.
-            let is_whole = hits.exact.is_empty() && self.reach == Reach::WholeInbox;
-            self.search_inbox(store, is_whole, &mut hits).await?;
+            let reach = if hits.exact.is_empty() { self.reach } else { Reach::FirstPage };
+            self.search_inbox(survey, reach, &mut hits).await?;
         }
         // A whole key names one run, and a message id one for each subscription.
         if full_readings(self.text).is_empty() {
@@ -122,40 +108,38 @@ impl Lookup<'_> {
     }
 
     /// Looks for the whole text under each consumer that is known.
-    async fn search_keys(&self, store: &Store, limit: usize, hits: &mut Hits) -> Result<(), BoxError> {
-        let filter = Filter::default();
-        let first_page = Page { after: None, limit };
-        let (sample, registered) =
-            tokio::try_join!(retry(async || store.list(&filter, &first_page).await), store.consumers())?;
+    async fn search_keys(&self, survey: &Survey<'_>, hits: &mut Hits) -> Result<(), BoxError> {
+        let (sample, registered) = tokio::try_join!(survey.sample(String::new()), survey.consumers())?;
         for found in &sample.found {
             found.stored.iter().for_each(|stored| self.examine(&found.key, stored, hits));
         }
         hits.is_complete = sample.next.is_none() && sample.found.iter().all(|found| found.stored.is_ok());
-        hits.consumers.extend(registered);
+        hits.consumers.extend(registered.iter().cloned());
         let keys = hits.consumers.iter().flat_map(|consumer| readings(consumer, self.text)).collect();
-        hits.exact.extend(read_all(store, keys).await?);
+        hits.exact.extend(read_all(survey.store, keys).await?);
         Ok(())
     }
 
-    async fn search_inbox(&self, store: &Store, is_whole: bool, hits: &mut Hits) -> Result<(), BoxError> {
-        let Unfinished { events, mut failed_under, all_keys, is_cut } =
-            Inbox::new(store).search(self.text.trim(), is_whole).await?;
-        hits.is_cut = is_cut;
-        failed_under.extend(events.iter().filter_map(|event| event.named_key()));
+    async fn search_inbox(&self, survey: &Survey<'_>, reach: Reach, hits: &mut Hits) -> Result<(), BoxError> {
+        let (store, unfinished, id) = (survey.store, survey.unfinished(reach).await?, self.text.trim());
+        let (events, all_keys) = (unfinished.with_id(id), &unfinished.all_keys);
+        hits.is_cut = unfinished.is_cut;
+        let mut failed_under = unfinished.failed_under(id);
+        failed_under.extend(events.iter().filter_map(|(_, key)| key.cloned()));
         failed_under.extend(all_keys.iter().filter(|key| self.is_hash_of(key)).cloned());
-        for key in &all_keys {
+        for key in all_keys {
             if hits.consumers.insert(key.consumer().clone()) {
                 failed_under.extend(readings(key.consumer(), self.text));
             }
         }
-        let similar = all_keys.into_iter().filter(|key| self.matches(key)).take(self.limit).collect();
+        let similar = all_keys.iter().filter(|key| self.matches(key)).take(self.limit).cloned().collect();
         let (exact, similar) = tokio::try_join!(read_all(store, failed_under), read_all(store, similar))?;
         hits.exact.extend(exact);
         hits.similar.extend(similar);
         // A key that is the event's id says it all. Another may be done through other work.
-        let stands_for = |key: Key| key.text() == self.text.trim() && hits.exact.contains_key(&key);
-        let events = events.into_iter().filter(|event| !event.named_key().is_some_and(stands_for));
-        hits.events = events.collect();
+        let stands_for = |key: &Key| key.text() == id && hits.exact.contains_key(key);
+        let events = events.into_iter().filter(|(_, key)| !key.is_some_and(stands_for));
+        hits.request_ids = events.map(|(id, _)| id.to_owned()).collect();
         Ok(())
     }
 

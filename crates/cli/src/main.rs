@@ -49,6 +49,7 @@ mod show;
 mod signal;
 mod store;
 mod subscribe;
+mod survey;
 mod table;
 mod target;
 mod tasks;

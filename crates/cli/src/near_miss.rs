@@ -2,48 +2,34 @@
 
 use std::collections::BTreeSet;
 
-use pushonce::Store;
-use pushonce::inbox::Inbox;
 use pushonce::key::Key;
-use pushonce::store::{Filter, Page};
 use pushonce_core::__private::Mailbox;
 use pushonce_core::key::{join, split};
 
 use crate::BoxError;
 use crate::actions::quote;
 use crate::key_text::display;
-use crate::lookup::sample_size;
 use crate::scan::parse_key;
-use crate::store::{StoreArgs, retry};
+use crate::store::retry;
+use crate::survey::{Reach, Survey};
 
 const MAX_SUGGESTIONS: usize = 3;
 
 /// Asks whether another key was meant, if an existing key differs only in its spaces or separators, if a table has cut
 /// this one short, or if it lacks the path of `keys_per_route`.
-pub(crate) async fn find_near_miss(
-    args: &StoreArgs,
-    store: &Store,
-    key: &Key,
-) -> Result<Option<String>, BoxError> {
+pub(crate) async fn find_near_miss(survey: &Survey<'_>, key: &Key) -> Result<Option<String>, BoxError> {
+    let store = survey.store;
     if retry(async || store.read(key).await).await?.is_some() {
         return Ok(None);
     }
     // Only the first requests are read, so in a large inbox a typo can pass. The command then acts on the key as it was typed.
-    let mut known = Inbox::new(store).search(key.text(), false).await?.all_keys;
-    if known.contains(key) {
+    let unfinished = &survey.unfinished(Reach::FirstPage).await?.all_keys;
+    if unfinished.contains(key) {
         return Ok(None);
     }
-    let (filter, page) = (
-        Filter { prefix: format!("{}:", key.consumer()), state: None },
-        Page { after: None, limit: sample_size(args) },
-    );
-    known.extend(
-        retry(async || store.list(&filter, &page).await)
-            .await?
-            .found
-            .iter()
-            .filter_map(|found| parse_key(&found.key)),
-    );
+    let sample = survey.sample(format!("{}:", key.consumer())).await?;
+    let mut known = unfinished.clone();
+    known.extend(sample.found.iter().filter_map(|found| parse_key(&found.key)));
     // A done key of a large store is in neither list, so try the usual slips.
     let typed = shown(key);
     let text = typed.split_once(':').unwrap_or_default().1;

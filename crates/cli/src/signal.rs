@@ -9,10 +9,10 @@ use serde_json::value::RawValue;
 
 use crate::event_row::awaited_signal;
 use crate::key_text::{display, first_recorded, full_readings};
-use crate::lookup::Reach;
 use crate::near_miss::find_near_miss;
 use crate::output::{escape, refuse, render};
 use crate::store::StoreArgs;
+use crate::survey::{Reach, Survey};
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
@@ -55,16 +55,17 @@ impl Signal {
                 _ => r#"the value is not JSON: a string needs its own quotes, as in '"yes"'"#.to_owned(),
             })?;
         let store = self.store.open()?;
+        let survey = Survey::new(&self.store, &store);
         // A key needs no record, and `Inbox::signal` checks its consumer.
         let key = match first_recorded(&store, full_readings(&self.target)).await? {
             Some(key) => key,
-            None => Box::pin(Target::resolve_within(&self.store, &store, &self.target, Reach::FirstPage))
+            None => Box::pin(Target::resolve(&survey, &self.target, Reach::FirstPage))
                 .await?
                 .into_key()
                 .map_err(|(name, why)| format!("{name}: {why}"))?,
         };
         if !self.force
-            && let Some(why) = Box::pin(find_near_miss(&self.store, &store, &key)).await?
+            && let Some(why) = Box::pin(find_near_miss(&survey, &key)).await?
         {
             return Ok(refuse(&format!(
                 "{}: it has no record. {why} If it has had no event yet, use --force",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pushonce::Store;
 use pushonce::inbox::{EventRow, Inbox};
 use pushonce::key::Key;
@@ -12,11 +13,12 @@ use crate::actions::{Action, Case};
 use crate::event_row::name_of;
 use crate::filter::Filter;
 use crate::key_text::{display, first_recorded, full_readings, spell_out};
-use crate::lookup::{Hits, Lookup, Reach, has_completed};
+use crate::lookup::{Hits, Lookup, has_completed};
 use crate::near_miss::find_near_miss;
 use crate::output::{escape, refuse};
 use crate::scan::{Scan, parse_key};
-use crate::store::{StoreArgs, retry};
+use crate::store::retry;
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
 use crate::{BoxError, Output};
 
 pub(crate) const ABOUT: &str =
@@ -42,16 +44,8 @@ impl Target {
     }
 
     /// Fails if the text stands for several things, so resolve all targets before changing one.
-    pub(crate) async fn resolve(args: &StoreArgs, store: &Store, text: &str) -> Result<Self, BoxError> {
-        Self::resolve_within(args, store, text, Reach::WholeInbox).await
-    }
-
-    pub(crate) async fn resolve_within(
-        args: &StoreArgs,
-        store: &Store,
-        text: &str,
-        reach: Reach,
-    ) -> Result<Self, BoxError> {
+    pub(crate) async fn resolve(survey: &Survey<'_>, text: &str, reach: Reach) -> Result<Self, BoxError> {
+        let store = survey.store;
         let (inbox, unknown) = (Inbox::new(store), |why: &str| Self::Unknown(escape(text), why.to_owned()));
         if let Some(event) = inbox.event(text.trim()).await? {
             return Ok(Self::Event(Box::new(event)));
@@ -73,15 +67,15 @@ impl Target {
             }
             mistyped = describe_unknown_consumer(store, key.consumer().as_str()).await?;
             if mistyped.is_none() {
-                if let Some(event) = only(text, Self::by_event_id(args, store, &key, reach).await?)? {
+                if let Some(event) = only(text, Self::by_event_id(survey, &key, reach).await?)? {
                     return Ok(event);
                 }
-                return Ok(find_near_miss(args, store, &key)
+                return Ok(find_near_miss(survey, &key)
                     .await?
                     .map_or(Self::Key(key), |meant| unknown(&format!("it has no record. {meant}"))));
             }
         }
-        let hits = Lookup { text, limit: 0, scan: &Scan::default(), reach }.run(args, store).await?;
+        let hits = Lookup { text, limit: 0, scan: &Scan::default(), reach }.run(survey).await?;
         let found = only(text, Self::all(&inbox, &hits).await?)?;
         let missing = match hits.is_cut {
             true => {
@@ -95,33 +89,27 @@ impl Target {
     }
 
     pub(crate) async fn resolve_all(
-        args: &StoreArgs,
-        store: &Store,
+        survey: &Survey<'_>,
         texts: &[String],
         reach: Reach,
     ) -> Result<Vec<Self>, BoxError> {
         if let [first, _, ..] = texts
-            && store.consumers().await?.iter().any(|known| known.as_str() == first)
+            && survey.consumers().await?.iter().any(|known| known.as_str() == first)
         {
             return Err(format!("`{first}` is a consumer: write each key as {first}:KEY").into());
         }
-        let mut targets = Vec::new();
-        for text in texts {
-            targets.push(Box::pin(Self::resolve_within(args, store, text, reach)).await?);
-        }
-        Ok(targets)
+        let targets = stream::iter(texts).map(|text| Box::pin(Self::resolve(survey, text, reach)));
+        targets.buffered(CONCURRENT_KEYS).try_collect().await
     }
 
     /// What `CONSUMER:ID` stands for if the consumer's keys are not its events' ids.
     pub(crate) async fn by_event_id(
-        args: &StoreArgs,
-        store: &Store,
+        survey: &Survey<'_>,
         named: &Key,
         reach: Reach,
     ) -> Result<Vec<Self>, BoxError> {
-        let hits =
-            Lookup { text: named.text(), limit: 0, scan: &Scan::default(), reach }.run(args, store).await?;
-        let mut found = Self::all(&Inbox::new(store), &hits).await?;
+        let hits = Lookup { text: named.text(), limit: 0, scan: &Scan::default(), reach }.run(survey).await?;
+        let mut found = Self::all(&Inbox::new(survey.store), &hits).await?;
         found.retain(|target| {
             target.key().is_some_and(|key| key != named && key.consumer() == named.consumer())
         });
@@ -131,8 +119,8 @@ impl Target {
     /// The stored events of a lookup, and the keys that none of them names.
     pub(crate) async fn all(inbox: &Inbox, hits: &Hits) -> Result<Vec<Self>, BoxError> {
         let mut found = Vec::new();
-        for event in &hits.events {
-            found.extend(inbox.event(&event.id).await?.map(|event| Self::Event(Box::new(event))));
+        for id in &hits.request_ids {
+            found.extend(inbox.event(id).await?.map(|event| Self::Event(Box::new(event))));
         }
         for (key, stored) in &hits.exact {
             if found.iter().any(|event| event.key() == Some(key)) {

@@ -34,6 +34,7 @@ mod settings;
 mod target;
 mod transaction;
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,8 @@ pub use self::transaction::CommitExt;
 use pushonce_core::key::Key;
 use pushonce_core::random;
 use pushonce_core::store::{
-    Backend, BoxFuture, Filter, Found, Listing, Page, Record, Standing, StoreError, Stored, Swap, Version,
+    Backend, BoxFuture, Filter, Found, Listing, Page, Record, Records, Standing, StoreError, Stored, Swap,
+    Version,
 };
 use pushonce_core::time::{Clock, micros};
 
@@ -101,6 +103,23 @@ impl Backend for Datastore {
             let Some(mut found) = response.found.into_iter().next() else { return Ok(None) };
             let record = entity::record(key, &found.entity.take().unwrap_or_default())?;
             self.stored(record, &found, response.read_time.as_ref()).map(Some)
+        })
+    }
+
+    fn read_many<'a>(&'a self, keys: &'a [Key]) -> BoxFuture<'a, Result<Records, StoreError>> {
+        Box::pin(async move {
+            let by_name: HashMap<_, _> = keys.iter().map(|key| (entity::name(key), key)).collect();
+            let wanted = by_name.keys().map(|name| self.space.key(name.clone())).collect();
+            let response = self.client.lookup_some(&self.space, wanted).await?;
+            let key_of = |it: &pb::EntityResult| by_name.get(&entity::own_name(it.entity.as_ref()?)).copied();
+            let missing =
+                response.missing.iter().filter_map(|missing| Some((key_of(missing)?.clone(), None)));
+            let found = response.found.iter().filter_map(|found| {
+                let key = key_of(found)?;
+                let record = entity::record(key, found.entity.as_ref()?).ok()?;
+                Some((key.clone(), Some(self.stored(record, found, response.read_time.as_ref()).ok()?)))
+            });
+            Ok(missing.chain(found).collect())
         })
     }
 

@@ -24,17 +24,17 @@ pub(crate) const LISTED_AT_ONCE: usize = 32;
 const CONCURRENT_LOOKUPS: usize = 8;
 
 /// Takes the records that a listing reads next, in concurrent lookups: as many as fit into the page, if they are as large as
-/// the `count` records that have had `bytes`. Chunks are far larger than other records, so they get one lookup at a time.
+/// the `count` records that have had `bytes`. Chunks are far larger than other records, so a round has few of them.
 pub(crate) fn take_round<'a, T>(
     rest: &mut &'a [T],
-    filter: &Filter,
+    is_chunk: impl Fn(&T) -> bool,
     count: usize,
     bytes: usize,
 ) -> Option<&'a [T]> {
-    let most =
-        if filter.skipped_prefix().is_some() { CONCURRENT_LOOKUPS * LISTED_AT_ONCE } else { LISTED_AT_ONCE };
     let fitting = (Page::MAX_BYTES.saturating_sub(bytes) * count).checked_div(bytes).unwrap_or(0);
-    rest.split_off(..fitting.clamp(LISTED_AT_ONCE, most).min(rest.len())).filter(|round| !round.is_empty())
+    let most = fitting.clamp(LISTED_AT_ONCE, CONCURRENT_LOOKUPS * LISTED_AT_ONCE).min(rest.len());
+    let end = (0..most).filter(|at| is_chunk(&rest[*at])).nth(LISTED_AT_ONCE).unwrap_or(most);
+    rest.split_off(..end).filter(|round| !round.is_empty())
 }
 
 fn key_property() -> pb::PropertyReference {
@@ -92,15 +92,14 @@ impl Datastore {
         })?;
         let (keys, mut next) =
             self.scan(filter.range_start().as_deref(), after, page.limit.max(1), true).await?;
+        let is_skipped = |filter: &Filter, result: &pb::EntityResult| {
+            result.entity.as_ref().is_none_or(|entity| fields::is_skipped(filter, &entity::own_name(entity)))
+        };
         let mut wanted = keys.entity_results;
-        wanted.retain(|result| {
-            result
-                .entity
-                .as_ref()
-                .is_some_and(|entity| !fields::is_skipped(filter, &entity::own_name(entity)))
-        });
+        wanted.retain(|result| !is_skipped(filter, result));
+        let is_chunk = |result: &pb::EntityResult| is_skipped(&Filter::default(), result);
         let (mut found, mut rest, mut count, mut bytes) = (Vec::new(), &wanted[..], 0, 0);
-        while let Some(round) = take_round(&mut rest, filter, count, bytes) {
+        while let Some(round) = take_round(&mut rest, is_chunk, count, bytes) {
             count += round.len();
             let lookups = round.chunks(LISTED_AT_ONCE).map(|group| {
                 let keys = group.iter().filter_map(|result| result.entity.as_ref()?.key.clone());

@@ -1,5 +1,6 @@
 //! Counts the operations that Datastore bills for each feature, and for the commands about one key.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use axum::Router;
@@ -171,5 +172,16 @@ async fn commands_about_one_key_read_a_bounded_number() {
     let (scanned, text) = run("erase orders:done").await;
     let requests = scanned.iter().filter(|(_, name)| name.contains("pushonce-inbox:")).count();
     assert!(text.contains("erased") && (waiting..waiting + 10).contains(&requests), "{requests}: {text}");
+
+    // More keys don't add a reading of the inbox, whether they have a record or not.
+    for (command, prefix) in [("cancel", "po"), ("reset", "expired"), ("erase", "expired")] {
+        let keys =
+            |numbers: Range<u32>| numbers.map(|it| format!(" orders:{prefix}-{it}")).collect::<String>();
+        let one = run(&format!("{command}{}", keys(0..1))).await.0.len();
+        let ten = run(&format!("{command}{}", keys(1..11))).await.0.len();
+        assert!(ten < one + 10 * 30, "{command}: {one} reads for one key, and {ten} for ten");
+    }
+    let listed = run("failures").await.0.len();
+    assert!(listed < 2 * waiting + 100, "{listed} reads for {waiting} events");
     report::test("datastore-emulator", "commands_about_one_key_read_a_bounded_number");
 }

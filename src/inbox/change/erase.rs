@@ -3,8 +3,10 @@
 //! An erase scans the store once, for chunks, requests, dead letters and links. It then marks each key as done, so that a
 //! running handler can't write more data, and finally removes the key's events. An interrupted erase is safe to repeat.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -12,11 +14,12 @@ use super::cancel::Cancelled;
 use super::close::erase_event;
 use crate::document::{Document, read_key};
 use crate::inbox::Inbox;
-use crate::inbox::list::sources::is_unreadable;
+use crate::inbox::list::sources::{CONCURRENT_READS, is_unreadable};
 use crate::inbox::storage::last_attempt::LastAttempt;
 use crate::inbox::storage::marker::Marker;
 use crate::inbox::storage::progress::Binding;
 use crate::inbox::storage::records::{self, RequestRecord};
+use crate::inbox::storage::timer;
 use pushonce_core::__private::{Blob, KeyHistory, Mailbox, VALUE_LIMIT};
 use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Key, join};
@@ -155,11 +158,22 @@ async fn erase_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<Era
         holdings.chunks = own.into_iter().filter_map(key_of).collect();
         holdings.orphans = orphans.filter_map(key_of).collect();
     }
-    let mut erased = Vec::new();
-    for holdings in all {
-        let mut one = erase_key(store, holdings, forgets).await?;
+    let closed = stream::iter(all).map(|holdings| Box::pin(close_key(store, holdings)));
+    let closed: Vec<_> = closed.buffered(CONCURRENT_READS).boxed().try_collect().await?;
+    let mut waiting = BTreeMap::<_, Vec<_>>::new();
+    for Closed { holdings, .. } in &closed {
+        for event in holdings.events.iter().filter(|event| event.meta.wait.is_some()) {
+            waiting.entry(holdings.key.consumer()).or_default().push(event);
+        }
+    }
+    for (consumer, events) in waiting {
+        timer::delete_for(store, consumer, &events).await?;
+    }
+    let erased = stream::iter(closed).map(|closed| Box::pin(erase_key(store, closed, forgets)));
+    let mut erased: Vec<_> = erased.buffered(CONCURRENT_READS).boxed().try_collect().await?;
+    for one in &mut erased {
         one.earlier_keys.retain(|key| !keys.contains(key));
-        erased.push(Erased { keyless, ..one });
+        one.keyless = keyless;
     }
     Ok(erased)
 }
@@ -206,7 +220,16 @@ impl Scanned {
     }
 }
 
-async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Result<Erased, StoreError> {
+/// A key that is marked as done, so that no handler can write more data.
+struct Closed {
+    holdings: Holdings,
+    /// What its work keys had before.
+    records: Vec<Stored>,
+    has_pending: bool,
+    earlier_keys: Vec<Key>,
+}
+
+async fn close_key(store: &Store, mut holdings: Holdings) -> Result<Closed, StoreError> {
     let entry = |key: Key| Entry { store: store.clone(), key };
     let has_pending = holdings.has_upload || holdings.events.iter().any(|request| request.is_pending());
     let mut records = Vec::new();
@@ -234,10 +257,12 @@ async fn erase_key(store: &Store, mut holdings: Holdings, forgets: bool) -> Resu
             _ => {}
         }
     }
-    let waiting: Vec<_> = holdings.events.iter().filter(|event| event.meta.wait.is_some()).collect();
-    if !waiting.is_empty() {
-        crate::inbox::storage::timer::delete_for(store, holdings.key.consumer(), &waiting).await?;
-    }
+    Ok(Closed { holdings, records, has_pending, earlier_keys })
+}
+
+async fn erase_key(store: &Store, closed: Closed, forgets: bool) -> Result<Erased, StoreError> {
+    let Closed { holdings, records, has_pending, earlier_keys } = closed;
+    let entry = |key: Key| Entry { store: store.clone(), key };
     let mut taken = Vec::new();
     for event in &holdings.events {
         if !erase_event(event).await? {

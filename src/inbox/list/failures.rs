@@ -1,9 +1,10 @@
 //! Lists the open failures. It reads the stored requests, and follows markers to failed keys and dead letters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
+use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use super::Listing;
@@ -18,7 +19,7 @@ use crate::inbox::{EventRow, EventStatus};
 use pushonce_core::key::Key;
 use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::Entry;
-use pushonce_core::store::{Store, StoreError, Stored};
+use pushonce_core::store::{Records, Store, StoreError, Stored};
 
 /// The result of examining one stored request or marker. The cases of each key are then combined into its failures.
 struct Case {
@@ -78,11 +79,12 @@ async fn read_page(
     backlogs: Arc<Backlogs>,
     wants_all: bool,
 ) -> Result<(Vec<Case>, Sources), StoreError> {
+    let known = read_ahead(&store, &page, wants_all).await;
     let sources = std::mem::take(&mut page.requests)
         .into_iter()
         .map(Ok)
         .chain(page.markers.clone().into_iter().map(Err));
-    let reads = stream::iter(sources).map(|source| read_case(&store, source, &backlogs, wants_all));
+    let reads = stream::iter(sources).map(|source| read_case(&store, source, &known, &backlogs, wants_all));
     let (mut reads, mut cases) = (reads.buffer_unordered(CONCURRENT_READS).boxed(), Vec::new());
     while let Some(case) = reads.next().await {
         match case {
@@ -94,14 +96,35 @@ async fn read_page(
     Ok((cases, page))
 }
 
+/// Reads the records that the page's cases need, many in each call, if the store can. A call that fails only leaves its keys
+/// to be read one by one.
+async fn read_ahead(store: &Store, page: &Sources, wants_all: bool) -> Records {
+    let requests = page.requests.iter().filter(|request| wants_all || !request.is_tombstone());
+    let marked = page.markers.iter().flat_map(|marker| [marker.key(), Space::Letters.key(&marker.id).ok()]);
+    let keys: BTreeSet<_> = requests.map(|request| request.work_key()).chain(marked).flatten().collect();
+    let keys = Vec::from_iter(keys);
+    join_all(keys.chunks(100).map(|keys| store.read_many(keys)))
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
+}
+
 async fn read_case(
     store: &Store,
     source: Result<RequestRecord, Marker>,
+    known: &Records,
     backlogs: &Backlogs,
     wants_all: bool,
 ) -> Result<Case, StoreError> {
     let (mut request, key) = match source {
         Ok(request) => (Some(request), None),
+        Err(marker)
+            if Space::Letters.key(&marker.id).is_ok_and(|at| matches!(known.get(&at), Some(None))) =>
+        {
+            (None, marker.key())
+        }
         Err(marker) => {
             let letter = Box::pin(records::read(store, Space::Letters, &marker.id)).await?;
             (letter.map(RequestRecord::without_data), marker.key())
@@ -111,11 +134,14 @@ async fn read_case(
     if let Some(request) = &mut request {
         backlogs.check(request).await?;
     }
-    let stored = match (request.as_ref().filter(|request| request.is_in(Space::Requests)), &key) {
-        (Some(request), _) if request.is_tombstone() && !wants_all => None,
-        (Some(request), _) => request.read_work_key().await?,
-        (None, Some(key)) => read_key(store, key).await?,
-        (None, None) => None,
+    let work_key = match request.as_ref().filter(|request| request.is_in(Space::Requests)) {
+        Some(request) => request.work_key().filter(|_| wants_all || !request.is_tombstone()),
+        None => key.clone(),
+    };
+    let stored = match work_key.as_ref().map(|key| (key, known.get(key))) {
+        Some((_, Some(stored))) => stored.clone(),
+        Some((key, None)) => read_key(store, key).await?,
+        None => None,
     };
     if let Some(request) = &mut request {
         check_if_stale(stored.as_ref(), request).await?;

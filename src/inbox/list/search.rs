@@ -1,78 +1,93 @@
 //! Finds unfinished work by event id. It pages through the stored requests and markers, instead of scanning every key.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::sources::{self, CONCURRENT_READS, is_unreadable};
 use crate::inbox::storage::marker::Marker;
-use crate::inbox::storage::records::{self, RequestRecord};
+use crate::inbox::storage::records;
 use crate::inbox::{Inbox, StoredRequest};
 use pushonce_core::key::spaces::Space;
 use pushonce_core::key::{Key, split};
 use pushonce_core::store::StoreError;
 
-/// The stored requests and markers that a search for an event id has found.
+/// The ids and keys of the stored events and markers, which are read once for any number of searches.
 #[derive(Debug, Default)]
 pub struct Unfinished {
-    /// The stored events with this id, without their data.
-    pub events: Vec<StoredRequest>,
-    /// The keys under which the event has failed without a stored request.
-    pub failed_under: Vec<Key>,
-    /// The keys of all stored events and markers that the search read, whether or not they match the id.
+    events: Vec<Names>,
+    markers: Vec<Marker>,
+    /// The keys of all stored events and markers that were read.
     pub all_keys: Vec<Key>,
-    /// Whether it has left stored requests or markers unread.
+    /// Whether stored requests or markers were left unread.
     pub is_cut: bool,
 }
 
+#[derive(Debug)]
+struct Names {
+    id: String,
+    key: Option<Key>,
+    message_ids: [Option<String>; 2],
+}
+
+impl Unfinished {
+    /// The request id and key of each stored event that has this id, from its sender or as a request. Some senders' ids are
+    /// stored as a pair of source and id, and either half also matches.
+    pub fn with_id(&self, id: &str) -> Vec<(&str, Option<&Key>)> {
+        let is_it = |own: &String| own == id || split(own).is_some_and(|parts| parts.contains(&id));
+        let found = self.events.iter().filter(|it| it.id == id || it.message_ids.iter().flatten().any(is_it));
+        found.map(|event| (&*event.id, event.key.as_ref())).collect()
+    }
+
+    /// The request ids of the key's stored events.
+    pub fn with_key(&self, key: &Key) -> Vec<&str> {
+        self.events.iter().filter(|event| event.key.as_ref() == Some(key)).map(|event| &*event.id).collect()
+    }
+
+    /// The keys under which the event with this id has failed without a stored request.
+    pub fn failed_under(&self, id: &str) -> Vec<Key> {
+        self.markers.iter().filter(|marker| marker.has_event(id)).filter_map(Marker::key).collect()
+    }
+
+    fn add(&mut self, event: StoredRequest) {
+        let key = event.named_key();
+        self.all_keys.extend(key.clone());
+        self.events.push(Names {
+            id: event.id,
+            key,
+            message_ids: [event.source_message_id, event.message_id],
+        });
+    }
+}
+
 impl Inbox {
-    /// Finds unfinished work by the sender's event id, or by the id of a stored request. Unless `is_whole`, it reads only the
-    /// first few hundred stored requests and markers.
+    /// Unless `is_whole`, it reads only the first few hundred stored requests and markers.
     #[doc(hidden)]
-    pub async fn search(&self, id: &str, is_whole: bool) -> Result<Unfinished, StoreError> {
+    pub async fn unfinished(&self, is_whole: bool) -> Result<Unfinished, StoreError> {
         let store = &self.store;
-        let (mut requests, mut markers, mut all_keys) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut all, mut last_pages) = (Unfinished::default(), 0);
         let mut pages = stream::select(
             sources::searched(sources::requests(store), is_whole),
             sources::searched(sources::markers(store), is_whole),
         );
-        let mut last_pages = 0;
         while let Some(page) = pages.try_next().await? {
             last_pages += usize::from(page.is_last);
-            all_keys.extend(page.requests.iter().filter_map(|request| request.named_key()));
-            requests.extend(page.requests.into_iter().filter(|request| has_id(request, id)));
-            markers.extend(page.markers);
+            page.requests.into_iter().for_each(|found| all.add(found.request));
+            all.markers.extend(page.markers);
         }
         // Dead letters from topics are not among the stored requests. Read those that a marker without a key points to.
-        let ids = markers.iter().filter(|marker| marker.key().is_none()).map(|marker| marker.id.clone());
-        let ids: std::collections::BTreeSet<_> = ids.chain([id.to_owned()]).collect();
+        let keyless = all.markers.iter().filter(|marker| marker.key().is_none());
+        let ids: BTreeSet<_> = keyless.map(|marker| marker.id.clone()).collect();
         let read = |id: String| async move { records::read(store, Space::Letters, &id).await };
         let mut letters = stream::iter(ids).map(read).buffer_unordered(CONCURRENT_READS);
         while let Some(letter) = letters.next().await {
             match letter {
-                Ok(letter) => {
-                    all_keys.extend(letter.as_ref().and_then(|letter| letter.named_key()));
-                    requests
-                        .extend(letter.filter(|letter| has_id(letter, id)).map(RequestRecord::without_data));
-                }
+                Ok(letter) => letter.into_iter().for_each(|found| all.add(found.request)),
                 Err(error) if is_unreadable(&error) => {}
                 Err(error) => return Err(error),
             }
         }
-        all_keys.extend(markers.iter().filter_map(Marker::key));
-        Ok(Unfinished {
-            events: requests.into_iter().map(|found| found.request).collect(),
-            failed_under: markers
-                .iter()
-                .filter(|marker| marker.has_event(id))
-                .filter_map(Marker::key)
-                .collect(),
-            all_keys,
-            is_cut: last_pages < 2,
-        })
+        all.all_keys.extend(all.markers.iter().filter_map(Marker::key));
+        Ok(Unfinished { is_cut: last_pages < 2, ..all })
     }
-}
-
-/// Whether the event has this id. Some senders' ids are stored as a pair of source and id, and either half also matches.
-fn has_id(event: &StoredRequest, id: &str) -> bool {
-    let is_it = |own: &String| own == id || split(own).is_some_and(|parts| parts.contains(&id));
-    event.id == id || event.source_message_id.iter().chain(&event.message_id).any(is_it)
 }

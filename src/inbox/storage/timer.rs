@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::records::{self, RequestRecord};
@@ -75,13 +76,18 @@ pub(crate) async fn delete_for(
     store.index_timers().await?;
     let mut pages = Pages::new(store, filter(consumer), PAGE_SIZE);
     while let Some(page) = pages.next().await? {
-        for timer in page.into_iter().filter_map(|found| TimerRecord::listed(store, found)) {
-            let Some(known) = requests.iter().find(|known| known.id == timer.request_id()) else { continue };
+        let timers = page.into_iter().filter_map(|found| TimerRecord::listed(store, found));
+        try_join_all(timers.map(|timer| async move {
+            let Some(known) = requests.iter().find(|known| known.id == timer.request_id()) else {
+                return Ok(());
+            };
             // If a new event has reused the request's id, the timer may belong to that event, so keep the timer.
             if RequestRecord::read(known.at.clone()).await?.is_none_or(|found| known.is_still(&found)) {
                 timer.delete().await?;
             }
-        }
+            Ok::<_, StoreError>(())
+        }))
+        .await?;
     }
     Ok(())
 }

@@ -254,6 +254,7 @@ pub(in crate::layer) fn find_key(
             Err(Unkeyed::new(delivery, "key", &config.key).into())
         };
     };
+    Unkeyed::check_length("key", &text)?;
     let respelled = if continued.is_none() { config.key.respell(&text, delivery, task_id)? } else { None };
     let (text, as_written) = match respelled {
         Some(plain) => (Cow::Owned(plain), Some(text)),
@@ -295,6 +296,7 @@ fn entity_job(
     let Some(rule) = &config.serialize else { return Ok(None) };
     let text =
         rule.find(delivery, None)?.ok_or_else(|| Unkeyed::new(delivery, "entity for `serialize`", rule))?;
+    Unkeyed::check_length("entity for `serialize`", &text)?;
     let (scope, text) = match rule.scope_name() {
         Some(scope) => (scope, text),
         None => (config.consumer.as_str(), per_route::scoped(delivery, text)),

@@ -55,6 +55,17 @@ async fn a_message_without_a_key_is_refused() {
 }
 
 #[tokio::test]
+async fn every_failure_is_listed_and_an_oversized_key_never_runs() {
+    for (bytes, result, count) in [(256 * 1024, (500, "failed"), 1), (256 * 1024 + 1, (422, "unkeyed"), 0)] {
+        let (world, runs) = (World::new(), Runs::default());
+        let rule = key_fn(move |_| Ok(Some("k".repeat(bytes))));
+        let app = app(runs.answering(&[500]), world.layer().key(rule));
+        assert_eq!(push(&app, "m").await.result(), result);
+        assert_eq!((runs.count(), world.failures().await.len()), (count, 1));
+    }
+}
+
+#[tokio::test]
 async fn an_allowed_message_without_a_key_always_runs() {
     let (world, runs, (log, _guard)) = (World::new(), Runs::default(), Log::capture());
     let counted = runs.clone();

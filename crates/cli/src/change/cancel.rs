@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pushonce::Store;
-use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox};
+use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox, KeyEvents};
 use pushonce::key::Key;
 
 use super::task::OpenTask;
-use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, count, print_all};
+use super::{Change, HELP, Outcome, Selection, count, print_all};
 use crate::actions::{Action, Case, quote};
 use crate::key_text::{display, first_recorded, full_readings};
-use crate::lookup::Reach;
 use crate::store::StoreArgs;
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
 use crate::target::{Target, reject_lookalike};
 use crate::{BoxError, Output};
 
@@ -43,15 +43,21 @@ pub(crate) struct Cancel {
 impl Cancel {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
+        let survey = Survey::new(&self.store, &store);
         let targets = match self.force && !self.selection.all {
             true => self.resolve_forced(&store).await?,
-            false => match self.selection.resolve(&self.store, &store, Reach::FirstPage).await? {
+            false => match self.selection.resolve(&self.store, &survey, Reach::FirstPage).await? {
                 Ok(targets) => targets,
                 Err(nothing) => return Ok(nothing),
             },
         };
         let (mut refusals, mut keys) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for target in targets {
+        let searches = stream::iter(&targets).map(async |target| match target {
+            Target::Key(key) if !self.force => Box::pin(survey.events_of(key)).await.map(Some),
+            _ => Ok(None),
+        });
+        let searches: Vec<_> = searches.buffered(CONCURRENT_KEYS).try_collect().await?;
+        for (target, found) in targets.into_iter().zip(searches) {
             let event = if let Target::Event(event) = &target { Some((**event).clone()) } else { None };
             match (event.as_ref().and_then(refuse_event), target.into_key()) {
                 (Some(refusal), _) => refusals.push(Ok(refusal)),
@@ -65,26 +71,27 @@ impl Cancel {
                     ))));
                 }
                 (_, Err(unknown)) => refusals.push(Ok(Change::refusal(unknown))),
-                (_, Ok(key)) if event.is_none() && !self.confirm(&store, &key).await? => {
+                (_, Ok(key))
+                    if let Some(found) = &found
+                        && !self.confirm(&key, found)? =>
+                {
                     refusals.push(Ok(Change::of_key(&key, &Default::default()).refused(NO_EVENT)));
                 }
                 (_, Ok(key)) => keys.entry(key).or_default().extend(event),
             }
         }
         let changes = stream::iter(keys).map(async |(key, selected)| {
-            // There may be very many, and those need no listing each.
-            let depth = if selected.is_empty() && !self.force { Depth::Search } else { Depth::Named };
-            Box::pin(cancel(&store, &key, (depth, selected), self.dry_run)).await
+            let before = match selected.is_empty() && !self.force {
+                true => Box::pin(survey.events_of(&key)).await?,
+                false => Box::pin(Inbox::new(&store).events_of(&key, Depth::Named)).await?,
+            };
+            Box::pin(cancel(&store, &key, (before, selected), self.dry_run)).await
         });
-        print_all(self.store.json, stream::iter(refusals).chain(changes.buffered(CONCURRENT_CHANGES))).await
+        print_all(self.store.json, stream::iter(refusals).chain(changes.buffered(CONCURRENT_KEYS))).await
     }
 
     /// A key without an event needs --force or a yes in a terminal, because a typo would swallow a future event.
-    async fn confirm(&self, store: &Store, key: &Key) -> Result<bool, BoxError> {
-        if self.force {
-            return Ok(true);
-        }
-        let found = Inbox::new(store).events_of(key, Depth::Search).await?;
+    fn confirm(&self, key: &Key, found: &KeyEvents) -> Result<bool, BoxError> {
         if found.row().is_some() {
             return Ok(true);
         }
@@ -131,11 +138,10 @@ fn refuse_event(event: &EventRow) -> Option<Change> {
 async fn cancel(
     store: &Store,
     key: &Key,
-    (depth, selected): (Depth, Vec<EventRow>),
+    (mut before, selected): (KeyEvents, Vec<EventRow>),
     is_dry_run: bool,
 ) -> Result<Change, BoxError> {
     let (inbox, is_named) = (Inbox::new(store), selected.is_empty());
-    let mut before = inbox.events_of(key, depth).await?;
     for event in selected.into_iter().filter(|event| event.id.is_some()) {
         if before.events.iter().all(|named| named.id != event.id) {
             before.events.push(event);

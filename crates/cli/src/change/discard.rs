@@ -6,10 +6,10 @@ use pushonce::Store;
 use pushonce::inbox::{Depth, DiscardError, Discarded, EventRow, Inbox};
 
 use super::task::OpenTask;
-use super::{CONCURRENT_CHANGES, Change, HELP, Outcome, Selection, print_all};
+use super::{Change, HELP, Outcome, Selection, print_all};
 use crate::actions::{Action, Case};
-use crate::lookup::Reach;
 use crate::store::StoreArgs;
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
 use crate::target::{NO_REQUEST, Target};
 use crate::{BoxError, Output};
 
@@ -35,7 +35,8 @@ const REDRIVEN: &str = "it was redriven, and stays as it is.";
 impl Discard {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let events = match self.selection.resolve(&self.store, &store, Reach::WholeInbox).await? {
+        let survey = Survey::new(&self.store, &store);
+        let events = match self.selection.resolve(&self.store, &survey, Reach::WholeInbox).await? {
             Ok(targets) => into_events(&store, targets).await?,
             Err(nothing) => return Ok(nothing),
         };
@@ -43,7 +44,7 @@ impl Discard {
             Ok(event) => Box::pin(discard(&store, &event, self.dry_run)).await,
             Err(refusal) => Ok(refusal),
         });
-        print_all(self.store.json, changes.buffered(CONCURRENT_CHANGES)).await
+        print_all(self.store.json, changes.buffered(CONCURRENT_KEYS)).await
     }
 }
 

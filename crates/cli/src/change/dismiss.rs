@@ -2,12 +2,12 @@
 
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use pushonce::Store;
 use pushonce::inbox::{Finding, Inbox, KeyEvents};
 
-use super::{CONCURRENT_CHANGES, Change, FILTERS_NEED_ALL, HELP, Outcome, print_all};
+use super::{Change, FILTERS_NEED_ALL, HELP, Outcome, print_all};
 use crate::filter::Filter;
 use crate::store::StoreArgs;
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
 
@@ -46,20 +46,21 @@ impl Dismiss {
         } else if !self.filter.is_empty() {
             return Err(FILTERS_NEED_ALL.into());
         }
+        let survey = Survey::new(&self.store, &store);
         for text in &self.targets {
-            match self.findings_of(&store, text).await? {
+            match Self::findings_of(&survey, text).await? {
                 Ok(own) => findings.extend(own),
                 Err(refusal) => refusals.push(refusal),
             }
         }
         let changes =
-            stream::iter(findings).map(|finding| self.dismiss(&inbox, finding)).buffered(CONCURRENT_CHANGES);
+            stream::iter(findings).map(|finding| self.dismiss(&inbox, finding)).buffered(CONCURRENT_KEYS);
         print_all(self.store.json, stream::iter(refusals).map(Ok).chain(changes)).await
     }
 
-    async fn findings_of(&self, store: &Store, text: &str) -> Result<Result<Vec<Finding>, Change>, BoxError> {
-        let inbox = Inbox::new(store);
-        let key = match Box::pin(Target::resolve(&self.store, store, text)).await?.into_key() {
+    async fn findings_of(survey: &Survey<'_>, text: &str) -> Result<Result<Vec<Finding>, Change>, BoxError> {
+        let inbox = Inbox::new(survey.store);
+        let key = match Box::pin(Target::resolve(survey, text, Reach::WholeInbox)).await?.into_key() {
             Ok(key) => key,
             Err(unknown) => return Ok(Err(Change::refusal(unknown))),
         };

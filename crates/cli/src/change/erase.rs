@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 
 use clap::Args;
-use futures_util::stream;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pushonce::Store;
 use pushonce::inbox::{Cancelled, Depth, Erased, Inbox};
 use pushonce::key::Key;
@@ -12,8 +12,8 @@ use pushonce_core::__private::Mailbox;
 use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case};
 use crate::key_text::display;
-use crate::lookup::Reach;
 use crate::store::StoreArgs;
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
@@ -40,9 +40,8 @@ impl Erase {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
         let (mut keys, mut changes) = (Vec::new(), Vec::new());
-        for key in
-            into_keys(Target::resolve_all(&self.store, &store, &self.targets, Reach::WholeInbox).await?)
-        {
+        let survey = Survey::new(&self.store, &store);
+        for key in into_keys(Target::resolve_all(&survey, &self.targets, Reach::WholeInbox).await?) {
             match key {
                 Ok(key) => keys.push(key),
                 Err(unknown) => changes.push(Change::refusal(unknown)),
@@ -115,16 +114,16 @@ struct Before {
 }
 
 async fn read_all(store: &Store, keys: &[Key]) -> Result<Vec<Before>, BoxError> {
-    let (inbox, mut all) = (Inbox::new(store), Vec::new());
-    for key in keys {
+    let inbox = Inbox::new(store);
+    let all = stream::iter(keys).map(async |key| {
         let found = inbox.events_of(key, Depth::Named).await?;
         let case = Case::of_key(store, key, &found).await;
         let change = Change { deleted_steps: case.step_names(), ..Change::of_key(key, &found) };
         let has_extras =
             !inbox.findings_of(key).await?.is_empty() || !Mailbox::of(store, key)?.list().await?.is_empty();
-        all.push(Before { case, change, has_extras });
-    }
-    Ok(all)
+        Ok(Before { case, change, has_extras })
+    });
+    all.buffered(CONCURRENT_KEYS).try_collect().await
 }
 
 fn describe(before: Before, found: Cancelled, forgets: bool, is_dry_run: bool) -> Change {

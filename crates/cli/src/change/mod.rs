@@ -11,7 +11,6 @@ use std::io::{self, Write as _};
 
 use clap::Args;
 use futures_util::{Stream, TryStreamExt as _};
-use pushonce::Store;
 use pushonce::inbox::{EventRow, EventStatus, Inbox, KeyEvents};
 use pushonce::key::Key;
 use serde::Serialize;
@@ -20,13 +19,12 @@ use crate::actions::name_steps;
 use crate::event_row::name_of;
 use crate::filter::Filter;
 use crate::key_text::display;
-use crate::lookup::{Reach, sample_size};
 use crate::output::{escape, line, unless_closed};
 use crate::store::StoreArgs;
+use crate::survey::{Reach, Survey, sample_size};
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
 
-const CONCURRENT_CHANGES: usize = 8;
 const FILTERS_NEED_ALL: &str = "filters need --all instead of targets";
 
 const HELP: &str = "\
@@ -56,16 +54,16 @@ impl Selection {
     async fn resolve(
         &self,
         args: &StoreArgs,
-        store: &Store,
+        survey: &Survey<'_>,
         reach: Reach,
     ) -> Result<Result<Vec<Target>, Output>, BoxError> {
         match (self.all, self.filter.is_empty()) {
-            (false, true) => return Ok(Ok(Target::resolve_all(args, store, &self.targets, reach).await?)),
+            (false, true) => return Ok(Ok(Target::resolve_all(survey, &self.targets, reach).await?)),
             (false, false) => return Err(FILTERS_NEED_ALL.into()),
             (true, true) => return Err("--all needs a filter, such as --consumer or --status".into()),
             (true, false) => {}
         }
-        let inbox = Inbox::new(store);
+        let inbox = Inbox::new(survey.store);
         let mut found = match self.filter.statuses.is_empty() {
             true => self.filter.failures(&inbox).await?.found,
             false => {
@@ -84,7 +82,7 @@ impl Selection {
                 false => "No open event matches.\n",
             };
             let text = text.to_owned();
-            let refusal = refuse_unknown_consumer(store, &self.filter).await?;
+            let refusal = refuse_unknown_consumer(survey.store, &self.filter).await?;
             return Ok(Err(refusal.unwrap_or(Output { text, refused: false })));
         }
         Ok(Ok(found.into_iter().map(|event| Target::Event(Box::new(event))).collect()))

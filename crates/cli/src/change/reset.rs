@@ -10,8 +10,8 @@ use pushonce::store::{self, Force, Status};
 use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case, StepChange};
 use crate::key_text::entity_named;
-use crate::lookup::Reach;
 use crate::store::StoreArgs;
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
@@ -63,14 +63,14 @@ impl Reset {
                 keys.push(Ok(entity_named(&store, text).await?));
             }
         } else {
-            keys =
-                into_keys(Target::resolve_all(&self.store, &store, &self.targets, Reach::WholeInbox).await?);
+            let survey = Survey::new(&self.store, &store);
+            keys = into_keys(Target::resolve_all(&survey, &self.targets, Reach::WholeInbox).await?);
         }
-        let changes = stream::iter(keys).then(async |key| match key {
+        let changes = stream::iter(keys).map(async |key| match key {
             Ok(key) => Box::pin(self.options.reset(&store, &key, self.dry_run)).await,
             Err(unknown) => Ok(Change::refusal(unknown)),
         });
-        print_all(self.store.json, changes).await
+        print_all(self.store.json, changes.buffered(CONCURRENT_KEYS)).await
     }
 }
 

@@ -23,6 +23,7 @@ use crate::output::{escape, unless_closed};
 use crate::pubsub::{EMULATOR_HOST, PubSub, parse_name, parse_topic, short_name, trim_name};
 use crate::queue::Queued;
 use crate::store::{StoreArgs, retry};
+use crate::survey::{self, Survey};
 use crate::target::{Target, is_request_id};
 use crate::{BoxError, Output};
 
@@ -198,7 +199,11 @@ async fn find_id(args: &StoreArgs, store: &Store, text: &str) -> Result<String, 
     if is_request_id(text) {
         return Ok(text.to_owned());
     }
-    let events = into_events(store, vec![Target::resolve(args, store, text).await?]).await?;
+    let events = into_events(
+        store,
+        vec![Target::resolve(&Survey::new(args, store), text, survey::Reach::WholeInbox).await?],
+    )
+    .await?;
     match &events.into_iter().flatten().filter_map(|event| event.id).collect::<Vec<_>>()[..] {
         [] => Ok(text.to_owned()),
         [id] => Ok(id.clone()),

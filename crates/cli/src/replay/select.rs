@@ -10,8 +10,8 @@ use pushonce::key::Key;
 use super::Replay;
 use crate::event_row::is_replayed_in_bulk;
 use crate::filter::Filter;
-use crate::lookup::Reach;
 use crate::queue::Queued;
+use crate::survey::{Reach, Survey};
 use crate::{BoxError, target};
 
 /// A key that names this many of its events may have more.
@@ -148,7 +148,9 @@ impl Replay {
         if self.filter != Filter::default() {
             return Err("filters need --all instead of keys".into());
         }
-        let named = target::Target::resolve_all(&self.store, store, &self.targets, Reach::WholeInbox).await?;
+        let named =
+            target::Target::resolve_all(&Survey::new(&self.store, store), &self.targets, Reach::WholeInbox)
+                .await?;
         let is_key = |named: &&target::Target| matches!(named, target::Target::Key(_));
         let keys: Vec<_> = named.iter().filter(is_key).filter_map(target::Target::key).cloned().collect();
         let requests = match self.from_start && !keys.is_empty() {

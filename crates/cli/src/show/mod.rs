@@ -12,6 +12,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
+use futures_util::future::try_join_all;
 use pushonce::Store;
 use pushonce::inbox::{Depth, Inbox};
 
@@ -19,12 +20,13 @@ use self::page::{Extras, Page};
 use self::request::{is_stdout, write_data};
 use crate::event_row::{FIELDS, Printed};
 use crate::key_text::{entity_named, full_readings};
-use crate::lookup::{Hits, Lookup, Reach};
+use crate::lookup::{Hits, Lookup};
 use crate::near_miss::find_near_miss;
 use crate::output::{line, refuse};
 use crate::rows::print_rows;
 use crate::scan::Scan;
 use crate::store::StoreArgs;
+use crate::survey::{Reach, Survey};
 use crate::target::{self, NO_REQUEST, Target, describe_unknown_consumer, is_request_id};
 use crate::{BoxError, Output};
 
@@ -69,6 +71,7 @@ impl Show {
 
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
+        let survey = Survey::new(&self.store, &store);
         let (mut pages, mut hits) = (Vec::from_iter(self.read_named(&store).await?), Hits::default());
         if is_request_id(&self.target) && pages.is_empty() {
             return Ok(refuse(NO_REQUEST));
@@ -78,17 +81,17 @@ impl Show {
             let is_key = !full_readings(&self.target).is_empty() && !self.scan.is_wanted();
             let reach = if is_key { Reach::FirstPage } else { Reach::WholeInbox };
             let lookup = Lookup { text: &self.target, limit: MAX_SIMILAR, scan: &self.scan, reach };
-            hits = lookup.run(&self.store, &store).await?;
+            hits = lookup.run(&survey).await?;
             let mut targets = Target::all(&Inbox::new(&store), &hits).await?;
             if let Some(named) = full_readings(&self.target).pop().filter(|_| targets.is_empty()) {
-                targets = Box::pin(Target::by_event_id(&self.store, &store, &named, reach)).await?;
+                targets = Box::pin(Target::by_event_id(&survey, &named, reach)).await?;
             }
             for target in targets {
                 pages.extend(Page::read(&store, target, self.extras, self.depth(Depth::Search)).await?);
             }
         }
         if pages.is_empty() {
-            return self.print_similar(&store, hits).await;
+            return self.print_similar(&survey, hits).await;
         }
         if let Some(to) = &self.data {
             let [Page { request: Some(request), .. }] = &pages[..] else {
@@ -124,20 +127,19 @@ impl Show {
         Page::read(store, target, self.extras, self.depth(Depth::SearchUnlessDone)).await
     }
 
-    async fn print_similar(&self, store: &Store, hits: Hits) -> Result<Output, BoxError> {
-        let mut verdict = hits.verdict();
+    async fn print_similar(&self, survey: &Survey<'_>, hits: Hits) -> Result<Output, BoxError> {
+        let (store, mut verdict) = (survey.store, hits.verdict());
         if let Some(key) = full_readings(&self.target).pop() {
             if let Some(mistyped) = describe_unknown_consumer(store, key.consumer().as_str()).await? {
                 verdict = format!("{verdict} Also, {mistyped}.");
-            } else if let Some(meant) = find_near_miss(&self.store, store, &key).await? {
+            } else if let Some(meant) = find_near_miss(survey, &key).await? {
                 verdict = format!("{verdict} {meant}");
             }
         }
-        let (inbox, mut rows) = (Inbox::new(store), Vec::new());
-        for key in hits.similar.keys() {
-            let found = inbox.events_of(key, Depth::Named).await?;
-            rows.extend(found.row().cloned().map(Printed::from));
-        }
+        let inbox = Inbox::new(store);
+        let similar = try_join_all(hits.similar.keys().map(|key| inbox.events_of(key, Depth::Named))).await?;
+        let rows: Vec<_> =
+            similar.iter().filter_map(|found| found.row().cloned().map(Printed::from)).collect();
         if !self.store.json {
             let table = print_rows(false, &rows, "")?.text;
             return Ok(Output {

@@ -23,6 +23,7 @@ pub mod startup;
 mod transaction;
 
 use std::any::Any;
+use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -46,6 +47,10 @@ use crate::key::Key;
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Any error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// What some keys had when they were read.
+#[doc(hidden)]
+pub type Records = HashMap<Key, Option<Stored>>;
 
 /// The trait that a store implements. It keeps one versioned [`Record`] for each key.
 ///
@@ -101,6 +106,12 @@ pub trait Backend: Any + fmt::Debug + Send + Sync {
     fn list<'a>(&'a self, filter: &'a Filter, page: &'a Page) -> BoxFuture<'a, Result<Listing, StoreError>> {
         let _ = (filter, page);
         Box::pin(std::future::ready(Err(StoreError::refused("this store can't list its records"))))
+    }
+
+    /// Reads up to 100 distinct keys in one call, for a listing. It may leave out any key, which the caller then reads alone.
+    #[doc(hidden)]
+    fn read_many<'a>(&'a self, _: &'a [Key]) -> BoxFuture<'a, Result<Records, StoreError>> {
+        Box::pin(std::future::ready(Ok(Records::new())))
     }
 
     /// Deletes the record if it still has this version, and returns whether it did. If not, the caller blanks it.

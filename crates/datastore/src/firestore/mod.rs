@@ -38,7 +38,7 @@ use crate::error;
 use pushonce_core::key::Key;
 use pushonce_core::random;
 use pushonce_core::store::{
-    Backend, BoxFuture, Filter, Listing, Page, Record, Standing, StoreError, Stored, Swap, Version,
+    Backend, BoxFuture, Filter, Listing, Page, Record, Records, Standing, StoreError, Stored, Swap, Version,
 };
 
 /// A [`Backend`] in Firestore in Native mode.
@@ -65,6 +65,19 @@ impl Backend for Firestore {
         Box::pin(async move {
             let (found, read_time) = self.get(self.collection.name_of(key)).await?;
             found.map(|found| document::stored_for(key, &found, &read_time)).transpose()
+        })
+    }
+
+    fn read_many<'a>(&'a self, keys: &'a [Key]) -> BoxFuture<'a, Result<Records, StoreError>> {
+        Box::pin(async move {
+            let names: Vec<_> = keys.iter().map(|key| self.collection.name_of(key)).collect();
+            let all = self.get_all(names.clone()).await?;
+            let records = keys.iter().zip(names).filter_map(|(key, name)| {
+                let found = all.iter().find(|(found, _)| found.name == name);
+                let stored = found.map(|(found, read_time)| document::stored_for(key, found, read_time));
+                Some((key.clone(), stored.transpose().ok()?))
+            });
+            Ok(records.collect())
         })
     }
 
