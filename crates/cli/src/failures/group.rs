@@ -12,6 +12,8 @@ use crate::pattern::{Shared, pattern};
 use crate::rows::Row;
 
 const FINDING: &str = "finding";
+/// The order of a consumer's groups that have the same time.
+const KINDS: [&str; 5] = ["failing", "stuck", "dead-lettered", "lost", "incomplete"];
 
 /// Scripts depend on the names of these fields.
 #[derive(Debug, Clone, Serialize)]
@@ -71,7 +73,7 @@ pub(super) fn group(failures: Vec<EventRow>, findings: Vec<Finding>) -> Vec<Grou
         let step = one.step.clone().filter(|_| one.event_status.is_some());
         let name = (
             one.consumer.clone(),
-            one.event_status.map(|status| (one.kind, status)),
+            one.event_status.map(|status| (KINDS.iter().position(|kind| *kind == one.kind), status)),
             step,
             one.pattern.clone(),
         );
