@@ -89,7 +89,7 @@ impl Signal {
                     format!("The signal is late: {shown} is {status}")
                 }
                 Some(status) => format!(
-                    "The signal is late: the wait for `{name}` has timed out, and {shown} is {status}"
+                    "The signal is late: the wait for `{name}` has timed out or has another value, and {shown} is {status}"
                 ),
             },
             Signalled::Delayed => format!("Sent `{name}` to {shown}, but {DELAYED}"),

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -102,7 +103,8 @@ impl Inbox {
     /// Removes the attempts, steps, findings, signals, results, stored responses, stored requests and dead letters of these keys.
     ///
     /// The keys and their event ids are kept, so that a late copy is still skipped as a duplicate. An unfinished key is
-    /// [cancelled](Self::cancel). This reads every record of the store, so pass all keys in one call.
+    /// [cancelled](Self::cancel). This reads every record of the store, so pass all keys in one call. If other
+    /// subscriptions have run a key's message too, their runs are erased as well, and follow the keys in the result.
     ///
     /// ```
     /// use pushonce::{inbox::Inbox, key::IntoKey};
@@ -114,13 +116,24 @@ impl Inbox {
     /// # Ok(()) }
     /// ```
     pub async fn erase(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
-        Box::pin(erase_all(&self.store, keys, false)).await
+        Box::pin(erase_all(&self.store, &self.with_other_runs(keys).await?, false)).await
     }
 
     /// Like [`erase`](Self::erase), but also deletes the keys, so that **a late copy runs again**. If a handler is running
     /// under a key, that key's data is erased but the key is not deleted.
     pub async fn forget(&self, keys: &[Key]) -> Result<Vec<Erased>, StoreError> {
-        Box::pin(erase_all(&self.store, keys, true)).await
+        Box::pin(erase_all(&self.store, &self.with_other_runs(keys).await?, true)).await
+    }
+
+    /// The keys, followed by those under which other subscriptions have run the same messages.
+    #[doc(hidden)]
+    pub async fn with_other_runs(&self, keys: &[Key]) -> Result<Vec<Key>, StoreError> {
+        let mut all = keys.to_vec();
+        for some in keys.chunks(CONCURRENT_READS) {
+            let runs = try_join_all(some.iter().map(|key| self.other_runs(key))).await?;
+            all.extend(runs.into_iter().flatten().filter(|run| !keys.contains(run)));
+        }
+        Ok(all)
     }
 }
 

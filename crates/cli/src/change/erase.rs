@@ -47,6 +47,7 @@ impl Erase {
                 Err(unknown) => changes.push(Change::refusal(unknown)),
             }
         }
+        let keys = Inbox::new(&store).with_other_runs(&keys).await?;
         let keyless = match self.dry_run {
             _ if keys.is_empty() => 0,
             true => {

@@ -73,12 +73,10 @@ impl Show {
         let store = self.store.open()?;
         let survey = Survey::new(&self.store, &store);
         let (mut pages, mut hits) = (Vec::from_iter(self.read_named(&store).await?), Hits::default());
-        if is_request_id(&self.target) && pages.is_empty() {
-            return Ok(refuse(NO_REQUEST));
-        }
         if pages.is_empty() && !self.entity {
             // A whole key needs no search of the whole inbox, whereas an event's id does.
-            let is_key = !full_readings(&self.target).is_empty() && !self.scan.is_wanted();
+            let is_whole = is_request_id(&self.target) || !full_readings(&self.target).is_empty();
+            let is_key = is_whole && !self.scan.is_wanted();
             let reach = if is_key { Reach::FirstPage } else { Reach::WholeInbox };
             let lookup = Lookup { text: &self.target, limit: MAX_SIMILAR, scan: &self.scan, reach };
             hits = lookup.run(&survey).await?;
@@ -89,6 +87,10 @@ impl Show {
             for target in targets {
                 pages.extend(Page::read(&store, target, self.extras, self.depth(Depth::Search)).await?);
             }
+        }
+        // A replayed dead letter may have run under its request's id, so the search for a key comes first.
+        if is_request_id(&self.target) && pages.is_empty() {
+            return Ok(refuse(NO_REQUEST));
         }
         if pages.is_empty() {
             return self.print_similar(&survey, hits).await;

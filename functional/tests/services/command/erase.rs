@@ -302,3 +302,24 @@ async fn a_cancelled_event_does_not_start_over_under_a_new_rule() {
     assert_eq!(asked.run(&["cancel", "c:m-1"]).await.code, 0);
     assert_eq!(fail(layer().key("/o"), "m-1", json!({ "o": "po-1" })).await, 204);
 }
+
+#[tokio::test]
+async fn a_message_is_erased_for_each_of_its_subscriptions() {
+    let asked = Asked::sqlite().await;
+    let handler = async || -> pushonce::Result { Err(Failure::new(ADA)) };
+    let app = Router::new().route("/{route}", post(handler));
+    let app = app.layer(IdempotentLayer::without_env("c", &asked.store));
+    let push = |route: &str| {
+        let push = Push::json(&json!({ "who": ADA })).id("m-1").path(format!("/{route}"));
+        push.subscription(format!("projects/p/subscriptions/{route}"))
+    };
+    for route in ["a", "b"] {
+        assert_eq!(push(route).send(&app).await.status, 500);
+    }
+    asked.await_failures(2).await;
+    assert_eq!(column(&asked.lines(&["erase", "c:m-1"]).await, "outcome"), ["changed"; 2]);
+    await_absence(&asked.store, ADA).await;
+    for route in ["a", "b"] {
+        assert_eq!(push(route).send(&app).await.status, 204);
+    }
+}
