@@ -3,7 +3,7 @@
 use pushonce_core::key::spaces::Space;
 use std::collections::BTreeMap;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use pushonce::Lease;
 use pushonce::error::StepError;
 use pushonce::guard::RunError;
@@ -65,13 +65,50 @@ async fn a_value_that_cannot_be_stored_leaves_its_step_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_step_that_exceeds_the_total_is_done_too() {
+async fn a_full_key_refuses_steps_before_their_work() {
     let (world, runs) = (World::paused(), Runs::default());
     for _ in 0..2 {
-        let error = fail_after(&world, &runs, 17, "x".repeat(1_000_000)).await;
-        assert!(matches!(find(&error), Some(StepError::TooLarge { name, .. }) if name == "16"), "{error:?}");
+        let runs = runs.clone();
+        let work = move |lease: Lease| async move {
+            for number in 0..20 {
+                let work = async |_| Ok::<_, BoxError>((runs.add(), "x".repeat(1_000_000)));
+                match lease.run_step(number.to_string(), work).await {
+                    Ok((run, _)) => assert_eq!(run, number),
+                    Err(error) => {
+                        assert!(number > 16 && matches!(error, StepError::TooMany { .. }), "{error:?}");
+                    }
+                }
+            }
+            Ok(())
+        };
+        assert!(matches!(world.lock("k").run_with(work).await, Err(RunError::Work(_))));
     }
     assert_eq!(runs.count(), 17);
+}
+
+#[tokio::test(start_paused = true)]
+async fn steps_that_run_while_their_key_fills_up_are_done() {
+    let (world, runs) = (World::paused(), Runs::default());
+    for _ in 0..2 {
+        let runs = runs.clone();
+        let work = move |lease: Lease| async move {
+            let sizes = [MIB - 1000; 16].into_iter().chain([MIB - 2, 100_000, 15_000, 10]).enumerate();
+            let steps = sizes.map(|(number, size)| {
+                let runs = runs.clone();
+                lease.run_step(number.to_string(), async move |_| {
+                    runs.add();
+                    sleep(secs(1 + number as u64)).await;
+                    Ok::<_, BoxError>("x".repeat(size))
+                })
+            });
+            let results = join_all(steps).await;
+            assert!(results[..17].iter().all(Result::is_ok) && results[19].is_ok());
+            assert!(matches!(results[17], Err(StepError::TooLarge { .. })));
+            Ok(())
+        };
+        assert!(matches!(world.lock("k").run_with(work).await, Err(RunError::Work(_))));
+    }
+    assert_eq!(runs.count(), 20);
 }
 
 #[tokio::test(start_paused = true)]
@@ -166,6 +203,6 @@ async fn no_step_begins_while_many_values_wait_for_the_store() {
         world.chaos.heal();
         runs.count()
     };
-    let (begun, _) = tokio::join!(stall, futures_util::future::join_all((0..40).map(run)));
+    let (begun, _) = tokio::join!(stall, join_all((0..40).map(run)));
     assert_eq!((begun, runs.count()), (34, 40));
 }

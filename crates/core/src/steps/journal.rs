@@ -18,7 +18,7 @@ use crate::store::record::{DATA_LIMIT, Record};
 
 /// The most steps of one key.
 pub(super) const MAX_STEPS: usize = 10_000;
-/// The most bytes of all steps of one key.
+/// No further step of a key begins once its steps have more bytes than this.
 pub(super) const TOTAL_LIMIT: usize = 16 * 1024 * 1024;
 /// The most steps in the record itself.
 const MAX_TAIL: usize = 100;
@@ -26,7 +26,7 @@ const MAX_TAIL: usize = 100;
 const SEGMENT_BYTES: usize = 256 * 1024;
 /// A run keeps the values of its first segments in memory, up to so many bytes. It reads later ones when it needs them.
 pub(super) const RESIDENT_BYTES: usize = 2 * 1024 * 1024;
-/// A value up to this size stays in memory anyway.
+/// A value up to this size stays in memory anyway, and is stored even if its key is full.
 const SMALL_VALUE_BYTES: usize = 128;
 const PARALLEL_SEGMENTS: usize = 4;
 
@@ -203,8 +203,11 @@ impl Journal {
         self.segments.push(segment);
     }
 
+    /// A value's size is known only after its side effect. So the step that crosses [`TOTAL_LIMIT`] keeps its value, and
+    /// `has_room` refuses the next one. Only steps that were running by then can lose theirs.
     pub(super) fn fits(&self, value_bytes: usize) -> bool {
-        value_bytes <= VALUE_LIMIT && (value_bytes == 0 || self.bytes() + value_bytes <= TOTAL_LIMIT)
+        value_bytes <= SMALL_VALUE_BYTES
+            || (value_bytes <= VALUE_LIMIT && self.bytes() + value_bytes <= TOTAL_LIMIT + VALUE_LIMIT)
     }
 
     fn replace(&mut self, step: Arc<Step>) {
