@@ -33,6 +33,7 @@ mod reset;
 mod results;
 mod serialize;
 mod services;
+mod signal_bursts;
 mod signals;
 mod sleep_warnings;
 mod slices;

@@ -8,21 +8,26 @@
 //! work's ttl has ended.
 #![expect(missing_docs, reason = "internal to the pushonce crates")]
 
+mod batch;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use tokio::time::{Instant, sleep};
 
-use super::{Amend, Entry, First, MAX_ATTEMPTS, Status, pause, stable_hash};
+use super::{Amend, Entry, First, MAX_ATTEMPTS, Status, stable_hash};
 use crate::execution::DEFAULT_TTL;
 use crate::history::{KeyHistory, event_name};
 use crate::key::Key;
 use crate::key::spaces::Space;
 use crate::key::spaces::hash;
+use crate::random::jitter;
 use crate::store::record::{Record, RunMode, State};
 use crate::store::{Store, StoreError, Stored};
+use crate::task::run_in_task;
 use crate::time::{duration_micros, micros};
 
 /// The most bytes of JSON in the signals of one key.
@@ -39,6 +44,9 @@ const DROPPED: char = '"';
 const MAX_DROPPED: usize = 8;
 /// Longer than the longest sleep, because a sleep before the wait doesn't renew the record.
 const OPEN_TTL: Duration = Duration::from_secs(400 * 24 * 60 * 60);
+/// The bounds of the backoff after a conflict. The upper one has room for the writes of [`MAX_SIGNALS`] processes.
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(4);
 
 /// How a wait has ended.
 #[derive(Clone, Serialize, Deserialize)]
@@ -58,6 +66,8 @@ impl std::fmt::Debug for WaitEnd {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Posted {
     New,
+    /// New, and stored by the same write as a signal that is `New`.
+    Batched,
     Repeated,
     Late,
     /// Its name has another value already.
@@ -130,6 +140,15 @@ impl Slot {
     }
 }
 
+/// A signal on its way to the mailbox, under its stored name.
+#[derive(Clone)]
+struct Post {
+    name: String,
+    value: Box<RawValue>,
+    is_closed: bool,
+    now_us: u64,
+}
+
 type Slots = BTreeMap<String, Slot>;
 
 /// The slots to write with their ttl, and the result.
@@ -152,18 +171,32 @@ impl Mailbox {
 
     /// `is_closed` says that the key's events are replaced or discarded, so that a new signal is late.
     pub async fn post(&self, name: &str, value: &RawValue, is_closed: bool) -> Result<Posted, StoreError> {
-        let (name, now) = (slot_name(name), self.now_us());
+        let post = Post { name: slot_name(name), value: value.to_owned(), is_closed, now_us: self.now_us() };
+        // In a task, because other senders would wait for a caller that is not polled.
+        run_in_task(batch::post(self.clone(), post)).await
+    }
+
+    async fn post_all(&self, posts: &[Post]) -> Result<Vec<Posted>, StoreError> {
         // Two signals race, and the handler succeeds with the other one between this one's two reads. So `Late` is
         // decided from a mailbox that was read after the key was done.
         let mut was_done = false;
         loop {
-            let posted = self.change(|slots, key| {
+            let posted = self.change(|mut slots, key| {
                 let is_done = key.is_some_and(is_done);
                 if !std::mem::replace(&mut was_done, is_done) && is_done {
                     return Ok((None, None));
                 }
-                let (next, posted) = post(slots, key, is_closed, &name, value, now);
-                Ok((next, Some(posted)))
+                let (mut ttl, mut results) = (None, Vec::new());
+                for signal in posts {
+                    let (next, posted) = post(slots.clone(), key, signal);
+                    if let Some(next) = next {
+                        (slots, ttl) = (next.0, Some(next.1));
+                    }
+                    results.push(posted);
+                }
+                let new = results.iter_mut().filter(|posted| **posted == Posted::New);
+                new.skip(1).for_each(|posted| *posted = Posted::Batched);
+                Ok((ttl.map(|ttl| (slots, ttl)), Some(results)))
             });
             if let Some(posted) = posted.await? {
                 return Ok(posted);
@@ -286,7 +319,8 @@ impl Mailbox {
         mut decide: impl FnMut(Slots, Option<&Stored>) -> Result<Change<T>, StoreError>,
     ) -> Result<T, StoreError> {
         // Each conflict is another name's success, and a key can have many senders at once.
-        for tries in 0..4 * MAX_ATTEMPTS {
+        for conflicts in 1..=3 * MAX_ATTEMPTS {
+            let began = Instant::now();
             let seen = read(&self.at).await?;
             let (next, result) = decide(decode(seen.as_ref())?, read(&self.key).await?.as_ref())?;
             let Some((slots, ttl)) = next else { return Ok(result) };
@@ -305,7 +339,10 @@ impl Mailbox {
             if written.await?.value {
                 return Ok(result);
             }
-            pause(tries.min(2)).await;
+            // Tries conflict unless they are a whole try apart, so the backoff is a multiple of that time, with full jitter.
+            let most = began.elapsed().saturating_mul(4_u32.saturating_pow(conflicts));
+            let most = most.clamp(MIN_BACKOFF, MAX_BACKOFF);
+            sleep((jitter(most) * 2).saturating_sub(most)).await;
         }
         Err(StoreError::unavailable("others keep changing the signals of this key"))
     }
@@ -315,14 +352,8 @@ impl Mailbox {
     }
 }
 
-fn post(
-    slots: Slots,
-    key: Option<&Stored>,
-    is_closed: bool,
-    name: &str,
-    value: &RawValue,
-    now: u64,
-) -> Change<Posted> {
+fn post(slots: Slots, key: Option<&Stored>, signal: &Post) -> Change<Posted> {
+    let Post { ref name, ref value, is_closed, now_us: now } = *signal;
     let is_replaced = |key: &Stored| {
         slots.contains_key(REPLACED) && key.record.state == State::Released && !key.is_past_ttl()
     };

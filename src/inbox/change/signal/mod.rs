@@ -194,7 +194,7 @@ impl Inbox {
                 _ if !Box::pin(self.wake(&key, name, &mailbox, posted == Posted::New)).await? => {
                     Signalled::Delayed
                 }
-                Posted::New => Signalled::Sent,
+                Posted::New | Posted::Batched => Signalled::Sent,
                 Posted::Repeated => Signalled::AlreadySent,
             };
         }
@@ -224,12 +224,14 @@ impl Inbox {
     ///
     /// A handler may start to wait just as the signal is sent. `signal` stores the signal and then looks for a wait, while
     /// the handler stores its wait and then looks for a signal. So at least one of them sees what the other has stored.
+    ///
+    /// Only the first new signal of a write wakes a handler that waits for something else, because that run sees them all.
     async fn wake(
         &self,
         key: &Key,
         name: &str,
         mailbox: &Mailbox,
-        is_new: bool,
+        is_first_new: bool,
     ) -> Result<bool, SignalError> {
         let store = &self.store;
         let Some(stored) = read_key(store, key).await? else { return Ok(true) };
@@ -250,7 +252,7 @@ impl Inbox {
                 continue;
             };
             let Some(awaited) = request.awaited().filter(|awaited| awaited.name == name) else {
-                if let Some(parked) = parked.as_ref().filter(|_| is_new) {
+                if let Some(parked) = parked.as_ref().filter(|_| is_first_new) {
                     let _ = timeout(EXTRA_WAKE_TIMEOUT, wake_sleeper(&request, key, parked.timer)).await;
                 }
                 continue;
