@@ -462,3 +462,33 @@ async fn only_a_permanent_failure_is_recorded() {
         assert!(matches!(&ran, Err(RunError::Work(error)) if error.to_string() == expected), "{ran:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_of_the_most_steps_can_be_accepted_by_name() {
+    let work = |lease: Lease| async move {
+        let mut failures = 0;
+        for number in 0..10_000 {
+            let name = format!("mail-{number}");
+            lease.accept_failure(&name);
+            lease.allow_skip(&name);
+            let send = async |_| if number % 2 == 0 { Ok(()) } else { Err("bounced") };
+            failures += usize::from(lease.run_step(name, send).await.is_err());
+        }
+        Ok(failures)
+    };
+    assert_eq!(run(&World::paused(), work).await.unwrap(), 5_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_accepted_name_covers_only_its_step_and_items() {
+    let covered = ["mail/eu", "mail/eu/", "mail/eu/1", "mail/eu/é/2"].map(|name| (name, true));
+    let others = ["mail", "mail/e", "mail/eu-1", "mail/eu0", "mail/us/1"].map(|name| (name, false));
+    for (name, is_covered) in covered.into_iter().chain(others) {
+        let work = move |lease: Lease| async move {
+            lease.run_step(name, async |_| Err::<(), _>("bounced")).await.unwrap_err();
+            lease.accept_failure("mail/eu");
+            Ok(())
+        };
+        assert_eq!(run(&World::paused(), work).await.is_ok(), is_covered, "{name}");
+    }
+}

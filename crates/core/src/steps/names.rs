@@ -1,5 +1,8 @@
 //! How effect ids, and the names of items and of repeated waits, are derived. None of them may ever change.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use sha2::{Digest as _, Sha256};
 
 use crate::key::{Key, hex};
@@ -13,6 +16,16 @@ pub fn effect_id(key: &Key, name: &str) -> String {
 /// Whether `name` is this step, or one of its items.
 pub fn is_step_or_item(name: &str, step: &str) -> bool {
     name.strip_prefix(step).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Whether `name` is one of these steps, or an item of one.
+pub(super) fn is_covered(name: &str, steps: &BTreeSet<String>) -> bool {
+    steps.contains(name) || name.match_indices('/').any(|(end, _)| steps.contains(&name[..end]))
+}
+
+/// The names of a step's items in a sorted set. `0` is the character after `/`.
+pub(super) fn item_range(step: &str) -> Range<String> {
+    format!("{step}/")..format!("{step}0")
 }
 
 /// `round` counts the earlier waits for this signal, which have timed out.

@@ -21,7 +21,7 @@ pub use self::story::Story;
 pub(crate) use self::trail::Trail;
 use super::format::{Deadline, NoValue, Step};
 use super::journal::Journal;
-use super::names::is_step_or_item;
+use super::names::is_covered;
 use crate::lease::mailbox::slot_name;
 use crate::lease::{Swept, WaitEnd};
 use crate::store::Record;
@@ -56,7 +56,7 @@ impl Audit {
     }
 
     pub(crate) fn may_skip(&self, name: &str) -> bool {
-        self.may_skip.iter().any(|allowed| is_step_or_item(name, allowed))
+        is_covered(name, &self.may_skip)
     }
 
     /// Every step that the journal has or that this run has reached, in the order in which they ended. `open_end` gets a

@@ -139,13 +139,17 @@ impl Trail {
         // An operator can have a permanent failure tried again, which then leaves its compensation behind.
         let refused: Vec<_> =
             lines.iter().filter(|line| line.step.end == StepEnd::Failed && line.visit.is_some()).collect();
-        self.after_failure.extend(finished.filter_map(|line| {
+        let first_refused = refused.iter().filter_map(|line| place_of(line)).min();
+        let after_failure = finished.filter_map(|line| {
             let visit = line.visit.as_ref().filter(|visit| visit.is_new)?;
-            let refusal =
-                || Some(&refused.iter().rfind(|failed| place_of(failed) < Some(visit.place))?.step.name);
+            let refusal = || {
+                first_refused.filter(|first| *first < visit.place)?;
+                Some(&refused.iter().rfind(|failed| place_of(failed) < Some(visit.place))?.step.name)
+            };
             let failed = visit.after_failure.as_ref().or_else(refusal)?;
             Some((cut(failed).to_owned(), cut(&line.step.name).to_owned()))
-        }));
+        });
+        self.after_failure.extend(after_failure.take(MAX_NAMES));
         self.after_failure.truncate(MAX_NAMES);
         // A run that fails before the last stop knows less than the run that got there.
         if !is_parked && self.stop.is_some() && self.place_of_stop(lines).is_none() {

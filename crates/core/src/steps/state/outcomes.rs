@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
+use std::time::Duration;
 
 use super::summary::{FailedStep, StepSummary, UnfinishedStep};
-use crate::lease::Intent;
-use crate::steps::names::is_step_or_item;
+use crate::lease::{DeadLetter, Intent};
+use crate::steps::names::{is_covered, item_range};
 use crate::steps::round_trip::LossyStep;
 
 const STOPPED: &str = "some of its items never began, because another had failed or it was dropped: to go on after a \
@@ -21,12 +22,18 @@ pub(crate) struct Outcomes {
     open: BTreeMap<String, Option<String>>,
     /// The open steps whose work has begun. The others wait for their turn.
     started: BTreeSet<String>,
+    /// The open steps that have failed or were dropped, and have not begun again.
+    ended: BTreeSet<String>,
+    /// Those of `ended` that are not accepted.
+    unaccepted: BTreeSet<String>,
     /// The steps that have returned a value.
     returned: BTreeSet<String>,
     /// The names given to `accept_failure`.
     accepted: BTreeSet<String>,
-    /// What the errors of failed steps ask of the layer.
-    intents: BTreeMap<String, Intent>,
+    /// The dead letters that the errors of failed steps ask for.
+    dead_letters: BTreeMap<String, DeadLetter>,
+    /// The delays that they ask for.
+    delays: BTreeMap<String, Duration>,
     /// The last step that failed, or that was dropped while it ran.
     last_failed: Option<FailedStep>,
     /// A step that could not begin, for a shared name or a limit. `accept_failure` doesn't excuse it.
@@ -56,8 +63,19 @@ impl Outcomes {
 
     pub(crate) fn start(&mut self, name: &str) {
         self.started.insert(name.to_owned());
+        self.set_ended(name, false);
         // The handler has continued, so an earlier step's dead letter is not the cause of its next error.
-        self.intents.retain(|_, intent| !matches!(intent, Intent::Reject(_)));
+        self.dead_letters.clear();
+    }
+
+    fn set_ended(&mut self, name: &str, has_ended: bool) {
+        if has_ended {
+            self.ended.insert(name.to_owned());
+            self.unaccepted.extend(self.is_open(name).then(|| name.to_owned()));
+        } else {
+            self.ended.remove(name);
+            self.unaccepted.remove(name);
+        }
     }
 
     /// Without a claim, no name is tracked.
@@ -80,11 +98,13 @@ impl Outcomes {
             name.to_owned(),
             Some(error.clone().unwrap_or_else(|| "it returned an error".to_owned())),
         );
+        self.set_ended(name, true);
         (self.has_failed, self.last_failed) = (true, Some(FailedStep { name: name.to_owned(), error }));
     }
 
     /// The step's work has stopped. It counts as dropped until `succeed` or `fail` says otherwise.
     pub(crate) fn stop(&mut self, name: String) {
+        self.set_ended(&name, self.open.contains_key(&name));
         self.last_failed.get_or_insert(FailedStep { name, error: None });
     }
 
@@ -92,6 +112,7 @@ impl Outcomes {
     pub(crate) fn close(&mut self, name: &str) {
         self.open.remove(name);
         self.started.remove(name);
+        self.set_ended(name, false);
     }
 
     pub(crate) fn reject(&mut self, name: &str, cause: &str) {
@@ -106,14 +127,19 @@ impl Outcomes {
     }
 
     pub(crate) fn accept(&mut self, name: String) {
+        self.unaccepted.remove(&name);
+        self.unaccepted.extract_if(item_range(&name), |_| true).for_each(drop);
         self.accepted.insert(name);
     }
 
     pub(crate) fn set_intent(&mut self, name: &str, intent: Option<Intent>) {
+        self.dead_letters.remove(name);
+        self.delays.remove(name);
         match intent {
-            Some(intent) => self.intents.insert(name.to_owned(), intent),
-            None => self.intents.remove(name),
-        };
+            Some(Intent::Reject(letter)) => _ = self.dead_letters.insert(name.to_owned(), letter),
+            Some(Intent::Retry(delay)) => _ = self.delays.insert(name.to_owned(), delay),
+            None => {}
+        }
     }
 
     pub(crate) fn note_lossy(&mut self, step: LossyStep) {
@@ -138,11 +164,12 @@ impl Outcomes {
     }
 
     pub(crate) fn count_returned_beside(&self, fan_out: &str) -> usize {
-        self.returned.iter().filter(|name| !is_step_or_item(name, fan_out)).count()
+        let own = self.returned.range(item_range(fan_out)).count() + usize::from(self.has_returned(fan_out));
+        self.returned.len() - own
     }
 
     pub(crate) fn is_accepted(&self, name: &str) -> bool {
-        self.accepted.iter().any(|accepted| is_step_or_item(name, accepted))
+        is_covered(name, &self.accepted)
     }
 
     /// Whether the step has returned no value, and that is not accepted.
@@ -160,18 +187,14 @@ impl Outcomes {
     }
 
     pub(crate) fn summary(&self) -> StepSummary {
-        let intent = |name: &String| self.intents.get(name).filter(|_| self.is_open(name));
-        let delays = self.intents.keys().filter_map(|name| match intent(name)? {
-            Intent::Retry(delay) => Some(*delay),
-            Intent::Reject(_) => None,
-        });
-        let last = self.last_failed.as_ref().and_then(|step| intent(&step.name));
+        let delays = self.delays.iter().filter(|(name, _)| self.is_open(name)).map(|(_, delay)| *delay);
+        let last = self.last_failed.as_ref().filter(|step| self.is_open(&step.name));
         let late = self.rejected.clone().filter(|_| self.has_late_step);
         let advise = |cause| format!("{cause}. This event is not retried, so finish it by hand");
         StepSummary {
             has_failed: self.has_failed,
             failed: self.last_failed.clone(),
-            rejection: if let Some(Intent::Reject(letter)) = last { Some(letter.clone()) } else { None },
+            rejection: last.and_then(|step| self.dead_letters.get(&step.name)).cloned(),
             longest_delay: delays.max(),
             late: late.map(|step| UnfinishedStep { cause: advise(step.cause), ..step }),
             lossy: self.lossy.clone(),
@@ -187,9 +210,10 @@ impl Outcomes {
 
     /// A step that has failed or was dropped, preferably one whose failure is not accepted.
     pub(super) fn likeliest_failure(&self, is_running: impl Fn(&str) -> bool) -> Option<String> {
-        let ended = self.open.iter().filter(|(name, error)| error.is_some() || self.started.contains(*name));
-        let ended = ended.map(|(name, _)| name).filter(|name| !is_running(name));
-        ended.min_by_key(|name| self.is_accepted(name)).cloned()
+        // A step that is called again loses its error.
+        let has_failed =
+            |name: &String| self.started.contains(name) || self.cause_of(name).flatten().is_some();
+        self.unaccepted.iter().chain(&self.ended).find(|name| has_failed(name) && !is_running(name)).cloned()
     }
 
     /// Among the open steps, one with an error comes first, as the likely cause.
