@@ -14,12 +14,12 @@ pub fn effect_id(key: &Key, name: &str) -> String {
 }
 
 /// Whether `name` is this step, or one of its items.
-pub fn is_step_or_item(name: &str, step: &str) -> bool {
+pub(super) fn is_step_or_item(name: &str, step: &str) -> bool {
     name.strip_prefix(step).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Whether `name` is one of these steps, or an item of one.
-pub(super) fn is_covered(name: &str, steps: &BTreeSet<String>) -> bool {
+pub fn is_covered(name: &str, steps: &BTreeSet<String>) -> bool {
     steps.contains(name) || name.match_indices('/').any(|(end, _)| steps.contains(&name[..end]))
 }
 

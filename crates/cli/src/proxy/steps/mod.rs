@@ -23,7 +23,7 @@ use pushonce::key::Key;
 use pushonce::pubsub::Trace;
 use pushonce::store::BoxError;
 use pushonce::{Delivery, History, Lease};
-use pushonce_core::__private::{Point, UnfinishedStep, is_step_or_item};
+use pushonce_core::__private::{Point, UnfinishedStep, is_covered};
 use pushonce_core::random;
 use tokio::sync::{OnceCell, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -90,10 +90,8 @@ pub(super) struct Reported {
 
 impl Reported {
     pub(super) fn unfinished_step(self) -> Option<UnfinishedStep> {
-        let (name, cause) = self
-            .failed_steps
-            .into_iter()
-            .find(|(name, _)| !self.accepted_steps.iter().any(|step| is_step_or_item(name, step)))?;
+        let (name, cause) =
+            self.failed_steps.into_iter().find(|(name, _)| !is_covered(name, &self.accepted_steps))?;
         Some(UnfinishedStep { name, cause })
     }
 }
