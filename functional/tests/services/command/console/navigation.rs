@@ -65,7 +65,7 @@ async fn a_key_is_found_as_it_is_displayed_or_by_a_part() {
     let console = Console::start(&asked.variables, &[]).await;
     let page = Page::open(&console).await;
     page.expect("h1", "Nothing needs attention").await;
-    page.expect("#unseen", "only in the logs or the dead-letter topic").await;
+    page.expect("#unseen", "its subscription or its dead-letter topic").await;
     page.press("/").await;
     page.press(&format!("invoices:acme | in-123{}", char::from(Key::Enter))).await;
     page.expect(".timeline", "Succeeded").await;

@@ -79,11 +79,10 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
 
     shop.deploy_fix(&asked.store).await;
     let failures = asked.failed().await;
-    let letter =
-        |key: &str| failures.iter().find(|failure| failure["key"] == key).unwrap()["dead_letter"].clone();
-    let (from, to) = (letter("evt_2")["received_at"].clone(), letter("evt_5")["received_at"].clone());
+    let letter = |key: &str| failures.iter().find(|failure| failure["key"] == key).unwrap().clone();
+    let (from, to) = (letter("evt_2")["since"].clone(), letter("evt_5")["since"].clone());
     let range = format!("from={}&to={}", from.as_str().unwrap(), to.as_str().unwrap());
-    page.client.goto(&format!("http://{writer}/#/inbox?{range}")).await.unwrap();
+    page.client.goto(&format!("http://{writer}/#/events?{range}")).await.unwrap();
     page.expect(".summary", "3 of 5 open events").await;
     page.click_first("#select-all").await;
     page.click_first("[aria-label='Select payments:evt_3']").await;
@@ -116,7 +115,7 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     let summary =
         |entry: &&Value| ["event", "operator", "command"].map(|name| entry[name].as_str().unwrap()).join(" ");
     let expected = [
-        format!("console-denied {READER} keys erase"),
+        format!("console-denied {READER} erase"),
         format!("console-write {WRITER} replay"),
         format!("console-write {WRITER} discard"),
         format!("console-write {WRITER} erase"),
