@@ -9,7 +9,7 @@ use serde::ser::{SerializeMap as _, Serializer};
 
 use crate::key_text::display;
 use crate::output::{format_time, shorten};
-use crate::pattern::{Shared, pattern};
+use crate::pattern::{Shared, batch_of, pattern};
 use crate::rows::Row;
 
 pub(crate) const FIELDS: &str = "\
@@ -42,7 +42,12 @@ impl Printed {
     pub(crate) fn all(events: Vec<EventRow>) -> Vec<Self> {
         let group_of = |event: &EventRow| {
             let pattern = pattern(&event.detail, event.key.as_ref());
-            (event.consumer.clone(), event.status, event.step.clone(), pattern)
+            (
+                event.consumer.clone(),
+                event.status,
+                event.step.as_deref().map(batch_of).map(str::to_owned),
+                pattern,
+            )
         };
         let mut groups = HashMap::<_, Shared>::new();
         for event in events.iter().filter(|event| event.is_failure()) {

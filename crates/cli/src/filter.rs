@@ -6,8 +6,9 @@ use chrono::{DateTime, Datelike as _, Utc};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pushonce::inbox::{EventRow, EventStatus, Finding, Inbox, Listing, Query};
+use pushonce_core::__private::is_step_or_item;
 
-use crate::output::{print_error, warn};
+use crate::output::{escape, print_error, warn};
 use crate::pattern::contains;
 use crate::scan::Scan;
 use crate::{BoxError, duration};
@@ -37,7 +38,7 @@ pub(crate) struct Details {
     /// Only failures whose error contains this text, in any case; * stands for an id or a number
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
-    /// Only events that fail or wait in this step
+    /// Only events that fail or wait in this step, or in an item of this batch
     #[arg(long, value_name = "NAME")]
     step: Option<String>,
     /// Only events with a run since this time: 2h (ago), 2026-01-31 or 2026-01-31T12:00:00Z
@@ -53,6 +54,12 @@ pub(crate) struct Details {
 impl Details {
     pub(crate) fn has_step(&self) -> bool {
         self.step.is_some()
+    }
+
+    /// The name may be typed as it is printed, with its invisible characters escaped.
+    fn matches_step(&self, step: Option<&str>) -> bool {
+        let Some(wanted) = self.step.as_deref().map(escape) else { return true };
+        step.is_some_and(|step| is_step_or_item(&escape(step), &wanted))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -128,7 +135,7 @@ impl Filter {
         self.statuses.is_empty()
             && self.consumer.as_ref().is_none_or(|consumer| key.consumer().as_str() == consumer)
             && wanted.error.as_ref().is_none_or(|error| contains(detail, Some(key), error))
-            && wanted.step.as_ref().is_none_or(|wanted| wanted == step)
+            && wanted.matches_step(Some(step))
             && wanted.since.is_none_or(|since| *found_at >= since)
             && wanted.until.is_none_or(|until| *found_at < until)
     }
@@ -145,13 +152,13 @@ impl Filter {
     }
 
     fn matches(&self, event: &EventRow) -> bool {
-        let Details { error, step, since, until, .. } = &self.details;
+        let Details { error, since, until, .. } = &self.details;
         let has_error =
             |wanted: &String| event.is_failure() && contains(&event.detail, event.key.as_ref(), wanted);
         (self.consumer.is_none() || event.consumer == self.consumer)
             && (self.statuses.is_empty() || self.statuses.contains(&event.status))
             && error.as_ref().is_none_or(has_error)
-            && (step.is_none() || event.step == *step)
+            && self.details.matches_step(event.step.as_deref())
             && since.is_none_or(|since| event.last_at >= Some(since))
             && until.is_none_or(|until| event.since < Some(until))
     }

@@ -86,6 +86,12 @@ pub(crate) fn full_readings(shown: &str) -> Vec<Key> {
         .unwrap_or_default()
 }
 
+/// The known step or signal that is printed as `typed`, or else `typed` itself.
+pub(crate) fn find_name(typed: &str, known: &[String]) -> String {
+    let printed = known.iter().find(|name| escape(name) == typed && known.iter().all(|name| name != typed));
+    printed.map_or(typed, String::as_str).to_owned()
+}
+
 /// Undoes [`escape`].
 fn unescape(shown: &str) -> String {
     let (mut text, mut rest) = (String::new(), shown);

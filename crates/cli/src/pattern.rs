@@ -3,7 +3,10 @@
 use pushonce::key::Key;
 
 /// A three-digit number after one of these is a status, which tells errors apart.
-const STATUS_WORDS: [&str; 7] = ["code", "error", "http", "responded", "returned", "smtp", "status"];
+const STATUS_WORDS: [&str; 5] = ["error", "http", "responded", "returned", "smtp"];
+
+/// So is one after a word with such an ending, as in `status_code=429` or `response.status: 429`.
+const STATUS_ENDINGS: [&str; 2] = ["code", "status"];
 
 /// So is one before these, as in `502 Bad Gateway`, or before `from`.
 const REASON_WORDS: [&str; 12] = [
@@ -25,6 +28,16 @@ const MAX_HEADLINE_WORDS: usize = 16;
 
 fn is_in_word(c: char) -> bool {
     c.is_alphanumeric() || "-_.@/+".contains(c)
+}
+
+/// As in `receipt_v2`, which is a name and no id.
+fn is_version(part: &str) -> bool {
+    part.strip_prefix(['v', 'V']).is_some_and(|number| number.len() <= 2 && number.parse::<u8>().is_ok())
+}
+
+/// The items of a batch, such as `mail/ada` and `mail/bo`, count as one step.
+pub(crate) fn batch_of(step: &str) -> &str {
+    step.split('/').next().filter(|batch| !batch.is_empty()).unwrap_or(step)
 }
 
 /// The first line. If that only opens indented JSON, as in a validation error, the start of the whole error.
@@ -51,10 +64,14 @@ pub(crate) fn pattern(error: &str, key: Option<&Key>) -> String {
         let starts_status = |(next, _): &(&str, &str)| *next == "from" || REASON_WORDS.contains(next);
         let is_status = word.len() == 3
             && (STATUS_WORDS.iter().any(|known| known.eq_ignore_ascii_case(previous))
+                || STATUS_ENDINGS.iter().any(|known| previous.to_ascii_lowercase().ends_with(known))
                 || (matches!(word.parse(), Ok(400..600_u16))
                     && rest == " "
                     && words.peek().is_some_and(starts_status)));
-        let varies = word.contains(|c: char| c.is_ascii_digit() || c == '@')
+        let varies = word.contains('@')
+            || word
+                .split(['_', '-', '.'])
+                .any(|part| part.contains(|c: char| c.is_ascii_digit()) && !is_version(part))
             || (!is_suffix && key.is_some_and(|key| key.text() == word));
         pattern.push_str(if varies && !is_status { "*" } else { word });
         pattern.push_str(rest);
@@ -133,6 +150,8 @@ mod tests {
             ),
             ("HTTPError: 503 from https://pay.example", "HTTPError: 503 from https://pay.example"),
             ("402 Client Error: order 17 from Oslo", "402 Client Error: order * from Oslo"),
+            ("status_code=429 for receipt_v2", "status_code=429 for receipt_v2"),
+            ("statusCode: 401 for /v1/users/ada and v2-77", "statusCode: 401 for * and *"),
             ("größe 12 fehlt", "größe * fehlt"),
         ] {
             assert_eq!(pattern(error, None), expected);

@@ -2,13 +2,14 @@
 
 use clap::Args;
 use pushonce::__private::DELAYED;
-use pushonce::inbox::{Depth, EventStatus, Inbox, Signalled};
+use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox, Signalled};
 use pushonce::key::Key;
+use pushonce_core::__private::signal_name;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::event_row::awaited_signal;
-use crate::key_text::{display, first_recorded, full_readings};
+use crate::key_text::{display, find_name, first_recorded, full_readings};
 use crate::near_miss::find_near_miss;
 use crate::output::{escape, refuse, render};
 use crate::store::StoreArgs;
@@ -74,9 +75,15 @@ impl Signal {
         }
         let inbox = Inbox::new(&store);
         // The signal makes any wait due, so look at the wait first.
-        let explanation = self.explain(&inbox, &key).await?;
-        let signalled = inbox.signal(&key, &self.name, value).await?;
-        let (name, shown) = (escape(&self.name), display(key.consumer().as_str(), key.text()));
+        let found = inbox.events_of(&key, Depth::Named).await?;
+        let steps = found.stored.iter().flat_map(|stored| stored.record.steps().unwrap_or_default());
+        let waits = steps.map(|step| signal_name(&step.name).to_owned());
+        let signal = find_name(
+            &self.name,
+            &Vec::from_iter(waits.chain(found.row().and_then(|event| event.step.clone()))),
+        );
+        let signalled = inbox.signal(&key, &signal, value).await?;
+        let (name, shown) = (escape(&signal), display(key.consumer().as_str(), key.text()));
         let text = match signalled {
             Signalled::AlreadySent => {
                 format!(
@@ -93,28 +100,27 @@ impl Signal {
                 ),
             },
             Signalled::Delayed => format!("Sent `{name}` to {shown}, but {DELAYED}"),
-            _ => format!("Sent `{name}` to {shown}{explanation}"),
+            _ => format!("Sent `{name}` to {shown}{}", explain(found.row(), &signal)),
         };
         let report = json!({
-            "consumer": key.consumer().as_str(), "key": key.text(), "name": self.name, "result": signalled.name(),
+            "consumer": key.consumer().as_str(), "key": key.text(), "name": signal, "result": signalled.name(),
         });
         render(self.store.json, &report, || format!("{text}.\n"), signalled == Signalled::Late)
     }
+}
 
-    /// Why no handler may run now.
-    async fn explain(&self, inbox: &Inbox, key: &Key) -> Result<String, BoxError> {
-        let found = inbox.events_of(key, Depth::Named).await?;
-        let awaited = found.row().and_then(awaited_signal).filter(|awaited| *awaited != self.name);
-        Ok(match (found.row().map(|event| event.status), awaited) {
-            (None, _) => ", which has no run yet. If you expected one, check its spelling".to_owned(),
-            (_, Some(awaited)) => {
-                format!(", which waits for `{}` instead. Check the name's spelling", escape(awaited))
-            }
-            (Some(status), _) if status.needs_attention() => {
-                format!(", which is {status}, and gets it only in a retry or a replay")
-            }
-            _ => String::new(),
-        })
+/// Why no handler may run now.
+fn explain(event: Option<&EventRow>, name: &str) -> String {
+    match (event.map(|event| event.status), event.and_then(awaited_signal).filter(|awaited| *awaited != name))
+    {
+        (None, _) => ", which has no run yet. If you expected one, check its spelling".to_owned(),
+        (_, Some(awaited)) => {
+            format!(", which waits for `{}` instead. Check the name's spelling", escape(awaited))
+        }
+        (Some(status), _) if status.needs_attention() => {
+            format!(", which is {status}, and gets it only in a retry or a replay")
+        }
+        _ => String::new(),
     }
 }
 

@@ -215,6 +215,11 @@ fn describe(status: EventStatus, key: Option<&Stored>, request: Option<&RequestR
             format!("redriven: the message {} replaces it", copy.message_id)
         }
         (EventStatus::Discarded, Some(None))
+            if key.is_some_and(|key| key.has_succeeded() && !key.record.is_cancelled()) =>
+        {
+            "its request is deleted, but its key has succeeded".to_owned()
+        }
+        (EventStatus::Discarded, Some(None))
             if request.is_some_and(|request| discard_is_final(key, request)) =>
         {
             "its request is deleted, so it can't be replayed, and a copy is skipped".to_owned()

@@ -71,12 +71,12 @@ impl Case {
                 });
                 (rerun, vec![Action::Replay, ERASE])
             }
-            EventStatus::DeadLettered if !event.is_open => (vec![KEEP_STEPS], vec![ERASE]),
+            EventStatus::DeadLettered if !event.is_open => (vec![KEEP_STEPS], vec![Action::Cancel, ERASE]),
             EventStatus::DeadLettered | EventStatus::Incomplete => {
                 rerun.push(Action::Discard);
                 (rerun, vec![Action::Replay, Action::Redrive, ERASE])
             }
-            EventStatus::Lost => (vec![KEEP_STEPS, Action::Discard], vec![ERASE]),
+            EventStatus::Lost => (vec![KEEP_STEPS, Action::Discard], vec![Action::Cancel, ERASE]),
             // A stray signal also makes a wait due. `--now` would then end that wait, which its wake doesn't.
             EventStatus::Waiting if self.plan(&Action::Replay).is_ok() => {
                 (vec![Action::Replay, Action::Cancel], Vec::new())

@@ -1,7 +1,7 @@
 //! Runs the subcommands that the page asks for.
 //!
 //! `POST /run` takes the arguments as a JSON array. It responds with the output, a NUL, and a JSON object with the exit
-//! code and the errors. `POST /stop` ends a command that only reads, because Cloud Run doesn't pass on a disconnect.
+//! code and the errors. `POST /stop` ends a read or a replay, because Cloud Run doesn't pass on a disconnect.
 
 use std::collections::VecDeque;
 use std::env;
@@ -53,7 +53,8 @@ pub(super) async fn stop(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// If the page stops it or stops listening, a command that only reads is killed.
+/// If the page stops it or stops listening, a command that only reads is killed. So is a replay, which is safe to
+/// interrupt, and may wait an hour for its service.
 pub(super) async fn run(
     State(server): State<Arc<Server>>,
     Extension(operator): Extension<Operator>,
@@ -74,10 +75,11 @@ pub(super) async fn run(
             }
         }
     }
+    let may_stop = is_read_only || arguments[0] == "replay";
     let failed = |error: BoxError| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
     let permit = RUNNING.acquire().await.map_err(|error| failed(error.into()))?;
     let mut command = build(&server.console, &arguments).map_err(failed)?;
-    let mut child = command.kill_on_drop(is_read_only).spawn().map_err(|error| failed(error.into()))?;
+    let mut child = command.kill_on_drop(may_stop).spawn().map_err(|error| failed(error.into()))?;
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err(failed("the subcommand has no output".into()));
     };
@@ -92,7 +94,7 @@ pub(super) async fn run(
         Ok(format!("\0{}", json!({ "code": code, "errors": errors })).into())
     });
     let (id, mut stopped) =
-        (headers.get(RUN_HEADER).filter(|_| is_read_only).cloned(), server.stopped.subscribe());
+        (headers.get(RUN_HEADER).filter(|_| may_stop).cloned(), server.stopped.subscribe());
     let stop =
         async move { drop(stopped.wait_for(|ids| id.as_ref().is_some_and(|id| ids.contains(id))).await) };
     Ok(Body::from_stream(ReaderStream::new(output).chain(end).take_until(stop)).into_response())
@@ -109,7 +111,8 @@ fn is_read_only(arguments: &[String]) -> Result<bool, Rejection> {
     match parsed.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?.command {
         Subcommand::Failures(_) | Subcommand::List(_) => Ok(true),
         Subcommand::Show(show) if !show.writes_a_file() => Ok(true),
-        Subcommand::Signal(_) | Subcommand::Redrive(_) => Ok(false),
+        Subcommand::Signal(_) => Ok(false),
+        Subcommand::Redrive(redrive) => Ok(redrive.is_read_only()),
         Subcommand::Cancel(cancel) => Ok(cancel.dry_run),
         Subcommand::Discard(discard) => Ok(discard.dry_run),
         Subcommand::Dismiss(dismiss) => Ok(dismiss.dry_run),

@@ -20,6 +20,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use clap::Args;
 use futures_util::future::OptionFuture;
+use http::HeaderMap;
 use pushonce_core::__private::env::Env;
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -86,6 +87,7 @@ impl Console {
         let router = Router::new()
             .route("/", get(page))
             .route("/page/{*name}", get(assets::file))
+            .route("/store", post(name_store))
             .route("/run", post(command::run))
             .route("/stop", post(command::stop))
             .layer(from_fn_with_state(server.clone(), identify))
@@ -141,9 +143,13 @@ async fn page(State(server): State<Arc<Server>>, Extension(operator): Extension<
         // The page refreshes itself only if the store does not bill each read.
         "live": !store.bills_reads(),
         "demo": demo,
-        "store": server.store_name,
         "operator": email,
     }))
+}
+
+/// The page itself needs no token, so it must not contain the store's address.
+async fn name_store(State(server): State<Arc<Server>>, headers: HeaderMap) -> Result<String, Rejection> {
+    server.access.check_origin(&headers).map(|()| server.store_name.clone())
 }
 
 /// Listens for Ctrl-C and SIGTERM from now on, so that a demo can delete its store.

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::event_row::is_replayed_in_bulk;
 use crate::output::format_time;
-use crate::pattern::{Shared, pattern};
+use crate::pattern::{Shared, batch_of, pattern};
 use crate::rows::Row;
 
 const FINDING: &str = "finding";
@@ -70,17 +70,19 @@ pub(super) fn group(failures: Vec<EventRow>, findings: Vec<Finding>) -> Vec<Grou
     let mut groups = BTreeMap::new();
     for one in failures.into_iter().map(Group::from).chain(findings.into_iter().map(Group::from)) {
         // A finding's text names its step, which differs for each key if the name has a random part.
-        let step = one.step.clone().filter(|_| one.event_status.is_some());
+        let step = one.step.as_deref().filter(|_| one.event_status.is_some()).map(batch_of);
         let name = (
             one.consumer.clone(),
             one.event_status.map(|status| (KINDS.iter().position(|kind| *kind == one.kind), status)),
-            step,
+            step.map(str::to_owned),
             one.pattern.clone(),
         );
         let first = || (Group { count: 0, replayable: 0, ..one.clone() }, Shared::default());
         let (group, shared) = groups.entry(name).or_insert_with(first);
         shared.add(&one.error);
-        group.step.take_if(|step| one.step.as_ref() != Some(step));
+        if group.step != one.step {
+            group.step = step.map(str::to_owned);
+        }
         (group.count, group.replayable) = (group.count + 1, group.replayable + one.replayable);
         (group.since, group.last_at) = (group.since.min(one.since), group.last_at.max(one.last_at));
     }

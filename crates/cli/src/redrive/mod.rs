@@ -48,13 +48,17 @@ const REDRIVE_HELP: &str = "\
 The pushonce routes of the topic's other subscriptions skip the copies. If they couldn't, as under a message transform,
 nothing is published. The check needs roles/pubsub.viewer on the topic and on its subscriptions.
 
-With --json it prints one object per line: id, outcome (published, before, would-publish, refused, failed), and if known
-message_id, topic, at, consumer, key, task, bytes, error. A dry run adds repeats_steps if it may repeat finished steps. The
-other text goes to stderr.
+With --json it prints one object per line: id, detail, outcome (published, before, would-publish, refused, failed), and if
+known message_id, topic, at, consumer, key, task, bytes, error. A dry run adds repeats_steps if it may repeat finished steps.
+The other text goes to stderr.
 
 Exit codes: 0 success; 1 one was refused or held back; 2 an error.";
 
 impl Redrive {
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.options.dry_run
+    }
+
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         Box::pin(self.options.run(&self.store, self.store.open()?)).await
     }

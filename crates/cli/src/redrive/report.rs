@@ -30,7 +30,7 @@ pub(super) struct RedriveReport {
     error: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     repeats_steps: bool,
-    #[serde(skip)]
+    #[serde(rename = "detail")]
     pub(super) description: String,
 }
 

@@ -7,7 +7,7 @@ use pushonce::Store;
 use pushonce::inbox::{EventRow, EventStatus};
 use pushonce::key::{Consumer, Key};
 use pushonce::store::record::{Ended, Progress, Receipt, RunMode, State};
-use pushonce::store::{Inspected, Status, Step, StoreError, Stored, Version};
+use pushonce::store::{Inspected, Record, Status, Step, StoreError, Stored, Version};
 use pushonce_core::__private::{WaitEnd, signal_name};
 use serde::Serialize;
 use serde_json::Value;
@@ -62,6 +62,14 @@ pub(crate) struct KeyReport {
     late_signals: Vec<SignalReport>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cancelled: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_erased: bool,
+    /// Whether a reset or a discard has released it, and not a run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_freed: bool,
+    /// Whether its receipt is that of a cancel, even after a reset.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    was_cancelled: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -198,6 +206,9 @@ impl KeyReport {
             signal: None,
             signals: Vec::new(),
             is_cancelled: record.is_cancelled(),
+            is_erased: record.is_erased(),
+            is_freed: record.state == State::Released && record.holder.is_none(),
+            was_cancelled: Record { state: State::Done, ..record.clone() }.is_cancelled(),
         }
     }
 

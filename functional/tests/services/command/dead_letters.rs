@@ -128,7 +128,9 @@ pub(crate) async fn a_redrive_publishes_once_and_moves_the_task(site: &Site) {
     assert_eq!(state().await, "failed");
 
     let redrive = ["redrive", &id, "--topic", &topic];
-    let (code, would) = asked.json(&[&redrive[..], &["--dry-run"]].concat()).await;
+    let (code, mut would) = asked.json(&[&redrive[..], &["--dry-run"]].concat()).await;
+    let detail = would.as_object_mut().unwrap().remove("detail").unwrap();
+    assert!(detail.as_str().unwrap().starts_with("would be published to"), "{detail}");
     let expected = json!({
         "id": id, "outcome": "would-publish", "topic": topic, "task": task, "bytes": data.len(),
     });

@@ -57,6 +57,13 @@ impl Replay {
             tries += 1;
             let found = if tries == 1 { prepared.take() } else { self.read().await? };
             let conclusion = match found {
+                // A signal or a timer has run the event between two tries, and the operator hasn't seen its next wait.
+                Some((record, _))
+                    if self.overrides.skips_wait
+                        && first.as_ref().is_some_and(|first| step_of(first) != step_of(&record)) =>
+                {
+                    Some(refused("its wait has ended meanwhile: check it again"))
+                }
                 Some((mut record, stored)) => {
                     if self.corrects(&record, stored.as_ref())
                         && let Some(updated) = record
@@ -154,6 +161,9 @@ impl Replay {
                 return Err(ReplayError::Forbidden(status));
             }
             None if matches!(status.as_u16(), 429 | 502..=504) && !is_last => return Ok(None),
+            None if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => refused(format!(
+                "the service returns {status} without an outcome: replay it again once the service is healthy"
+            )),
             None => refused(format!(
                 "{} {} returns {status} without an outcome: is --url the base URL of its service? If the route has moved, use --path{}",
                 method,

@@ -1,4 +1,4 @@
-// Keeps the last lists, so that paging, filtering and the back button read nothing from the store.
+// Keeps the last lists, so that paging, filtering and going back to a list read nothing from the store.
 
 /** @import { Context } from './types.ts' */
 import { readRows } from './cli.js';
@@ -12,7 +12,7 @@ let oldestRead = Infinity;
 /**
  * @template Row
  * @param {string[]} args
- * @param {Context} context
+ * @param {Pick<Context, 'signal' | 'warn'>} context
  * @returns {Promise<Row[]>}
  */
 export async function readCached(args, { signal, warn }) {

@@ -1,6 +1,7 @@
 // Runs subcommands of the CLI through `POST /run`.
 
 /** @import { Context } from './types.ts' */
+import { messageOf, number } from './format.js';
 import { settings } from './settings.js';
 import { load } from './storage.js';
 
@@ -32,9 +33,9 @@ function stop(id) {
 
 addEventListener('pagehide', () => running.forEach(stop));
 
-/** @param {string[]} args @param {string} id @param {AbortSignal} [signal] */
-async function post(args, id, signal) {
-  const response = await fetch('/run', { method: 'POST', headers: headersOf(id), body: JSON.stringify(args), signal }).catch(
+/** @param {string} path @param {string[]} args @param {string} id @param {AbortSignal} [signal] */
+async function post(path, args, id, signal) {
+  const response = await fetch(path, { method: 'POST', headers: headersOf(id), body: JSON.stringify(args), signal }).catch(
     (cause) => {
       signal?.throwIfAborted();
       const advice = settings.operator ? 'Reload the page.' : 'Is `pushonce console` still running?';
@@ -43,8 +44,11 @@ async function post(args, id, signal) {
   );
   if (response.status === 401) throw new Error('Your session has ended. Reload the page to sign in.');
   if (!response.ok || !response.body) throw new Error(await response.text());
-  return response.body.pipeThrough(new TextDecoderStream()).getReader();
+  return response.body;
 }
+
+/** @param {AbortSignal} signal */
+export const readStoreName = async (signal) => new Response(await post('/store', [], '', signal)).text();
 
 /**
  * With `onLine`, each line is handed over as it arrives and is not part of `output`.
@@ -57,7 +61,8 @@ export async function run(args, { signal, onLine } = {}) {
   running.add(id);
   signal?.addEventListener('abort', () => stop(id));
   try {
-    return await readOutput(await post(args, id, signal), onLine);
+    const body = await post('/run', args, id, signal);
+    return await readOutput(body.pipeThrough(new TextDecoderStream()).getReader(), onLine);
   } finally {
     running.delete(id);
   }
@@ -135,15 +140,20 @@ export async function change(args) {
 }
 
 /**
- * Changes many targets in batches, because a command line is limited in size. Returns how many were refused.
- * @param {string} name @param {string[]} targets
+ * Changes many targets in batches, because a command line is limited in size. `signal` stops it between two batches.
+ * If fewer than `expected` changes were made, it returns how many, and why.
+ * @param {'discard' | 'dismiss'} name @param {string[]} targets @param {number} expected @param {AbortSignal} signal
  */
-export async function changeAll(name, targets) {
-  let refused = 0;
-  for (let sent = 0; sent < targets.length; sent += BATCH_SIZE) {
-    const { output } = await runChecked([name, '--', ...targets.slice(sent, sent + BATCH_SIZE)]);
-    const reports = output.trim().split('\n');
-    refused += reports.filter((report) => JSON.parse(report).outcome === 'refused').length;
+export async function changeAll(name, targets, expected, signal) {
+  let [changed, why] = [0, 'The others had changed meanwhile.'];
+  const onLine = (/** @type {string} */ line) => (changed += Number(JSON.parse(line).outcome === 'changed'));
+  try {
+    for (let sent = 0; sent < targets.length; sent += BATCH_SIZE) {
+      if (signal.aborted) throw new Error('Closing the dialog has stopped it.');
+      await runChecked([name, '--', ...targets.slice(sent, sent + BATCH_SIZE)], { onLine });
+    }
+  } catch (error) {
+    why = messageOf(error);
   }
-  return refused;
+  return changed < expected ? `Only ${number(changed)} of ${number(expected)} were ${name}ed. ${why}` : undefined;
 }

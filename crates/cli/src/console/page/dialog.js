@@ -1,14 +1,16 @@
 // Modal dialogs, and the confirmation that precedes each change.
 
 /** @import { Child } from './types.ts' */
-import { change, runChecked } from './cli.js';
+import { runChecked } from './cli.js';
 import { fill, h, prose } from './dom.js';
 import { count, messageOf } from './format.js';
 import { reload } from './router.js';
-import { settings } from './settings.js';
 import { alertBox, button } from './widgets.js';
 
 /** @typedef {Record<string, FormDataEntryValue>} Fields */
+/** @typedef {(signal: AbortSignal) => Promise<void>} Guard Throws if the store no longer has what the dialog describes. */
+
+const MAX_CHECKED = 100;
 
 /** @param {string} title @param {Child[]} children */
 export function openDialog(title, ...children) {
@@ -33,63 +35,76 @@ export function inform(title, ...children) {
 }
 
 /**
- * Stays open, with the error, if `submit` throws.
- * @param {{ title: string, body: Child[], verb: string, style: string, submit: (fields: Fields) => unknown }} options
+ * Nothing is submitted before the dry run of the current `command` is shown. The dialog stays open, with the error, if
+ * `submit` throws. Closing it aborts the signal.
+ * @param {object} options
+ * @param {string} options.title @param {Child[]} options.body @param {string} options.verb @param {string} options.style
+ * @param {(fields: Fields) => string[]} [options.command]
+ * @param {(fields: Fields, signal: AbortSignal) => unknown} options.submit
  */
-export function confirm({ title, body, verb, style, submit }) {
-  const [problem, accept] = [h('div'), h('button', { type: 'submit', class: style }, verb)];
-  const cancel = button('Back', () => dialog.close());
-  const onSubmit = async (/** @type {Event} */ event) => {
-    event.preventDefault();
+export function confirm({ title, body, verb, style, command, submit }) {
+  const [preview, problem, accept] = [h('div'), h('div'), h('button', { type: 'submit', class: style }, verb)];
+  const [cancel, closed] = [button('Back', () => dialog.close()), new AbortController()];
+  /** @type {() => Fields} */
+  const fields = () => Object.fromEntries(new FormData(form));
+  /** @type {string[] | undefined} */
+  let previewed;
+  const isPreviewed = () => JSON.stringify(command?.(fields())) === JSON.stringify(previewed);
+  const update = () => {
+    preview.hidden = !isPreviewed();
+    fill(accept, preview.hidden ? 'Check' : verb);
+  };
+  const advance = async () => {
     accept.disabled = true;
+    fill(problem);
     try {
-      await submit(Object.fromEntries(new FormData(form)));
-      dialog.close();
+      if (!command || isPreviewed()) {
+        await submit(fields(), closed.signal);
+        return dialog.close();
+      }
+      const args = command(fields());
+      previewed = undefined;
+      fill(preview, h('p', { class: 'note' }, 'Checking…')).hidden = false;
+      fill(preview, h('p', { class: 'note' }, ...prose(await dryRun(args, closed.signal))));
+      previewed = args;
     } catch (error) {
+      if (error === closed.signal.reason) return;
       fill(problem, alertBox(messageOf(error)));
-      accept.disabled = false;
       reload(dialog.open ? undefined : messageOf(error));
     }
+    accept.disabled = false;
+    update();
   };
-  const form = h('form', { submit: onSubmit }, ...body, problem, h('div', { class: 'actions' }, cancel, accept));
+  const onSubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    void advance();
+  };
+  const actions = h('div', { class: 'actions' }, cancel, accept);
+  const form = h('form', { submit: onSubmit, input: update }, ...body, preview, problem, actions);
   const dialog = openDialog(title, form);
-  (form.querySelector('input:invalid') ? form.querySelector('input') : cancel)?.focus();
+  dialog.addEventListener('close', () => closed.abort());
+  (form.checkValidity() ? cancel : form.querySelector('input'))?.focus();
+  if (command && form.checkValidity()) void advance();
+  else update();
 }
 
 /**
- * A button that runs a command after a confirmation. `null` in a read-only console.
- * @param {{ verb: string, warning: string, inputs?: () => Child[], args: (fields: Fields) => string[], onDone?: () => void }} options
+ * What the command warns about, and what it would do. For several targets, each consequence is counted.
+ * @param {string[]} args @param {AbortSignal} signal
  */
-export function changeButton({ verb, warning, inputs, args, onDone }) {
-  const submit = async (/** @type {Fields} */ fields) => {
-    await change(args(fields));
-    onDone?.();
-    reload();
-  };
-  const ask = () =>
-    confirm({ title: `${verb}?`, body: [h('p', {}, ...prose(warning)), ...(inputs?.() ?? [])], verb, style: 'danger', submit });
-  return settings.write ? button(`${verb}…`, ask) : null;
-}
-
-/**
- * What the command says that it would do. For several targets, each consequence is counted.
- * @param {string[]} args
- */
-export function dryRun([name, ...rest]) {
-  const result = h('p', { class: 'note' }, 'Checking…');
-  /** @param {string} output */
-  const summarize = (output) => {
-    /** @type {{ detail: string | null, consequence?: string | null, omitted?: string[] }[]} */
-    const reports = output.trim().split('\n').map((line) => JSON.parse(line));
-    const [{ detail, omitted = [] }] = reports;
-    if (reports.length === 1) return `${detail ?? 'it is already done'}${omitted.length ? `. It lacks ${omitted.join(', ')}` : ''}`;
-    const texts = reports.map((report) => report.consequence ?? report.detail);
-    return [...new Set(texts)].map((text) => `For ${count(texts.filter((other) => other === text).length, 'event')}: ${text}`).join(' ');
-  };
-  runChecked([name, '--dry-run', ...rest])
-    .then(({ output }) => fill(result, ...prose(`Dry run: ${summarize(output)}`)))
-    .catch((error) => fill(result, `The dry run failed: ${messageOf(error)}`));
-  return result;
+async function dryRun([name, ...rest], signal) {
+  const end = rest.indexOf('--') + 1 + MAX_CHECKED;
+  /** @type {{ detail: string | null, consequence?: string | null, omitted?: string[] }[]} */
+  const reports = [];
+  const onLine = (/** @type {string} */ line) => reports.push(JSON.parse(line));
+  const { errors } = await runChecked([name, '--dry-run', ...rest.slice(0, end)], { signal, onLine });
+  const texts = reports.map(({ detail, consequence, omitted = [] }) => {
+    const text = (reports.length > 1 && consequence) || (detail ?? 'it is already done');
+    return `${text.trim().replace(/\.$/, '')}${omitted.length ? `. It lacks ${omitted.join(', ')}` : ''}.`;
+  });
+  const counted = [...new Set(texts)].map((text) => `For ${count(texts.filter((other) => other === text).length, 'event')}: ${text}`);
+  const sentences = [...errors.replace(/^pushonce: /gm, '').split('\n'), ...(texts.length > 1 ? counted : texts)];
+  return `Dry run${rest.length > end ? ` of the first ${MAX_CHECKED}` : ''}: ${sentences.join(' ').trim()}`;
 }
 
 /** @param {string} name @param {string} label */

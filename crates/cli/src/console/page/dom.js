@@ -1,7 +1,7 @@
 // Builds elements. A string is always text, never HTML, and its invisible characters are escaped.
 
 /** @import { Child } from './types.ts' */
-import { escapeUnseen } from './text.js';
+import { escapeUnseen, oneLine } from './text.js';
 
 /**
  * A function in `attributes` listens to the event of that name.
@@ -56,7 +56,7 @@ export function prose(text, render = (part) => [part]) {
  * @param {(part: string) => Child[]} [render]
  */
 export function detailText(text, render = (part) => [part]) {
-  return /^(the run crashed or was killed after|sleeps in|waits for) /.test(text) ? prose(text, render) : render(text);
+  return /^(the run crashed or was killed after|sleeps in|waits for) /.test(text) ? prose(text, render) : render(oneLine(text));
 }
 
 /** @param {string} id */

@@ -1,7 +1,7 @@
 // The events that aren't over, from the index and from the last scan, and the groups of their failures.
 
 /** @import { Context, EventRow, Named, Totals } from './types.ts' */
-import { readCached } from './cache.js';
+import { clearCache, readCached } from './cache.js';
 import { readRows } from './cli.js';
 import { byId } from './dom.js';
 import { count } from './format.js';
@@ -24,7 +24,7 @@ const identify = (named) => (named.key === null ? named.display : keyArgument(na
 /** @param {EventRow} event */
 export const isListedAsFailure = (event) => event.pattern !== undefined;
 
-/** @param {Context} context @param {string[]} [filters] */
+/** @param {Pick<Context, 'signal' | 'warn'>} context @param {string[]} [filters] */
 export async function readList(context, filters = [], limit = FIRST_LIMIT) {
   /** @type {(EventRow | { totals: Totals })[]} */
   const lines = await readCached(['list', '--totals', `--limit=${limit}`, ...filters], context);
@@ -36,7 +36,7 @@ export async function readList(context, filters = [], limit = FIRST_LIMIT) {
 
 /**
  * Failures come first, the newest at the top.
- * @param {Context} context
+ * @param {Pick<Context, 'signal' | 'warn'>} context
  */
 export async function readOpen(context) {
   const { rows, totals } = await readList(context);
@@ -45,6 +45,36 @@ export async function readOpen(context) {
   const time = (/** @type {EventRow} */ failure) => Date.parse(failure.last_at ?? '') || 0;
   const failures = [...indexed, ...(unindexed?.values() ?? [])].sort((a, b) => time(b) - time(a));
   return { failures, others, totals };
+}
+
+/** @param {AbortSignal} signal */
+export function readOpenAgain(signal) {
+  clearCache();
+  return readOpen({ signal, warn: () => {} });
+}
+
+/**
+ * The items of a batch, such as `mail/ada` and `mail/bo`, count as one step.
+ * @param {Pick<EventRow, 'step'>} event
+ */
+export const batchOf = ({ step }) => step?.replace(/(?<=.)\/.*/s, '') ?? null;
+
+/** @param {EventRow[]} group */
+export const sharedStep = ([first, ...others]) => (others.every(({ step }) => step === first.step) ? first.step : batchOf(first));
+
+/**
+ * What a dialog describes of an event. A retry that fails in the same way leaves it unchanged.
+ * @param {EventRow} event
+ */
+export const stateOf = (event) => JSON.stringify([event.id, event.event_status, batchOf(event), event.pattern ?? event.detail]);
+
+/**
+ * The ids of those failures that are still as they were listed.
+ * @param {EventRow[]} rows @param {AbortSignal} signal
+ */
+export async function readUnchangedIds(rows, signal) {
+  const states = new Set((await readOpenAgain(signal)).failures.map(stateOf));
+  return rows.flatMap((row) => (row.id && states.has(stateOf(row)) ? [row.id] : []));
 }
 
 /**
@@ -77,7 +107,7 @@ export function scanForFailuresButton() {
 
 /** @param {EventRow} failure */
 export const groupHref = ({ consumer, event_status: status, step, pattern }) =>
-  href('events', { consumer, status, step, pattern });
+  href('events', { consumer, status, step: batchOf({ step }), pattern });
 
 /**
  * Keeps the order, both of the groups and within them.

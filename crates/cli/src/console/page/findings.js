@@ -4,7 +4,7 @@
 import { changeAll } from './cli.js';
 import { confirm } from './dialog.js';
 import { h, prose } from './dom.js';
-import { largestGroups } from './events.js';
+import { largestGroups, readOpenAgain } from './events.js';
 import { count, number, timestamp } from './format.js';
 import { eventHref, hrefWith, keyArgument, reload } from './router.js';
 import { settings } from './settings.js';
@@ -30,13 +30,16 @@ const COLUMNS = [
 
 /**
  * It names each key, because `--all` would also take the keys that have arrived since the view was drawn.
- * @param {string} name @param {Finding[]} findings
+ * @param {string} name @param {Finding[]} findings All those of their keys.
  */
 function dismissButton(name, findings) {
-  const keys = [...new Set(findings.map(keyArgument))];
-  const submit = async () => {
-    const left = await changeAll('dismiss', keys);
-    reload(left ? `Not dismissed: ${count(left, 'key')} that had changed meanwhile.` : undefined);
+  const identify = (/** @type {Finding} */ finding) => JSON.stringify([keyArgument(finding), finding.detail]);
+  const submit = async (/** @type {unknown} */ _, /** @type {AbortSignal} */ signal) => {
+    const [keys, shown] = [new Set(findings.map(keyArgument)), new Set(findings.map(identify))];
+    for (const finding of (await readOpenAgain(signal)).totals.findings) {
+      if (!shown.has(identify(finding))) keys.delete(keyArgument(finding));
+    }
+    reload(await changeAll('dismiss', [...keys], findings.length, signal));
   };
   const title = `Dismiss ${count(findings.length, 'finding')}?`;
   const warning = 'Check what has happened downstream first. A done event stays done, and a waiting event keeps waiting.';
@@ -49,7 +52,8 @@ export function findingTable(all, params) {
   const chosen = all.filter((finding) => groupName(finding) === params.get('finding'));
   const [findings, groups] = chosen.length ? [chosen, chosen.map((finding) => [finding])] : [all, largestGroups(all, groupName)];
   const { rows, pager, isPaged } = paginate(groups, params, null, 'findings');
-  const dismiss = dismissButton(`Dismiss all ${number(findings.length)}…`, findings);
+  const keys = new Set(findings.map(keyArgument));
+  const dismiss = dismissButton(`Dismiss all ${number(findings.length)}…`, all.filter((finding) => keys.has(keyArgument(finding))));
   return [
     h('div', { class: 'toolbar' }, h('p', { class: 'soft small' }, EXPLANATION), dismiss),
     h('div', { id: 'findings', class: 'card' }, table(COLUMNS, rows), isPaged && pager),

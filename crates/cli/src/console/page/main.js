@@ -1,6 +1,7 @@
 // Starts the page, and picks the view that the URL names.
 
 /** @import { View } from './types.ts' */
+import { clearCache } from './cache.js';
 import { byId, fill } from './dom.js';
 import { installShortcuts } from './keyboard.js';
 import { adoptToken, currentRoute, href } from './router.js';
@@ -28,11 +29,15 @@ const ROUTES = new Map([
 const notFound = async () => ({ title: 'Not found', content: [emptyState('There is no such page')] });
 
 const query = /** @type {HTMLInputElement} */ (byId('query'));
+let lastPath = '';
 
 function navigate() {
   adoptToken();
   const { path, params } = currentRoute();
   const [view, section] = ROUTES.get(path) ?? [notFound, path];
+  // Only an entry that the user has come back to has a state.
+  if (path !== lastPath && !(path === 'events' && history.state)) clearCache();
+  lastPath = path;
   if (section === 'tasks') byId('tasks').hidden = false;
   for (const link of document.querySelectorAll('.bar nav a')) {
     link.ariaCurrent = link.getAttribute('href') === href(section) ? 'page' : null;
@@ -51,14 +56,13 @@ byId('search').addEventListener('submit', (event) => {
   else location.hash = target;
 });
 byId('refresh').addEventListener('click', () => refresh());
-addEventListener('reload', (event) => refresh(/** @type {CustomEvent<string | null>} */ (event).detail ?? ''));
+addEventListener('reload', (event) => refresh(/** @type {CustomEvent<string | Node | null>} */ (event).detail ?? ''));
 addEventListener('hashchange', navigate);
 // A view is drawn after the browser would have restored its position.
 history.scrollRestoration = 'manual';
 addEventListener('click', () => history.replaceState({ scroll: scrollY }, ''), { capture: true });
 
 fill(byId('mode'), settings.demo ? 'Demo' : !settings.write && 'Read-only');
-fill(byId('store'), settings.store);
 fill(byId('operator'), settings.operator);
 installThemeSwitch();
 installShortcuts();

@@ -1,7 +1,10 @@
 // The button that replays stored requests, or else shows the command that does.
 
-import { checkbox, confirm, dryRun, inform } from './dialog.js';
+/** @import { Fields, Guard } from './dialog.js' */
+/** @import { EventRow } from './types.ts' */
+import { checkbox, confirm, inform } from './dialog.js';
 import { h, prose } from './dom.js';
+import { readUnchangedIds } from './events.js';
 import { count } from './format.js';
 import { isReplaying, startReplay } from './replay.js';
 import { settings } from './settings.js';
@@ -11,8 +14,8 @@ const DEFAULT_RATE = 10;
 
 const informOfReplay = () => inform('A replay is in progress', h('p', {}, 'Wait for it to finish, or stop it.'));
 
-/** @param {string[]} ids */
-function ask(ids) {
+/** @param {EventRow[]} rows @param {string[]} ids */
+function ask(rows, ids) {
   if (isReplaying()) return informOfReplay();
   const rate = h('input', {
     name: 'rate',
@@ -23,19 +26,22 @@ function ask(ids) {
     value: DEFAULT_RATE,
     required: true,
   });
+  const flagsOf = (/** @type {Fields} */ { fromStart, newest }) =>
+    [ids.length > 1 ? '--bulk' : '', fromStart && '--from-start', newest && '--prefer-newest'].filter(Boolean);
   confirm({
     title: `Replay ${count(ids.length, 'event')}?`,
     body: [
       h('p', {}, 'A replay runs under the original key and resumes after the finished steps. Deploy the fix first.'),
-      ids.length === 1 ? dryRun(['replay', '--', ids[0]]) : h('label', {}, 'Replays per second, oldest first', rate),
+      ids.length > 1 && h('label', {}, 'Replays per second, oldest first', rate),
       checkbox('fromStart', 'If a key has lost its history, run all of its steps again'),
       ids.length > 1 && checkbox('newest', 'If a key has events with different data, run only the newest'),
     ],
     verb: 'Replay',
     style: 'primary',
-    submit({ rate, fromStart, newest }) {
-      const flags = [...(fromStart ? ['--from-start'] : []), ...(newest ? ['--prefer-newest'] : [])];
-      void startReplay(ids, Number(rate ?? DEFAULT_RATE), flags);
+    command: (fields) => ['replay', ...flagsOf(fields), '--', ...ids],
+    async submit(fields, signal) {
+      const unchanged = await readUnchangedIds(rows, signal);
+      void startReplay(unchanged, Number(fields.rate ?? DEFAULT_RATE), flagsOf(fields), ids.length - unchanged.length);
     },
   });
 }
@@ -60,17 +66,24 @@ function showCommand(selection) {
 
 /**
  * @param {string} name
- * @param {string[]} ids Of stored requests, in the order in which they run.
+ * @param {EventRow[]} rows With stored requests, in the order in which they run.
  * @param {string[]} [selection] Shorter arguments that select them in a terminal.
  */
-export function replayButton(name, ids, selection = ids) {
-  return button(`${name}…`, () => (settings.replay ? ask(ids) : showCommand(selection)), 'primary');
+export function replayButton(name, rows, selection) {
+  const ids = rows.flatMap(({ id }) => id ?? []);
+  return button(`${name}…`, () => (settings.replay ? ask(rows, ids) : showCommand(selection ?? ids)), 'primary');
 }
 
-/** @param {string} verb @param {string} id @param {string[]} flags @param {string} effect @param {string} [style] */
-export function replayOneButton(verb, id, flags, effect, style) {
-  const submit = () => void startReplay([id], DEFAULT_RATE, flags);
-  const body = () => [h('p', {}, ...prose(effect)), dryRun(['replay', ...flags, '--', id])];
-  const ask = () => (isReplaying() ? informOfReplay() : confirm({ title: `${verb}?`, body: body(), verb, style: 'primary', submit }));
-  return button(`${verb}…`, () => (settings.replay ? ask() : showCommand([...flags, id])), style);
+/** @param {string} verb @param {string} id @param {string[]} flags @param {string} effect @param {Guard} guard @param {string} [style] */
+export function replayOneButton(verb, id, flags, effect, guard, style) {
+  const ask = () =>
+    confirm({
+      title: `${verb}?`,
+      body: [h('p', {}, ...prose(effect))],
+      verb,
+      style: 'primary',
+      command: () => ['replay', ...flags, '--', id],
+      submit: (_, signal) => guard(signal).then(() => void startReplay([id], DEFAULT_RATE, flags)),
+    });
+  return button(`${verb}…`, () => (settings.replay ? (isReplaying() ? informOfReplay() : ask()) : showCommand([...flags, id])), style);
 }

@@ -8,7 +8,7 @@ import { count, messageOf, number } from './format.js';
 import { eventHref, reload } from './router.js';
 import { alertBox, badge, button, clipped } from './widgets.js';
 
-// The server lets a command that writes finish, so a batch is what a stop waits for.
+// A batch is one request to the console, which a platform limits in time.
 const BATCH_SECONDS = 2;
 const MAX_BATCH_SIZE = 500;
 const MAX_LISTED_PROBLEMS = 50;
@@ -34,18 +34,16 @@ class Progress {
   #problems = h('ul', { class: 'problems' });
   #actions = h('div', { class: 'actions' });
   #bar;
-  isStopped = false;
+  stop = new AbortController();
 
-  /** @param {number} total */
-  constructor(total) {
+  /** @param {number} total @param {number} leftOut */
+  constructor(total, leftOut) {
     this.#bar = h('progress', { max: total, value: 0, 'aria-label': 'Replay' });
-    const stop = button('Stop', () => {
-      this.isStopped = stop.disabled = true;
-      fill(stop, 'Stopping…');
-    });
+    const stop = button('Stop', () => this.stop.abort());
+    const note = leftOut > 0 && h('p', { class: 'note' }, `Left out: ${count(leftOut, 'event')} that had changed meanwhile.`);
     fill(this.#title, `Replaying ${count(total, 'event')}`);
     const top = h('div', { class: 'top' }, this.#title, this.#counts, fill(this.#actions, stop));
-    fill(byId('replay'), top, this.#bar, this.#lacks, this.#problems).hidden = false;
+    fill(byId('replay'), top, this.#bar, note, this.#lacks, this.#problems).hidden = false;
     scrollTo(0, 0);
   }
 
@@ -69,7 +67,12 @@ class Progress {
 
   /** @param {string} [error] */
   finish(error) {
-    fill(this.#title, this.#finished < this.#bar.max ? 'Replay stopped' : 'Replay finished');
+    fill(this.#title, error ? 'Replay stopped' : 'Replay finished');
+    // With --prefer-newest, one report stands for all events of its key.
+    if (!error) {
+      this.#bar.value = this.#bar.max;
+      this.#counts.firstChild?.replaceWith(`${number(this.#bar.max)} of ${number(this.#bar.max)}`);
+    }
     fill(
       this.#actions,
       button('Dismiss', () => (fill(byId('replay')).hidden = true)),
@@ -79,21 +82,23 @@ class Progress {
 }
 
 /** @param {string[]} ids @param {number} rate @param {string[]} flags */
-export async function startReplay(ids, rate, flags) {
-  const progress = new Progress(ids.length);
+export async function startReplay(ids, rate, flags, leftOut = 0) {
+  const progress = new Progress(ids.length, leftOut);
+  const { signal } = progress.stop;
+  const stopped = new Promise((resolve) => signal.addEventListener('abort', resolve));
   const batchSize = Math.min(MAX_BATCH_SIZE, Math.ceil(rate * BATCH_SECONDS));
-  const args = ['replay', `--rate=${rate}`, ...(ids.length > 1 ? ['--bulk'] : []), ...flags, '--'];
+  const args = ['replay', `--rate=${rate}`, ...flags, '--'];
   const onLine = (/** @type {string} */ line) => progress.add(JSON.parse(line));
   isRunning = true;
   try {
-    for (let sent = 0; sent < ids.length && !progress.isStopped; sent += batchSize) {
+    for (let sent = 0; sent < ids.length; sent += batchSize) {
       // A command sends its first request at once, so the rate between batches is kept here.
-      if (sent) await new Promise((resolve) => setTimeout(resolve, 1000 / rate));
-      if (!progress.isStopped) await runChecked([...args, ...ids.slice(sent, sent + batchSize)], { onLine });
+      if (sent) await Promise.race([stopped, new Promise((resolve) => setTimeout(resolve, 1000 / rate))]);
+      await runChecked([...args, ...ids.slice(sent, sent + batchSize)], { signal, onLine });
     }
     progress.finish();
   } catch (error) {
-    progress.finish(messageOf(error));
+    progress.finish(signal.aborted ? 'A request that was already sent may still run.' : messageOf(error));
   }
   isRunning = false;
   reload();

@@ -1,6 +1,6 @@
 // The body, attributes, query and headers of a stored request.
 
-/** @import { Letter } from './types.ts' */
+/** @import { EventPage, Letter } from './types.ts' */
 import { codeBlock, indent, pairList } from './body.js';
 import { runChecked } from './cli.js';
 import { h } from './dom.js';
@@ -10,12 +10,21 @@ import { command, panel } from './widgets.js';
 
 const MAX_DATA_CHARS = 100_000;
 
+/** @type {Record<string, string>} */
+const WHY_MISSING = {
+  done: 'The event is done, so its payload is not kept. A stored one was deleted.',
+  cancelled: 'The event is cancelled, so its payload is not kept. A stored one was deleted.',
+  discarded: 'Its payload is not kept after a success, a discard or a redrive.',
+  stale: 'A newer event has replaced this one, so its payload is not kept.',
+  running: 'Its payload is not stored. By default that happens only when an event fails or waits.',
+};
+const NOT_STORED = "Its payload is not stored: its route keeps none, it was too large, or its run didn't end.";
+
 /** @type {{ id: string, text: string } | undefined} The data never changes, so a refresh doesn't read it again. */
 let lastData;
 
 /** @param {Letter} letter @param {boolean} isRaw @param {AbortSignal} signal */
-async function body({ id, whole, headers = [] }, isRaw, signal) {
-  if (!whole) return [h('p', { class: 'soft' }, "The data isn't kept: it was too large, or it has been deleted.")];
+async function body({ id, headers = [] }, isRaw, signal) {
   const show = ['show', id, '--data'];
   if (lastData?.id !== id) lastData = { id, text: (await runChecked([...show, '-'], { signal })).output };
   const { text } = lastData;
@@ -35,16 +44,16 @@ async function body({ id, whole, headers = [] }, isRaw, signal) {
   ];
 }
 
-/** @param {Letter | null} letter @param {boolean} isRaw @param {AbortSignal} signal */
-export async function requestPanels(letter, isRaw, signal) {
-  if (!letter) return [];
-  const { headers = [], query } = letter;
+/** @param {EventPage} event @param {boolean} isRaw @param {AbortSignal} signal */
+export async function requestPanels({ event_status: status, request: letter }, isRaw, signal) {
+  const { headers = [], query } = letter ?? {};
+  const missing = h('p', { class: 'soft' }, WHY_MISSING[status ?? ''] ?? NOT_STORED);
   // The attributes of a webhook are its headers.
   const isHeader = (/** @type {[string, string]} */ [name, value]) =>
     headers.some((header) => header[0] === name && header[1] === value);
-  const attributes = Object.entries(letter.attributes ?? {}).filter((attribute) => !isHeader(attribute));
+  const attributes = Object.entries(letter?.attributes ?? {}).filter((attribute) => !isHeader(attribute));
   return [
-    panel('Body', ...(await body(letter, isRaw, signal))),
+    panel('Body', ...(letter?.whole ? await body(letter, isRaw, signal) : [missing])),
     attributes.length > 0 && panel('Attributes', pairList(attributes)),
     query && panel('Query', pairList(new URLSearchParams(query))),
     headers.length > 0 && panel('Headers', pairList(headers)),

@@ -50,8 +50,8 @@ export const eventHref = (event) => href('event', { key: event.key === null ? nu
 
 /**
  * Reads the store again and redraws the view.
- * @param {string} [problem] Stays above the view until the user leaves it.
+ * @param {string | Node} [notice] A string is a problem. Stays above the view until the user leaves it.
  */
-export function reload(problem) {
-  dispatchEvent(new CustomEvent('reload', { detail: problem }));
+export function reload(notice) {
+  dispatchEvent(new CustomEvent('reload', { detail: notice }));
 }

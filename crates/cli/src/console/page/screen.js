@@ -2,6 +2,7 @@
 
 /** @import { Child, View } from './types.ts' */
 import { clearCache, takeReadTime } from './cache.js';
+import { readStoreName } from './cli.js';
 import { byId, fill, h } from './dom.js';
 import { formatTime, messageOf } from './format.js';
 import { isReplaying } from './replay.js';
@@ -18,7 +19,9 @@ const main = byId('view');
 /** @type {View} */
 let view;
 let abort = new AbortController();
-let [timer, pause, isDrawn, notice] = [0, MIN_POLL_MS, false, ''];
+let [timer, pause, isDrawn, store] = [0, MIN_POLL_MS, false, ''];
+/** @type {string | Node} */
+let notice = '';
 
 /** @param {View} next */
 export async function show(next) {
@@ -31,9 +34,9 @@ export async function show(next) {
   if (await draw()) scrollTo(0, scroll);
 }
 
-/** @param {string} [problem] */
-export function refresh(problem = '') {
-  notice = problem;
+/** @param {string | Node} [next] */
+export function refresh(next = '') {
+  notice = next;
   clearCache();
   void draw();
 }
@@ -54,13 +57,14 @@ async function draw() {
   let age = 0;
   main.ariaBusy = 'true';
   try {
+    if (!store) fill(byId('store'), (store = await readStoreName(signal)));
     const { title, content } = await view({
       params: currentRoute().params,
       signal,
       warn: (message) => problems.push(message),
     });
     if (signal.aborted) return false;
-    document.title = `${escapeUnseen(title)} · ${escapeUnseen(settings.store)} · pushonce`;
+    document.title = `${escapeUnseen(title)} · ${escapeUnseen(store)} · pushonce`;
     replaceContent(content);
     isDrawn = true;
     const readAt = takeReadTime();
@@ -83,7 +87,7 @@ async function draw() {
       ]);
   }
   main.ariaBusy = 'false';
-  const notices = h('div', {}, ...problems.map(alertBox));
+  const notices = h('div', {}, ...problems.map((problem) => (typeof problem === 'string' ? alertBox(problem) : problem)));
   if (!notices.isEqualNode(byId('notices').firstChild)) fill(byId('notices'), notices);
   if (settings.live) timer = window.setTimeout(poll, Math.max(0, pause - age));
   return true;

@@ -2,15 +2,14 @@
 
 /** @import { Column, EventRow } from './types.ts' */
 import { changeAll } from './cli.js';
-import { confirm, dryRun } from './dialog.js';
+import { confirm } from './dialog.js';
 import { h } from './dom.js';
+import { readUnchangedIds } from './events.js';
 import { count, number } from './format.js';
 import { replayButton } from './replay-dialog.js';
 import { reload } from './router.js';
 import { settings } from './settings.js';
 import { button } from './widgets.js';
-
-const MAX_CHECKED = 100;
 
 /** @type {Set<string>} Ids, so that a refresh never adds a row to it. */
 const selected = new Set();
@@ -24,10 +23,10 @@ const idsOf = (rows) => rows.flatMap(({ id }) => id ?? []);
  * The oldest first. The handler of an incomplete run may have ignored its step on purpose, and a stale one is refused.
  * @param {EventRow[]} rows
  */
-export function replayableIds(rows) {
+export function replayableRows(rows) {
   const began = (/** @type {EventRow} */ row) => Date.parse(row.since ?? '') || 0;
   const replayable = rows.filter((row) => row.can_replay && !['incomplete', 'stale'].includes(row.event_status ?? ''));
-  return idsOf(replayable.sort((a, b) => began(a) - began(b)));
+  return replayable.sort((a, b) => began(a) - began(b));
 }
 
 /** @param {EventRow[]} rows */
@@ -70,22 +69,18 @@ export const SELECT_COLUMN = {
     }),
 };
 
-/** @param {string[]} ids */
-async function discard(ids) {
-  const left = await changeAll('discard', ids);
-  reload(left ? `Not discarded: ${count(left, 'event')} that had changed meanwhile.` : undefined);
-}
-
-/** @param {string[]} ids */
-function discardButton(ids) {
-  const title = `Discard ${count(ids.length, 'event')}?`;
-  const body = () => [
-    ids.length > MAX_CHECKED && h('p', {}, `The dry run checks the first ${MAX_CHECKED}.`),
-    dryRun(['discard', '--', ...ids.slice(0, MAX_CHECKED)]),
-  ];
-  return button(`Discard ${number(ids.length)}…`, () =>
-    confirm({ title, body: body(), verb: 'Discard', style: 'danger', submit: () => discard(ids) }),
-  );
+/** @param {EventRow[]} rows */
+function discardButton(rows) {
+  const ask = () =>
+    confirm({
+      title: `Discard ${count(rows.length, 'event')}?`,
+      body: [],
+      verb: 'Discard',
+      style: 'danger',
+      command: () => ['discard', '--', ...idsOf(rows)],
+      submit: async (_, signal) => reload(await changeAll('discard', await readUnchangedIds(rows, signal), rows.length, signal)),
+    });
+  return button(`Discard ${number(rows.length)}…`, ask);
 }
 
 /** @returns {HTMLElement} */
@@ -101,11 +96,11 @@ export function selectionBar() {
     ? `${number(selected.size)} of ${number(matching.length)} selected`
     : `Select all ${number(matching.length)}`;
   const rows = matching.filter(({ id }) => id && selected.has(id));
-  const replayable = replayableIds(rows);
+  const replayable = replayableRows(rows);
   const actions = h(
     'div',
     { class: 'actions' },
-    settings.write && rows.length > 0 && discardButton(idsOf(rows)),
+    settings.write && rows.length > 0 && discardButton(rows),
     replayable.length > 0 && replayButton(`Replay ${number(replayable.length)}`, replayable),
   );
   // A refresh keeps a view that looks the same, so the buttons' ids must be a part of its looks.

@@ -1,6 +1,6 @@
 // The statuses of `pushonce list`, the most urgent first.
 
-/** @import { Status } from './types.ts' */
+/** @import { EventRow, Status } from './types.ts' */
 import { badge } from './widgets.js';
 
 /** @type {Status[]} */
@@ -14,6 +14,12 @@ const TONES = { running: 'busy', waiting: 'busy', done: 'good' };
 /** @param {Status | null} status @param {string} [text] */
 export const statusBadge = (status, text = status ?? 'no status') =>
   badge(text, status ? (TONES[status] ?? status) : '');
+
+/**
+ * The CLI lists a key that was reset as discarded, although no request was.
+ * @param {EventRow} event
+ */
+export const eventBadge = ({ event_status: status, id }) => statusBadge(status, status === 'discarded' && !id ? 'reset' : undefined);
 
 /** @param {string | null} status */
 export const isFailure = (status) => FAILURES.some((failure) => failure === status);

@@ -13,6 +13,9 @@ export function escapeUnseen(text) {
   return text.replace(UNSEEN, (unseen) => NAMED_ESCAPES[unseen] ?? `\\u{${unseen.codePointAt(0)?.toString(16)}}`);
 }
 
+/** @param {string} error */
+export const oneLine = (error) => error.replace(/[\t\n\r]+/g, ' ');
+
 /**
  * The command line for a POSIX shell.
  * @param {string[]} args

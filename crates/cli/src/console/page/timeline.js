@@ -1,8 +1,8 @@
 // A key's attempts, oldest first, each with the steps that it recorded.
 
-/** @import { Attempt, Child, EndedStep, Key, Step } from './types.ts' */
+/** @import { Attempt, Child, EndedStep, Key, Letter, Step } from './types.ts' */
 import { codeBlock, indent } from './body.js';
-import { h } from './dom.js';
+import { h, multiline } from './dom.js';
 import { count, duration, formatTime, timestamp } from './format.js';
 import { badge, mono } from './widgets.js';
 
@@ -54,6 +54,9 @@ function recordedStep(step) {
   return finished ? stepLine(name, 'good', 'finished', json) : stepLine(name, 'lost', 'began, and never runs again');
 }
 
+/** @param {string} error */
+const errorBlock = (error) => h('p', { class: 'error mono' }, multiline(error.replaceAll('\r\n', '\n').replaceAll('\t', '  ')));
+
 /** @param {Child[]} lines */
 const stepList = (lines) => lines.some(Boolean) && h('ul', { class: 'steps' }, ...lines);
 
@@ -72,13 +75,14 @@ function attemptEntry({ run, at, duration_ms: millis, outcome, step, after_step:
     title,
     at,
     stepList([...steps.map(recordedStep), step && stepLine(step, tone, result)]),
-    error && h('p', { class: 'error mono' }, error),
+    error && errorBlock(error),
     trace && h('p', { class: 'trace soft' }, 'Trace ', mono(trace)),
   );
 }
 
-/** @param {Key} key */
-export function timeline({ attempts, steps, story, batches = [], status, receipt, written_at: written, due_at: due, is_cancelled: isCancelled }) {
+/** @param {Key} key @param {Letter | null} request */
+export function timeline(key, request) {
+  const { attempts, steps, story, batches = [], status, receipt, written_at: written, due_at: due } = key;
   const pending = [...(story?.steps ?? steps)].filter((step) => !step.is_in_batch);
   // Steps are recorded in order, and name no attempt.
   const takeBefore = (/** @type {number} */ time) => {
@@ -102,17 +106,21 @@ export function timeline({ attempts, steps, story, batches = [], status, receipt
     entries.push(attemptEntry(attempt, takeBefore(Math.min(ownEnd, next ? timeOf(next.at) : Infinity))));
   });
   const rest = stepList(pending.map(recordedStep));
-  const hasSucceeded = status === 'done' && receipt?.progress !== 'rejected';
+  // A reset keeps the receipt, which later attempts may have overtaken.
+  const wasFinished = key.is_freed && receipt?.progress === 'finished' && timeOf(receipt.at) >= timeOf(attempts.at(-1)?.at ?? null);
+  const hasEnded = wasFinished || (status === 'done' && receipt?.progress !== 'rejected');
   if (status === 'held') entries.push(entry('busy', [h('h3', {}, due ? 'Waiting' : 'Running')], written, rest));
-  else if (isCancelled) entries.push(entry('', [h('h3', {}, 'Cancelled')], written, rest));
-  else if (hasSucceeded && attempts.at(-1)?.outcome !== 'succeeded')
-    entries.push(entry('good', [h('h3', {}, 'Succeeded')], written, rest));
+  else if (key.was_cancelled && (hasEnded || key.state === 'done')) entries.push(entry('', [h('h3', {}, 'Cancelled')], receipt?.at ?? written, rest));
+  else if (hasEnded && attempts.at(-1)?.outcome !== 'succeeded')
+    entries.push(entry('good', [h('h3', {}, 'Succeeded')], receipt?.at ?? written, rest));
   else if (rest) entries.push(entry('', [h('h3', {}, 'Recorded steps')], null, rest));
   for (const { lines } of batches) {
-    const failures = lines.slice(1).map((line) => h('p', { class: 'error mono' }, line));
+    const failures = lines.slice(1).map(errorBlock);
     entries.push(entry(failures.length ? 'failing' : 'good', [h('h3', {}, `Batch ${lines[0]}`)], null, ...failures));
   }
   if (story?.untold) entries.push(entry('', [h('h3', { class: 'soft' }, `${count(story.untold, 'more step')}, not kept`)], null));
+  if (key.is_erased) entries.push(entry('', [h('h3', {}, 'Erased, with its attempts and steps')], written));
+  if (key.is_freed) entries.push(entry('', [h('h3', {}, request?.discarded_at ? 'Discarded or reset' : 'Reset')], written));
   return entries.length
     ? h('ol', { class: 'timeline' }, ...entries)
     : h('p', { class: 'soft' }, 'No attempt is recorded.');

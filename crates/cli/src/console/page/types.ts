@@ -120,7 +120,9 @@ export interface Key {
   state: string;
   due_at?: string;
   signals?: { name: string }[];
-  is_cancelled?: boolean;
+  was_cancelled?: boolean;
+  is_erased?: boolean;
+  is_freed?: boolean;
   receipt: { progress: string; at: string | null; message: string | null; delivery: string | null } | null;
   written_at: string | null;
   steps: Step[];

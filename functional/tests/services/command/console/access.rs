@@ -53,7 +53,10 @@ async fn only_the_files_of_the_page_are_served_under_a_strict_policy() {
     let index = get("/").await;
     let policy = index.headers()["content-security-policy"].to_str().unwrap();
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
-    assert!(!String::from_utf8_lossy(index.body()).contains(&console.token));
+    let (html, store) = (String::from_utf8_lossy(index.body()), site.variables().remove(0).1);
+    assert!(!html.contains(&console.token) && !html.contains(&store), "{html}");
+    assert_eq!(console.post("/store", &[], &[("pushonce-token", "")]).await.0, 403);
+    assert_eq!(console.post("/store", &[], &[]).await, (200, store));
     assert_eq!(get("/page/views/event.js").await.status(), 200);
     assert_eq!(get("/page/../mod.rs").await.status(), 404);
 }

@@ -27,7 +27,7 @@ async fn an_operator_finds_a_held_key_and_frees_it() {
     page.click("Reset key…").await;
     page.expect("dialog", "may run twice").await;
     page.click("Reset key").await;
-    page.expect(".summary", "discarded").await;
+    page.expect(".summary", "reset").await;
     let key = ("orders", "po-1").into_key().unwrap();
     assert_eq!(asked.store.inspect(&key).await.unwrap().unwrap().status, Status::Released);
     page.finish("console").await;
@@ -39,7 +39,10 @@ async fn a_task_is_cancelled_and_dead_letters_are_redriven_or_discarded() {
     pubsub.topic("t").await;
     pubsub.pull_from("s", "t").await;
     asked.submitted("po-1").await;
-    let redriven = asked.received(Push::bytes(b"first".as_slice()).id("m-1")).await;
+    pubsub.topic("unused").await;
+    let source = pubsub.resource("subscriptions", "s");
+    let first = Push::bytes(b"first".as_slice()).id("m-1");
+    let redriven = asked.received(first.attribute("CloudPubSubDeadLetterSourceSubscription", &source)).await;
     let discarded = asked.received(Push::bytes(b"second".as_slice()).id("m-2")).await;
     let console = Console::start(&asked.variables, &["--write", "--emulator"]).await;
     let page = Page::open(&console).await;
@@ -53,9 +56,17 @@ async fn a_task_is_cancelled_and_dead_letters_are_redriven_or_discarded() {
     page.click(&redriven).await;
     page.click("Redrive…").await;
     page.fill("[name=topic]", &pubsub.resource("topics", "missing")).await;
+    page.click("Check").await;
+    page.expect("dialog .note", "doesn't exist").await;
     page.click("Redrive").await;
     page.expect("dialog [role=alert]", "").await;
+    // Each topic gets a dry run of its own before anything is published.
+    page.fill("[name=topic]", &pubsub.resource("topics", "unused")).await;
+    page.click("Check").await;
+    page.expect("dialog .note", "Nobody gets the copies").await;
+    assert_eq!(asked.failed().await.len(), 2);
     page.fill("[name=topic]", &pubsub.resource("topics", "t")).await;
+    page.click("Check").await;
     page.click("Redrive").await;
     page.expect(".summary", "redriven").await;
     pubsub.pull("s", TIMEOUT).await;

@@ -94,6 +94,20 @@ impl Page {
         self.client.active_element().await.unwrap().send_keys(keys).await.unwrap();
     }
 
+    /// Holds back the page's commands that begin with these words, until it evaluates `release()`.
+    pub(super) async fn hold(&self, words: &[&str]) {
+        let script = "const [words, send] = [arguments[0], fetch], gate = Promise.withResolvers();
+            window.release = gate.resolve;
+            window.fetch = async (path, request) => {
+                if (words.every((word, at) => JSON.parse(request.body ?? '[]')[at] === word)) {
+                    document.body.dataset.held = '';
+                    await gate.promise;
+                }
+                return send(path, request);
+            };";
+        self.client.execute(script, vec![json!(words)]).await.unwrap();
+    }
+
     /// Sets the size of the page, without the window's frame.
     pub(super) async fn resize(&self, width: u32, height: u32) {
         let frame = self.eval("[outerWidth - innerWidth, outerHeight - innerHeight]").await;

@@ -47,8 +47,13 @@ async fn a_waiting_event_is_signalled_run_or_cancelled_and_its_handler_is_counte
     assert_eq!(page.texts(".heading button").await, ["Cancel event…", "Run now…", "Signal…"]);
     page.click("Signal…").await;
     assert_is_plain_text(&page).await;
+    assert_eq!(page.texts("dialog label").await, ["Value"], "a name that isn't typed can't be mistyped");
+    page.fill("[name=value]", "yes").await;
+    page.click("Send").await;
+    page.expect("dialog [role=alert]", r#"as in "yes"."#).await;
     page.fill("[name=value]", "7").await;
     page.click("Send").await;
+    page.expect("#notices [role=status]", "Sent the signal").await;
     page.expect(".summary .badge", "done").await;
 
     page.search("bo").await;

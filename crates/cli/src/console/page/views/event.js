@@ -9,7 +9,7 @@ import { findingPanel } from '../findings.js';
 import { count, timestamp } from '../format.js';
 import { requestPanels } from '../request.js';
 import { href, hrefWith } from '../router.js';
-import { statusBadge } from '../status.js';
+import { eventBadge } from '../status.js';
 import { table } from '../table.js';
 import { timeline } from '../timeline.js';
 import { command, emptyState, facts, heading, mono, panel } from '../widgets.js';
@@ -40,7 +40,7 @@ function details({ consumer, event_id: eventId, id, due_at: due, record, request
 
 /**
  * A request is deleted once it is done, and its key then tells what has happened.
- * @param {Context} context
+ * @param {Pick<Context, 'params' | 'signal'>} context
  */
 async function readEvent({ params, signal }) {
   for (const target of [params.get('id'), params.get('key')]) {
@@ -70,8 +70,8 @@ export async function eventView(context) {
   const top = heading({
     trail,
     title: mono(display),
-    summary: [statusBadge(event.event_status), h('span', { class: 'detail' }, ...detailText(event.detail))],
-    actions: actionsOf(event),
+    summary: [eventBadge(event), h('span', { class: 'detail' }, ...detailText(event.detail))],
+    actions: actionsOf(event, (signal) => readEvent({ params, signal })),
   });
   const hasValues = params.has('values');
   const toggle = h(
@@ -83,8 +83,8 @@ export async function eventView(context) {
     'div',
     { class: 'stack' },
     findings.length > 0 && findingPanel(findings),
-    record && panel('Timeline', timeline(record), record.steps.some((step) => step.finished) && toggle),
-    ...(await requestPanels(event.request, params.has('raw'), context.signal)),
+    record && panel('Timeline', timeline(record, event.request), record.steps.some((step) => step.finished) && toggle),
+    ...(await requestPanels(event, params.has('raw'), context.signal)),
   );
   const show = ['show', ...(display.startsWith('-') ? ['--'] : []), (others.length && event.id) || display];
   const content = [

@@ -2,14 +2,14 @@
 
 /** @import { Column, Context, EventRow, Handler, View } from '../types.ts' */
 import { detailText, h } from '../dom.js';
-import { FIRST_LIMIT, describeCoverage, isFromScan, isListedAsFailure, readList, readOpen, scanForFailuresButton } from '../events.js';
+import { FIRST_LIMIT, batchOf, describeCoverage, isFromScan, isListedAsFailure, readList, readOpen, scanForFailuresButton, sharedStep } from '../events.js';
 import { count, number, timestamp } from '../format.js';
 import { replayButton } from '../replay-dialog.js';
 import { eventHref, href, hrefWith } from '../router.js';
-import { SELECT_COLUMN, replayableIds, selectionBar, setSelectable } from '../selection.js';
-import { STATUSES, isFailure, statusBadge } from '../status.js';
+import { SELECT_COLUMN, replayableRows, selectionBar, setSelectable } from '../selection.js';
+import { STATUSES, eventBadge, isFailure } from '../status.js';
 import { paginate, rowLink, table } from '../table.js';
-import { escapeUnseen } from '../text.js';
+import { escapeUnseen, oneLine } from '../text.js';
 import { emptyState, heading, mono, pattern } from '../widgets.js';
 
 const MAX_IDS_IN_COMMAND = 10;
@@ -22,8 +22,8 @@ let isFormOpen = false;
 /** @type {Column<EventRow>[]} */
 export const EVENT_COLUMNS = [
   { name: 'Key', style: 'lead narrow', cell: (event) => rowLink(eventHref(event), event.display, event.display) },
-  { name: 'Status', style: 'state', cell: (event) => statusBadge(event.event_status) },
-  { name: 'Detail', style: 'wide soft', cell: ({ detail }) => h('span', { class: 'clipped', title: detail }, ...detailText(detail)) },
+  { name: 'Status', style: 'state', cell: eventBadge },
+  { name: 'Detail', style: 'wide soft', cell: ({ detail }) => h('span', { class: 'clipped', title: oneLine(detail) }, ...detailText(detail)) },
   { name: 'Updated', style: 'when', cell: (event) => timestamp(event.last_at) },
 ];
 
@@ -77,7 +77,7 @@ function filterOf(params) {
   const [consumer, wanted, text] = [params.get('consumer'), params.get('pattern'), params.get('text')?.toLowerCase() ?? ''];
   return (event) => {
     const since = Date.parse(event.since ?? '') || 0;
-    const isInGroup = event.pattern === wanted && event.step === params.get('step') && event.consumer === consumer;
+    const isInGroup = event.pattern === wanted && batchOf(event) === params.get('step') && event.consumer === consumer;
     return (
       (wanted === null ? !consumer || event.consumer === consumer : isInGroup) &&
       since >= from &&
@@ -89,13 +89,13 @@ function filterOf(params) {
 
 /**
  * Shorter arguments that select a group's requests in a terminal.
- * @param {EventRow[]} group @param {string[]} ids
+ * @param {EventRow[]} group
  */
-function selectGroup(group, ids) {
-  const { consumer, step, error } = group[0];
+function selectGroup(group) {
+  const [{ consumer, error }, step] = [group[0], sharedStep(group)];
   const filters = Object.entries({ consumer, step, error }).flatMap(([name, value]) => (value ? [`--${name}=${value}`] : []));
   // An escaped filter would match nothing.
-  if (ids.length <= MAX_IDS_IN_COMMAND || filters.some((filter) => filter !== escapeUnseen(filter))) return ids;
+  if (group.length <= MAX_IDS_IN_COMMAND || filters.some((filter) => filter !== escapeUnseen(filter))) return undefined;
   return ['--all', ...filters, ...(group.some(isFromScan) ? ['--scan'] : [])];
 }
 
@@ -126,7 +126,7 @@ export async function eventsView(context) {
       ? h('a', { href: hrefWith({ limit: String(next), page: params.get('page') }) }, `Read up to ${number(next)}`)
       : h('a', { href: hrefWith({ status: 'waiting' }) }, 'See the waiting events'));
   const { rows, pager } = paginate(matching, params, more);
-  const [ids, error] = [replayableIds(selectable), matching[0]?.error ?? params.get('pattern') ?? ''];
+  const [replayable, error] = [replayableRows(selectable), matching[0]?.error ?? params.get('pattern') ?? ''];
   const isWholeGroup = isGroup && !['text', 'from', 'to'].some((name) => params.has(name));
   const size = isGroup || matching.length === all.length ? '' : `${number(matching.length)} of `;
   const total = count(isGroup ? matching.length : all.length, `${status || 'open'} event`);
@@ -135,8 +135,8 @@ export async function eventsView(context) {
     title: isGroup ? h('span', { class: 'mono' }, ...pattern(error)) : 'Events',
     summary: [h('span', {}, size + total, params.has('step') && ' in step ', mono(params.get('step')))],
     actions: [
-      ids.length > 0 &&
-        replayButton(`Replay ${ids.length === matching.length ? 'all ' : ''}${number(ids.length)}`, ids, isWholeGroup ? selectGroup(matching, ids) : ids),
+      replayable.length > 0 &&
+        replayButton(`Replay ${replayable.length === matching.length ? 'all ' : ''}${number(replayable.length)}`, replayable, isWholeGroup ? selectGroup(matching) : undefined),
     ],
   });
   const unstored = matching.filter((event) => isFailure(event.event_status) && !event.can_replay).length;

@@ -3,7 +3,7 @@
 /** @import { Column, EventRow, Handler, Status, View } from '../types.ts' */
 import { chart, scaleOf } from '../chart.js';
 import { h } from '../dom.js';
-import { describeCoverage, firstSince, groupBy, groupHref, largestGroups, readOpen, scanForFailuresButton } from '../events.js';
+import { batchOf, describeCoverage, firstSince, groupBy, groupHref, largestGroups, readOpen, scanForFailuresButton, sharedStep } from '../events.js';
 import { findingTable } from '../findings.js';
 import { count, formatTime, number, timestamp } from '../format.js';
 import { href } from '../router.js';
@@ -15,7 +15,7 @@ import { badge, clipped, heading, pattern } from '../widgets.js';
 const GROUP_COLUMNS = [
   { name: 'Error', style: 'lead', cell: ([first]) => rowLink(groupHref(first), first.error ?? '', ...pattern(first.error ?? '')) },
   { name: 'Consumer', style: 'step', cell: ([first]) => clipped(first.consumer) },
-  { name: 'Step', style: 'step', cell: ([first]) => clipped(first.step, 'mono soft') },
+  { name: 'Step', style: 'step', cell: (group) => clipped(sharedStep(group), 'mono soft') },
   { name: 'Status', style: 'state', cell: ([first]) => statusBadge(first.event_status) },
   { name: 'Events', style: 'count', cell: (group) => h('strong', {}, number(group.length)) },
   { name: 'Since', style: 'when', cell: (group) => timestamp(firstSince(group)) },
@@ -24,7 +24,7 @@ const GROUP_COLUMNS = [
 /** @param {EventRow[]} failures @param {URLSearchParams} params */
 function groupTable(failures, params) {
   const nameOf = (/** @type {EventRow} */ { consumer, event_status: status, step, pattern }) =>
-    JSON.stringify([consumer, status, step, pattern]);
+    JSON.stringify([consumer, status, batchOf({ step }), pattern]);
   const { rows, pager, isPaged } = paginate(largestGroups(failures, nameOf), params);
   return h('div', { id: 'failures', class: 'card' }, table(GROUP_COLUMNS, rows), isPaged && pager);
 }

@@ -1,13 +1,15 @@
 // Submitted tasks: their list, and one task.
 
 /** @import { Child, Column, Task, View } from '../types.ts' */
-import { readOne } from '../cli.js';
-import { changeButton } from '../dialog.js';
+import { change, readOne } from '../cli.js';
+import { confirm } from '../dialog.js';
+import { h } from '../dom.js';
 import { timestamp } from '../format.js';
 import { listing, stateTabs } from '../listing.js';
-import { href } from '../router.js';
+import { href, reload } from '../router.js';
+import { settings } from '../settings.js';
 import { rowLink } from '../table.js';
-import { badge, clipped, command, emptyState, facts, heading, mono, panel } from '../widgets.js';
+import { badge, button, clipped, command, emptyState, facts, heading, mono, panel } from '../widgets.js';
 
 /** @type {Record<string, string>} */
 const TONES = { processing: 'busy', failed: 'failing', completed: 'good' };
@@ -51,16 +53,14 @@ export async function taskView({ params, signal }) {
   const id = params.get('id') ?? '';
   /** @type {Task | null} */
   const task = await readOne(['tasks', 'get', '--', id], signal);
-  const cancel = changeButton({
-    verb: 'Cancel task',
-    warning: "The task won't start any more. A run in progress continues, but not past a sleep.",
-    args: () => ['tasks', 'cancel', '--', id],
-  });
+  const warning = "The task won't start any more. A run in progress continues, but not past a sleep.";
+  const submit = () => change(['tasks', 'cancel', '--', id]).then(() => reload());
+  const ask = () => confirm({ title: 'Cancel task?', body: [h('p', {}, warning)], verb: 'Cancel task', style: 'danger', submit });
   const top = heading({
     trail: [['Tasks', '#/tasks']],
     title: mono(id),
     summary: task ? [badge(task.state, TONES[task.state]), task.why] : undefined,
-    actions: [task?.state === 'processing' && cancel],
+    actions: [task?.state === 'processing' && settings.write && button('Cancel task…', ask)],
   });
   const details = task
     ? panel('Task', facts(Object.entries(task).map(describeField)), command(['tasks', 'get', task.task_id]))
