@@ -83,7 +83,10 @@ impl Case {
                 )
             }
             StepChange::Drop(name)
-                if self.steps.iter().any(|step| step.name == *name && step.value.is_none()) =>
+                if self
+                    .steps
+                    .iter()
+                    .any(|step| step.name == *name && step.value.is_none() && !step.lacks_value()) =>
             {
                 format!("lets the step `{name}` run again, so first check downstream that it had no effect")
             }

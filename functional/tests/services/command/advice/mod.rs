@@ -6,6 +6,8 @@ mod shop;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use functional::pubsub::{Message, PubSub};
 use functional::{markers, root};
 use futures_util::{StreamExt as _, stream};
@@ -206,8 +208,7 @@ impl Walk {
             "Replay" | "Run now" | "Signal" => {}
             "Redrive" => {
                 let copy = self.pubsub.pull("s", Duration::from_secs(60)).await;
-                let message =
-                    Message::new(serde_json::to_vec(&json!({ "id": id, "does": "succeed" })).unwrap());
+                let message = Message::new(STANDARD.decode(copy["data"].as_str().unwrap()).unwrap());
                 let attributes = copy["attributes"].as_object().unwrap().iter();
                 let message = attributes
                     .fold(message, |message, (name, value)| message.attribute(name, value.as_str().unwrap()));
@@ -233,7 +234,10 @@ impl Walk {
         let (shop, context) = (&self.shop, format!("{:?}: {offer}", self.case));
         let (calls, page) = (shop.count(&order.id, "call"), shop.show(&order.target).await);
         let outcome = order.push.send(&shop.app).await.outcome;
-        let is_skipped = matches!(outcome, Some(pushonce::Outcome::Duplicate | pushonce::Outcome::Stale));
+        let is_skipped = matches!(
+            outcome,
+            Some(pushonce::Outcome::Duplicate | pushonce::Outcome::Stale | pushonce::Outcome::Lost)
+        );
         let detail = page["detail"].as_str().unwrap_or_default();
         assert!(
             !detail.contains(if is_skipped { "delivery runs" } else { "skipped" }),
