@@ -9,7 +9,7 @@ use pushonce::store::{self, Force, Status};
 
 use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case, StepChange};
-use crate::key_text::entity_named;
+use crate::key_text::{entity_named, find_name};
 use crate::store::StoreArgs;
 use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
 use crate::target::{self, Target};
@@ -78,14 +78,14 @@ impl Options {
     async fn reset(&self, store: &Store, key: &Key, is_dry_run: bool) -> Result<Change, BoxError> {
         let inbox = Inbox::new(store);
         let before = inbox.events_of(key, Depth::Named).await?;
-        let (change, case, steps) =
-            (Change::of_key(key, &before), Case::of_key(store, key, &before).await, self.step_change());
+        let (change, case) = (Change::of_key(key, &before), Case::of_key(store, key, &before).await);
+        let steps = self.step_change(&case.step_names());
         let planned = case.plan(&Action::Reset { is_forced: self.force, steps: steps.clone() });
         let Some(stored) = &before.stored else {
             return Ok(change.refused(&planned.err().unwrap_or_default()));
         };
         let result = match Status::of(stored) {
-            _ if !is_dry_run => self.apply(&inbox, key).await?,
+            _ if !is_dry_run => self.apply(&inbox, key, &steps).await?,
             status => {
                 check_step(&case, &steps)?;
                 if let (Status::Held { left }, false) = (status, self.force) {
@@ -109,22 +109,27 @@ impl Options {
         Ok(Change { deleted_steps, ..change }.changed(is_dry_run, "reset", rest))
     }
 
-    fn step_change(&self) -> StepChange {
+    fn step_change(&self, known: &[String]) -> StepChange {
         match (&self.step, &self.skip_step) {
-            (Some(step), _) => StepChange::Drop(step.clone()),
-            (_, Some(step)) => StepChange::Skip(step.clone()),
+            (Some(step), _) => StepChange::Drop(find_name(step, known)),
+            (_, Some(step)) => StepChange::Skip(find_name(step, known)),
             _ if self.drop_steps => StepChange::DropAll,
             _ => StepChange::Keep,
         }
     }
 
-    async fn apply(&self, inbox: &Inbox, key: &Key) -> Result<store::Reset, store::StoreError> {
+    async fn apply(
+        &self,
+        inbox: &Inbox,
+        key: &Key,
+        steps: &StepChange,
+    ) -> Result<store::Reset, store::StoreError> {
         let force = if self.force { Force::Yes } else { Force::No };
-        match (&self.step, &self.skip_step) {
-            (Some(step), _) => inbox.rerun_step(key, step, force).await,
-            (_, Some(step)) => inbox.skip_step(key, step, force).await,
-            _ if self.drop_steps => inbox.restart(key, force).await,
-            _ => inbox.reset(key, force).await,
+        match steps {
+            StepChange::Drop(step) => inbox.rerun_step(key, step, force).await,
+            StepChange::Skip(step) => inbox.skip_step(key, step, force).await,
+            StepChange::DropAll => inbox.restart(key, force).await,
+            StepChange::Keep => inbox.reset(key, force).await,
         }
     }
 }

@@ -1,5 +1,11 @@
 //! Commands take names and times as people type them, and say so if a form has two readings.
 
+use axum::Router;
+use axum::routing::post;
+use pushonce::{Failure, IdempotentLayer, Lease};
+use pushonce_testing::Push;
+
+use crate::command::fixture::Asked;
 use crate::command::program::{Ran, run_with};
 
 /// Runs without an emulator, so that no command gets far.
@@ -58,4 +64,21 @@ fn a_duration_may_have_several_units() {
     for invalid in ["30m1h", "1h1h", "1h30", "h", "", "1.5h", "5ms"] {
         check(invalid).assert_err(2, "expected a time");
     }
+}
+
+#[tokio::test]
+async fn reset_takes_a_step_as_it_is_printed() {
+    let (asked, name) = (Asked::sqlite().await, "mail/Ada\u{a0}Lovelace");
+    let handler = async move |lease: Lease| -> pushonce::Result {
+        lease.run_step(name, async |_| Ok::<_, String>(())).await?;
+        Err(Failure::new("a bug"))
+    };
+    let layer = IdempotentLayer::without_env("c", &asked.store);
+    let app = Router::new().route("/", post(handler).layer(layer));
+    assert_eq!(Push::json(&1).id("m").send(&app).await.status, 500);
+    asked.await_failures(1).await;
+    let printed = r"mail/Ada\u{a0}Lovelace";
+    asked.run(&["show", "c:m"]).await.assert_out(0, printed);
+    let changes = asked.lines(&["reset", "c:m", "--step", printed]).await;
+    assert_eq!(changes[0]["deleted_steps"], serde_json::json!([name]));
 }
