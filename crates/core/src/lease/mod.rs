@@ -83,6 +83,7 @@ pub(crate) mod plumbing {
     pub use super::tracking::{Diagnosis, Retain, Tracking, crash_of};
     pub use crate::steps::{
         Batch, FailedStep, HELD_BACK, LossyStep, MAX_WAIT, NamedError, OutgoingEvent, Remark, Repair,
-        Sleeper, StepEnd, StepLine, StepSummary, Story, UnfinishedStep, effect_id, is_covered, signal_name,
+        Sleeper, StepEnd, StepLine, StepSummary, Story, UnfinishedStep, effect_id, is_covered,
+        is_step_or_item, signal_name,
     };
 }

@@ -39,7 +39,7 @@ pub(crate) use self::execute::StepCall;
 pub use self::fan_out::Items;
 pub use self::format::Step;
 pub(crate) use self::journal::Journal;
-pub use self::names::{effect_id, is_covered, signal_name};
+pub use self::names::{effect_id, is_covered, is_step_or_item, signal_name};
 pub use self::publish::{Destination, OutgoingEvent};
 pub(crate) use self::record::{gather_steps, settle_steps};
 pub use self::repair::Repair;

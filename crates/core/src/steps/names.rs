@@ -14,7 +14,7 @@ pub fn effect_id(key: &Key, name: &str) -> String {
 }
 
 /// Whether `name` is this step, or one of its items.
-pub(super) fn is_step_or_item(name: &str, step: &str) -> bool {
+pub fn is_step_or_item(name: &str, step: &str) -> bool {
     name.strip_prefix(step).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
