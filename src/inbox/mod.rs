@@ -48,7 +48,8 @@ use pushonce_core::store::Store;
 
 /// Lists and manages a store's unfinished events, with the same operations as the CLI. See [the module](crate::inbox).
 ///
-/// If the store still fails after a few tries, a method returns a [`StoreError`]. Every method is safe to call again.
+/// If the store still fails after a few tries, a method returns a [`StoreError`](crate::store::StoreError). Every
+/// method is safe to call again.
 ///
 /// ```
 /// use pushonce::{Store, inbox::Inbox};

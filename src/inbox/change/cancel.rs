@@ -29,7 +29,7 @@ pub enum Cancelled {
 
 impl Inbox {
     /// Makes a key done without running the rest of its work, and deletes its steps, signals and stored requests. It also
-    /// stops any of the key's events that [`from_start`](Replay::from_start) has moved to a separate key.
+    /// stops any of the key's events that [`from_start`](crate::inbox::Replay::from_start) has moved to a separate key.
     ///
     /// If the key has no record yet, it is marked done for 7 days. An event that arrives in that time runs **none of its
     /// steps**. To skip only a later step, such as a reminder, send a [`signal`](Self::signal) instead.
