@@ -43,8 +43,13 @@ pub(crate) struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     pub(crate) fn new(args: &StoreArgs, store: &'a Store) -> Self {
+        Self { sample_size: sample_size(args), ..Self::small(store) }
+    }
+
+    /// With samples that are cheap on any store.
+    pub(crate) fn small(store: &'a Store) -> Self {
         let (first_page, whole_inbox, consumers, samples) = Default::default();
-        Self { store, sample_size: sample_size(args), first_page, whole_inbox, consumers, samples }
+        Self { store, sample_size: BILLED_SAMPLE_SIZE, first_page, whole_inbox, consumers, samples }
     }
 
     pub(crate) async fn unfinished(&self, reach: Reach) -> Result<&Unfinished, StoreError> {

@@ -6,7 +6,6 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pushonce::Store;
 use pushonce::inbox::{EventRow, Inbox};
 use pushonce::key::Key;
-use pushonce::store::{self, Page};
 use pushonce_core::__private::MAX_CONSUMERS;
 
 use crate::actions::{Action, Case};
@@ -65,7 +64,7 @@ impl Target {
                     return Ok(Self::Key(key));
                 }
             }
-            mistyped = describe_unknown_consumer(store, key.consumer().as_str()).await?;
+            mistyped = describe_unknown_consumer(survey, key.consumer().as_str()).await?;
             if mistyped.is_none() {
                 if let Some(event) = only(text, Self::by_event_id(survey, &key, reach).await?)? {
                     return Ok(event);
@@ -181,16 +180,15 @@ pub(crate) fn is_request_id(text: &str) -> bool {
 /// `None` if the store knows the consumer. Its directory has those of a running service, and its first records those
 /// that have no entry there.
 pub(crate) async fn describe_unknown_consumer(
-    store: &Store,
+    survey: &Survey<'_>,
     consumer: &str,
 ) -> Result<Option<String>, BoxError> {
-    let mut names: BTreeSet<_> = store.consumers().await?.iter().map(ToString::to_string).collect();
+    let mut names: BTreeSet<_> = survey.consumers().await?.iter().map(ToString::to_string).collect();
     if names.contains(consumer) || names.len() >= MAX_CONSUMERS {
         return Ok(None);
     }
     for prefix in [format!("{consumer}:"), String::new()] {
-        let filter = store::Filter { prefix, state: None };
-        let listing = retry(async || store.list(&filter, &Page::default()).await).await?;
+        let listing = survey.sample(prefix).await?;
         names.extend(
             listing.found.iter().filter_map(|found| Some(parse_key(&found.key)?.consumer().to_string())),
         );
@@ -209,7 +207,7 @@ pub(crate) async fn refuse_unknown_consumer(
     filter: &Filter,
 ) -> Result<Option<Output>, BoxError> {
     let Some(consumer) = &filter.consumer else { return Ok(None) };
-    Ok(describe_unknown_consumer(store, consumer).await?.map(|why| refuse(&why)))
+    Ok(describe_unknown_consumer(&Survey::small(store), consumer).await?.map(|why| refuse(&why)))
 }
 
 /// Fails if two keys are displayed as this text, before a change that can't be undone.

@@ -132,7 +132,7 @@ impl Show {
     async fn print_similar(&self, survey: &Survey<'_>, hits: Hits) -> Result<Output, BoxError> {
         let (store, mut verdict) = (survey.store, hits.verdict());
         if let Some(key) = full_readings(&self.target).pop() {
-            if let Some(mistyped) = describe_unknown_consumer(store, key.consumer().as_str()).await? {
+            if let Some(mistyped) = describe_unknown_consumer(survey, key.consumer().as_str()).await? {
                 verdict = format!("{verdict} Also, {mistyped}.");
             } else if let Some(meant) = find_near_miss(survey, &key).await? {
                 verdict = format!("{verdict} {meant}");
