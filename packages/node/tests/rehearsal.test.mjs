@@ -517,7 +517,7 @@ const REFUSED = {
   "a large signal": ["", (step) => step.signal("trials", 1, "paid", "x".repeat(33_000)), /32768 bytes/],
   "a signal to a blank key": ["", (step) => step.signal("trials", " ", "paid"), /signal: .*key/],
   "a signal to a mistyped consumer": ["", (step) => step.signal("order", 1, "paid"), /no route has the consumer name `order`/],
-  "18 MB of values": ["max-failures = 1", (step) => step.batch("page", [...Array(18).keys()], () => "x".repeat(1e6), { key: String }), /page\/16/],
+  "18 MB of values": ["max-failures = 1", (step) => step.batch("page", [...Array(18).keys()], () => "x".repeat(1e6), { key: String }), /page\/17` did not run/],
   "more later retries than max-failures": ["timers = true\nmax-failures = 3", poll, /limit of failed runs/],
 };
 
