@@ -9,6 +9,7 @@
 #![expect(missing_docs, reason = "internal to the pushonce crates")]
 
 mod batch;
+mod send;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,8 +28,7 @@ use crate::key::spaces::hash;
 use crate::random::jitter;
 use crate::store::record::{Record, RunMode, State};
 use crate::store::{Store, StoreError, Stored};
-use crate::task::run_in_task;
-use crate::time::{duration_micros, micros};
+use crate::time::micros;
 
 /// The most bytes of JSON in the signals of one key.
 pub const SIGNALS_LIMIT: usize = 32 * 1024;
@@ -140,15 +140,6 @@ impl Slot {
     }
 }
 
-/// A signal on its way to the mailbox, under its stored name.
-#[derive(Clone)]
-struct Post {
-    name: String,
-    value: Box<RawValue>,
-    is_closed: bool,
-    now_us: u64,
-}
-
 type Slots = BTreeMap<String, Slot>;
 
 /// The slots to write with their ttl, and the result.
@@ -167,41 +158,6 @@ impl Mailbox {
             .map_err(|error| StoreError::refused(error.to_string()))?;
         let entry = |key| Entry { store: store.clone(), key };
         Ok(Self { at: entry(name), key: entry(key.clone()) })
-    }
-
-    /// `is_closed` says that the key's events are replaced or discarded, so that a new signal is late.
-    pub async fn post(&self, name: &str, value: &RawValue, is_closed: bool) -> Result<Posted, StoreError> {
-        let post = Post { name: slot_name(name), value: value.to_owned(), is_closed, now_us: self.now_us() };
-        // In a task, because other senders would wait for a caller that is not polled.
-        run_in_task(batch::post(self.clone(), post)).await
-    }
-
-    async fn post_all(&self, posts: &[Post]) -> Result<Vec<Posted>, StoreError> {
-        // Two signals race, and the handler succeeds with the other one between this one's two reads. So `Late` is
-        // decided from a mailbox that was read after the key was done.
-        let mut was_done = false;
-        loop {
-            let posted = self.change(|mut slots, key| {
-                let is_done = key.is_some_and(is_done);
-                if !std::mem::replace(&mut was_done, is_done) && is_done {
-                    return Ok((None, None));
-                }
-                let (mut ttl, mut results) = (None, Vec::new());
-                for signal in posts {
-                    let (next, posted) = post(slots.clone(), key, signal);
-                    if let Some(next) = next {
-                        (slots, ttl) = (next.0, Some(next.1));
-                    }
-                    results.push(posted);
-                }
-                let new = results.iter_mut().filter(|posted| **posted == Posted::New);
-                new.skip(1).for_each(|posted| *posted = Posted::Batched);
-                Ok((ttl.map(|ttl| (slots, ttl)), Some(results)))
-            });
-            if let Some(posted) = posted.await? {
-                return Ok(posted);
-            }
-        }
     }
 
     /// How the wait of the run with this fence has ended. If it `times_out`, that is written unless a signal came first.
@@ -349,63 +305,6 @@ impl Mailbox {
 
     fn now_us(&self) -> u64 {
         micros(self.at.store.clock().wall())
-    }
-}
-
-fn post(slots: Slots, key: Option<&Stored>, signal: &Post) -> Change<Posted> {
-    let Post { ref name, ref value, is_closed, now_us: now } = *signal;
-    let is_replaced = |key: &Stored| {
-        slots.contains_key(REPLACED) && key.record.state == State::Released && !key.is_past_ttl()
-    };
-    if is_closed || key.is_some_and(|key| is_done(key) || is_replaced(key)) {
-        let counted = slots.get(name).filter(|slot| !slot.is_timeout());
-        return (None, counted.map_or(Posted::Late, |slot| slot.repeated_by(value)));
-    }
-    let work = key.filter(|key| !key.is_past_ttl());
-    let from_us = match (work, key) {
-        (Some(work), _) => KeyHistory::of(&work.record).start_us(),
-        (_, Some(earlier)) => earlier.record.window_end(),
-        // The route's ttl is unknown.
-        (_, None) => now.saturating_sub(duration_micros(DEFAULT_TTL)),
-    };
-    let at_us = now.max(from_us);
-    // A replay may still resume work that is past its ttl, so its timeouts stand, and its other names stay.
-    let is_resumable = key.is_some_and(|key| work.is_none() && !key.has_succeeded());
-    let mut slots = open_since(slots, if is_resumable || key.is_none() { 0 } else { from_us });
-    let stands = |slot: &&mut Slot| slot.at_us >= from_us || (is_resumable && slot.is_timeout());
-    match slots.get_mut(name).filter(stands) {
-        Some(timeout) if timeout.is_timeout() => {
-            // The note has the form of a timeout, which every reader of signals keeps and doesn't list.
-            let (name, note) =
-                (format!("{DROPPED}{name}"), Slot { at_us: now.max(timeout.at_us), ..timeout.clone() });
-            let is_new = count_dropped(&slots) < MAX_DROPPED && !slots.contains_key(&name);
-            slots.insert(name, note);
-            (is_new.then_some((slots, OPEN_TTL)), Posted::TimedOut)
-        }
-        Some(slot) if work.is_some() || slot.repeated_by(value) == Posted::Second => {
-            (None, slot.repeated_by(value))
-        }
-        // Its event may come up to a ttl after this call.
-        Some(slot) => {
-            slot.at_us = slot.at_us.max(at_us);
-            (Some((slots, OPEN_TTL)), Posted::Repeated)
-        }
-        None => {
-            slots.insert(
-                name.to_owned(),
-                Slot {
-                    at_us,
-                    end: Some(WaitEnd::Signal(value.to_owned())),
-                    round: None,
-                    digest: Some(digest_of(value)),
-                },
-            );
-            let bytes: usize = values(&slots).map(str::len).sum();
-            match bytes <= SIGNALS_LIMIT && values(&slots).count() <= MAX_SIGNALS {
-                true => (Some((slots, OPEN_TTL)), Posted::New),
-                false => (None, Posted::Full),
-            }
-        }
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use tokio::sync::OnceCell;
 
-use super::{Mailbox, Post, Posted};
+use super::send::Post;
+use super::{Mailbox, Posted};
 use crate::chain::chain;
 use crate::key::Key;
 use crate::store::StoreError;
