@@ -22,6 +22,8 @@ pub(super) const MAX_STEPS: usize = 10_000;
 pub(super) const TOTAL_LIMIT: usize = 16 * 1024 * 1024;
 /// The most steps in the record itself.
 const MAX_TAIL: usize = 100;
+/// Concurrent steps that end together are sealed in groups of this size, because the tail is searched for each of them.
+const MAX_UNSEALED: usize = 500;
 /// A segment has no more bytes of values, unless it has only one, so that reading one value costs little more.
 const SEGMENT_BYTES: usize = 256 * 1024;
 /// A run keeps the values of its first segments in memory, up to so many bytes. It reads later ones when it needs them.
@@ -190,6 +192,9 @@ impl Journal {
             let step = Arc::make_mut(&mut step);
             (step.value, step.no_value) = (None, Some(NoValue::TooLarge(size)));
         }
+        if self.tail.len() >= MAX_UNSEALED {
+            self.seal_tail();
+        }
         self.replace(step);
     }
 
@@ -235,6 +240,11 @@ impl Journal {
                 return data;
             }
         }
+        self.seal_tail();
+        Head { segments: self.blobs(), tail: Vec::new() }.encode()
+    }
+
+    fn seal_tail(&mut self) {
         while !self.tail.is_empty() {
             let mut bytes = 0;
             let fitting = self.tail.iter().take_while(|step| {
@@ -246,7 +256,6 @@ impl Journal {
             self.unwritten.extend(chunks);
             self.segments.push(segment);
         }
-        Head { segments: self.blobs(), tail: Vec::new() }.encode()
     }
 
     /// Remembers the new segments of `sent`, so that `adopt` can recover their steps if the commit's response is lost.
