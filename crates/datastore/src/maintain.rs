@@ -4,11 +4,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use gcloud_sdk::google::datastore::v1::composite_filter::Operator::And;
 use gcloud_sdk::google::datastore::v1::filter::FilterType;
 use gcloud_sdk::google::datastore::v1::property_filter::Operator;
 use gcloud_sdk::google::datastore::v1::property_order::Direction;
 use gcloud_sdk::google::datastore::v1::query_result_batch::MoreResultsType;
 use gcloud_sdk::google::datastore::v1::value::ValueType;
+use gcloud_sdk::prost_types::Timestamp;
 
 use super::client::Write;
 use super::{Datastore, entity, fields, pb};
@@ -45,7 +47,7 @@ impl Datastore {
     /// Returns the entities after a cursor, sorted by key, and the next cursor if there may be more.
     async fn scan(
         &self,
-        first_name: Option<&str>,
+        prefix: Option<&str>,
         after: Vec<u8>,
         limit: usize,
         is_keys_only: bool,
@@ -57,7 +59,7 @@ impl Datastore {
                 is_keys_only.then(|| pb::Projection { property: Some(key_property()) }),
             ),
             kind: vec![pb::KindExpression { name: self.space.kind.clone() }],
-            filter: first_name.map(|name| self.keys_from(name)),
+            filter: prefix.map(|prefix| self.keys_with(prefix)),
             order: vec![by_key],
             start_cursor: after,
             limit: Some(i32::try_from(limit).unwrap_or(i32::MAX)),
@@ -74,14 +76,22 @@ impl Datastore {
     }
 
     /// A range of keys needs no index, and only the entities in it are billed.
-    fn keys_from(&self, name: &str) -> pb::Filter {
-        let first = ValueType::KeyValue(self.space.key(name.to_owned()));
-        let range = pb::PropertyFilter {
-            property: Some(key_property()),
-            op: Operator::GreaterThanOrEqual.into(),
-            value: Some(pb::Value { value_type: Some(first), ..pb::Value::default() }),
+    fn keys_with(&self, prefix: &str) -> pb::Filter {
+        let bound = |op: Operator, name: String| {
+            let value = pb::Value {
+                value_type: Some(ValueType::KeyValue(self.space.key(name))),
+                ..pb::Value::default()
+            };
+            let bound =
+                pb::PropertyFilter { property: Some(key_property()), op: op.into(), value: Some(value) };
+            pb::Filter { filter_type: Some(FilterType::PropertyFilter(bound)) }
         };
-        pb::Filter { filter_type: Some(FilterType::PropertyFilter(range)) }
+        let end = format!("{prefix}{}", char::MAX);
+        let filters =
+            vec![bound(Operator::GreaterThanOrEqual, prefix.to_owned()), bound(Operator::LessThan, end)];
+        pb::Filter {
+            filter_type: Some(FilterType::CompositeFilter(pb::CompositeFilter { op: And.into(), filters })),
+        }
     }
 
     pub(super) async fn list_page(&self, filter: &Filter, page: &Page) -> Result<Listing, StoreError> {
@@ -90,8 +100,40 @@ impl Datastore {
             what: "`after` must be a `next` that this store returned".to_owned(),
             source: Some(error.into()),
         })?;
-        let (keys, mut next) =
-            self.scan(filter.range_start().as_deref(), after, page.limit.max(1), true).await?;
+        let (found, next) = match filter.range_start() {
+            // That range has no chunks, so one query can return its records.
+            Some(prefix) => {
+                let (batch, next) = self.scan(Some(&prefix), after, page.limit.max(1), false).await?;
+                let found = batch
+                    .entity_results
+                    .iter()
+                    .filter_map(|result| self.listed(filter, result, batch.read_time.as_ref()));
+                (found.collect(), next)
+            }
+            None => self.scan_without_chunks(filter, after, page.limit.max(1)).await?,
+        };
+        Ok(Listing { found, next: next.map(|next| URL_SAFE_NO_PAD.encode(next)) })
+    }
+
+    fn listed(
+        &self,
+        filter: &Filter,
+        result: &pb::EntityResult,
+        read_time: Option<&Timestamp>,
+    ) -> Option<Found> {
+        let entity = result.entity.as_ref()?;
+        let stored = entity::any_record(entity).and_then(|record| self.stored(record, result, read_time));
+        fields::listed(filter, entity::shown(entity), stored)
+    }
+
+    /// Reads the keys first, and then the records that the filter may take.
+    async fn scan_without_chunks(
+        &self,
+        filter: &Filter,
+        after: Vec<u8>,
+        limit: usize,
+    ) -> Result<(Vec<Found>, Option<Vec<u8>>), StoreError> {
+        let (keys, mut next) = self.scan(None, after, limit, true).await?;
         let is_skipped = |filter: &Filter, result: &pb::EntityResult| {
             result.entity.as_ref().is_none_or(|entity| fields::is_skipped(filter, &entity::own_name(entity)))
         };
@@ -116,7 +158,7 @@ impl Datastore {
                 break;
             }
         }
-        Ok(Listing { found, next: next.map(|next| URL_SAFE_NO_PAD.encode(next)) })
+        Ok((found, next))
     }
 
     /// Returns the records that the filter takes, sorted by name, and the bytes that it has read.
@@ -131,9 +173,10 @@ impl Datastore {
             for result in &response.found {
                 let Some(entity) = &result.entity else { continue };
                 bytes += entity::bytes(entity);
-                let stored = entity::any_record(entity)
-                    .and_then(|record| self.stored(record, result, response.read_time.as_ref()));
-                named.push((entity::own_name(entity), fields::listed(filter, entity::shown(entity), stored)));
+                named.push((
+                    entity::own_name(entity),
+                    self.listed(filter, result, response.read_time.as_ref()),
+                ));
             }
             keys = response.deferred;
         }
@@ -155,12 +198,10 @@ impl Datastore {
         let mut found = Vec::new();
         loop {
             let batch = self.client.query(&self.space, query.clone()).await?;
-            found.extend(batch.entity_results.iter().filter_map(|result| {
-                let entity = result.entity.as_ref()?;
-                let stored = entity::any_record(entity)
-                    .and_then(|record| self.stored(record, result, batch.read_time.as_ref()));
-                Some(Found { key: entity::shown(entity), stored })
-            }));
+            let (all, read_time) = (Filter::default(), batch.read_time.as_ref());
+            found.extend(
+                batch.entity_results.iter().filter_map(|result| self.listed(&all, result, read_time)),
+            );
             if batch.more_results() != MoreResultsType::NotFinished {
                 return Ok(found);
             }
