@@ -1,18 +1,21 @@
-//! A gRPC proxy in front of the Datastore emulator, which counts operations as Google bills them.
+//! A gRPC proxy in front of the Datastore emulator, which counts operations as Google bills them, and can delay them.
 //!
 //! A lookup is billed as a read for each key. A query is billed as one read, plus one for each entity unless it returns only
 //! keys. Each mutation is counted as a write or a delete, even if Datastore rejects it.
 
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream;
 use gcloud_sdk::google::datastore::v1 as pb;
 use gcloud_sdk::google::datastore::v1::key::path_element::IdType;
 use gcloud_sdk::google::datastore::v1::mutation::Operation;
 use gcloud_sdk::prost::Message;
 use http::{Request, Response};
-use http_body_util::{BodyExt as _, Collected, Full};
+use http_body::{Body, Frame};
+use http_body_util::{BodyExt as _, Either, Empty, Full, StreamBody};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -31,8 +34,23 @@ pub enum Billed {
     Delete,
 }
 
-/// Each operation, with the name of its entity. The name of a query is empty.
-type Bill = Arc<Mutex<Vec<(Billed, String)>>>;
+#[derive(Debug, Default, serde::Serialize)]
+pub struct Traffic {
+    calls: usize,
+    /// The longest chain of calls in which each began after the previous one had ended.
+    round_trips: usize,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// Each operation, with the name of its entity. The name of a query is empty.
+    operations: Vec<(Billed, String)>,
+    traffic: Traffic,
+    delay: Duration,
+}
+
+type Bill = Arc<Mutex<Counts>>;
 
 /// Dropping it stops the proxy.
 #[derive(Debug)]
@@ -54,7 +72,17 @@ impl DatastoreMeter {
 
     /// Returns the operations since the last call.
     pub fn take(&self) -> Vec<(Billed, String)> {
-        std::mem::take(&mut self.bill.lock().unwrap())
+        std::mem::take(&mut self.bill.lock().unwrap().operations)
+    }
+
+    /// Returns the traffic since the last call, and forgets its operations.
+    pub fn take_traffic(&self) -> Traffic {
+        self.take();
+        std::mem::take(&mut self.bill.lock().unwrap().traffic)
+    }
+
+    pub fn set_delay(&self, delay: Duration) {
+        self.bill.lock().unwrap().delay = delay;
     }
 }
 
@@ -79,22 +107,53 @@ async fn forward(
     client: Client<HttpConnector, Full<Bytes>>,
     emulator: String,
     bill: Bill,
-) -> Result<Response<Collected<Bytes>>, BoxError> {
+) -> Result<Response<impl Body<Data = Bytes, Error = BoxError>>, BoxError> {
     let (mut head, body) = request.into_parts();
     let (body, path) = (body.collect().await?.to_bytes(), head.uri.path().to_owned());
     // A message follows one byte for compression and four for its length.
     let operations = operations(path.rsplit('/').next().unwrap_or_default(), body.slice(5..))?;
-    bill.lock().unwrap().extend(operations);
+    let (delay, earlier_trips) = {
+        let mut counts = bill.lock().unwrap();
+        counts.operations.extend(operations);
+        counts.traffic.calls += 1;
+        counts.traffic.bytes += body.len();
+        (counts.delay, counts.traffic.round_trips)
+    };
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
     head.uri = format!("http://{emulator}{path}").parse()?;
     let (head, body) = client.request(Request::from_parts(head, Full::new(body))).await?.into_parts();
-    Ok(Response::from_parts(head, body.collect().await?))
+    let body = body.collect().await?;
+    let (trailers, message) = (body.trailers().cloned(), body.to_bytes());
+    let mut counts = bill.lock().unwrap();
+    counts.traffic.bytes += message.len();
+    counts.traffic.round_trips = counts.traffic.round_trips.max(earlier_trips + 1);
+    if path.ends_with("/RunQuery") && !message.is_empty() {
+        let batch = pb::RunQueryResponse::decode(message.slice(5..))?.batch.unwrap_or_default();
+        let entities = batch.entity_results.into_iter().filter_map(|result| result.entity);
+        let whole = entities.filter(|entity| !entity.properties.is_empty());
+        counts.operations.extend(whole.map(|entity| (Billed::Read, name(entity.key))));
+    }
+    let frames = [(!message.is_empty()).then(|| Frame::data(message)), trailers.map(Frame::trailers)];
+    let frames = Vec::from_iter(frames.into_iter().flatten().map(Ok::<_, BoxError>));
+    // An error has its status in the headers, which must then end the stream.
+    let body = if frames.is_empty() {
+        Either::Left(Empty::new())
+    } else {
+        Either::Right(StreamBody::new(stream::iter(frames)))
+    };
+    Ok(Response::from_parts(head, body))
+}
+
+fn name(key: Option<pb::Key>) -> String {
+    match key.and_then(|mut key| key.path.pop()?.id_type) {
+        Some(IdType::Name(name)) => name,
+        _ => String::new(),
+    }
 }
 
 fn operations(method: &str, message: Bytes) -> Result<Vec<(Billed, String)>, BoxError> {
-    let name = |key: Option<pb::Key>| match key.and_then(|mut key| key.path.pop()?.id_type) {
-        Some(IdType::Name(name)) => name,
-        _ => String::new(),
-    };
     Ok(match method {
         "Lookup" => pb::LookupRequest::decode(message)?
             .keys
@@ -112,12 +171,7 @@ fn operations(method: &str, message: Bytes) -> Result<Vec<(Billed, String)>, Box
             });
             billed.collect()
         }
-        "RunQuery" => {
-            let query = pb::RunQueryRequest::decode(message)?.query_type;
-            let is_keys_only = matches!(query, Some(pb::run_query_request::QueryType::Query(query)) if query.projection.len() == 1);
-            assert!(is_keys_only, "the meter can't count the entities of a query");
-            vec![(Billed::Read, String::new())]
-        }
+        "RunQuery" => vec![(Billed::Read, String::new())],
         _ => Vec::new(),
     })
 }
