@@ -18,9 +18,6 @@ use pushonce_core::time::{Clock as _, SystemClock};
 
 /// The span fields that name its trace.
 const TRACE: [&str; 3] = ["trace_id", "span_id", "trace_sampled"];
-/// Marks an entry for Error Reporting, even without a stack trace.
-/// <https://cloud.google.com/error-reporting/docs/formatting-error-messages>
-const REPORTED: &str = "type.googleapis.com/google.devtools.clouderrorreporting.v1beta1.ReportedErrorEvent";
 
 /// A [`Layer`] that writes each event as one line of JSON for Cloud Logging. [`init`](super::init) uses it.
 /// Use it directly if you build your own subscriber.
@@ -42,13 +39,12 @@ const REPORTED: &str = "type.googleapis.com/google.devtools.clouderrorreporting.
 pub struct CloudLogging<W = fn() -> io::Stdout> {
     writer: W,
     project: Option<String>,
-    report_errors: bool,
 }
 
 impl CloudLogging {
     /// Writes to standard output. Takes the project from `GOOGLE_CLOUD_PROJECT`.
     pub fn new() -> Self {
-        let layer = Self { writer: io::stdout, project: None, report_errors: false };
+        let layer = Self { writer: io::stdout, project: None };
         match pushonce_core::__private::env::Env::read().project {
             Some(project) => layer.project(project),
             None => layer,
@@ -69,19 +65,12 @@ impl<W> CloudLogging<W> {
         self
     }
 
-    /// Marks each entry of severity `ERROR` for Error Reporting, which groups them by text. Off by default,
-    /// because an alert on the field `event` works better.
-    pub fn report_errors(mut self) -> Self {
-        self.report_errors = true;
-        self
-    }
-
     /// Writes to another place, with one call of `write_all` per entry. Write errors are ignored.
     pub fn writer<V>(self, writer: V) -> CloudLogging<V>
     where
         V: for<'a> MakeWriter<'a> + 'static,
     {
-        CloudLogging { writer, project: self.project, report_errors: self.report_errors }
+        CloudLogging { writer, project: self.project }
     }
 
     /// Starts an entry with the members that every entry has.
@@ -102,9 +91,6 @@ impl<W> CloudLogging<W> {
         {
             let location = json!({ "file": file, "line": line.to_string() });
             entry.own("logging.googleapis.com/sourceLocation", &location);
-        }
-        if level == Level::ERROR && self.report_errors {
-            entry.own("@type", &REPORTED);
         }
         entry
     }
@@ -178,10 +164,7 @@ where
 
 impl<W> fmt::Debug for CloudLogging<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CloudLogging")
-            .field("project", &self.project)
-            .field("report_errors", &self.report_errors)
-            .finish_non_exhaustive()
+        f.debug_struct("CloudLogging").field("project", &self.project).finish_non_exhaustive()
     }
 }
 

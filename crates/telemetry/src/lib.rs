@@ -22,6 +22,6 @@ mod prometheus;
 mod value;
 
 pub use self::cloud_logging::CloudLogging;
-pub use self::logs::{Format, InvalidTelemetry, Logs, init};
+pub use self::logs::{InvalidTelemetry, init, init_logs};
 #[cfg(feature = "prometheus")]
 pub use self::prometheus::{NoPrometheus, Prometheus, prometheus};

@@ -29,13 +29,23 @@ const LOG_TARGET: &str = "pushonce::telemetry";
 
 /// Sets up the log of this process, and its metrics if `PUSHONCE_METRICS` is `prometheus`.
 ///
-/// Call it first in `main`, and only there. [`Logs`] says what is logged, and how. Metrics need the feature
-/// `prometheus`; `pushonce::serve` serves them at `GET /metrics`.
+/// Call it first in `main`, and only there. Metrics need the feature `prometheus`; `pushonce::serve` serves them at
+/// `GET /metrics`.
+///
+/// The log goes to standard output:
+///
+/// - The filter is `RUST_LOG`, or else `info`. Readable lines also show duplicates (`info,pushonce=debug`).
+/// - The format is JSON if `K_SERVICE` is set, as on Cloud Run, or if standard output is not a terminal.
+///   Otherwise it is readable lines, with colours unless `NO_COLOR` is set.
+/// - A readable line of a delivery has only its message, not its fields.
+/// - The project is `GOOGLE_CLOUD_PROJECT`. The metadata server is not asked.
+///
+/// Events of the crate `log` are not included.
 ///
 /// # Errors
 /// [`InvalidTelemetry`] names the variable to correct.
 pub fn init() -> Result<(), InvalidTelemetry> {
-    Logs::new().try_init()?;
+    init_logs(None)?;
     match Env::read().prometheus.map_err(|value| InvalidTelemetry::Metrics { value })? {
         false => Ok(()),
         #[cfg(feature = "prometheus")]
@@ -45,110 +55,37 @@ pub fn init() -> Result<(), InvalidTelemetry> {
     }
 }
 
-/// The format of a log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Format {
-    /// One line of JSON per event, for Cloud Logging: [`CloudLogging`].
-    CloudLogging,
-    /// Readable lines, for a terminal.
-    Human,
-}
-
-/// The settings of a process's log, which goes to standard output.
+/// Starts the log as [`init`] does. A `filter`, such as `info,pushonce=debug`, replaces `RUST_LOG`.
 ///
-/// Defaults:
-///
-/// - The filter is `RUST_LOG`, or else `info`. Readable lines also show duplicates (`info,pushonce=debug`).
-/// - The format is JSON if `K_SERVICE` is set, as on Cloud Run, or if standard output is not a terminal.
-///   Otherwise it is readable lines, with colours unless `NO_COLOR` is set.
-/// - A readable line of a delivery has only its message, not its fields.
-/// - The project is `GOOGLE_CLOUD_PROJECT`. The metadata server is not asked.
-///
-/// Events of the crate `log` are not included.
-#[derive(Debug, Clone, Default)]
-#[must_use = "nothing is logged before `try_init`"]
-pub struct Logs {
-    project: Option<String>,
-    filter: Option<String>,
-    format: Option<Format>,
-    report_errors: bool,
-}
-
-impl Logs {
-    /// The default settings.
-    pub fn new() -> Self {
-        Self::default()
+/// # Errors
+/// [`InvalidTelemetry`] if the filter is invalid, or if the process already has a subscriber. Nothing was changed.
+#[doc(hidden)]
+pub fn init_logs(filter: Option<&str>) -> Result<(), InvalidTelemetry> {
+    let env = Env::read();
+    let is_interactive = !env.is_cloud_run_service && io::stdout().is_terminal();
+    let text = match (filter, env.log_filter) {
+        (Some(text), _) => text.to_owned(),
+        (None, Err(_)) => return Err(InvalidTelemetry::NotUnicode),
+        (None, Ok(text)) if !text.trim().is_empty() => text,
+        _ if is_interactive => format!("{DEFAULT_FILTER},pushonce=debug"),
+        _ => DEFAULT_FILTER.to_owned(),
+    };
+    let (filter, muted) = parse_filter(&text)?;
+    let layer = if is_interactive {
+        let layer = fmt::layer().with_ansi(!env.no_color);
+        layer.fmt_fields(escaped_fields()).event_format(Readable(format::Format::default())).boxed()
+    } else {
+        CloudLogging::new().boxed()
+    };
+    tracing::subscriber::set_global_default(registry().with(filter).with(layer))?;
+    if muted {
+        tracing::warn!(
+            target: LOG_TARGET,
+            filter = text,
+            "this log filter hides all logs of pushonce, even errors: check the spelling of the levels, or add `pushonce=info`"
+        );
     }
-
-    /// The project of the traces: see [`CloudLogging::project`].
-    pub fn project(mut self, project: impl Into<String>) -> Self {
-        self.project = Some(project.into());
-        self
-    }
-
-    /// Sets the filter, in place of `RUST_LOG`: levels and targets, such as `info,pushonce=debug`
-    /// ([`Targets`]). It can't name spans or fields.
-    pub fn filter(mut self, filter: impl Into<String>) -> Self {
-        self.filter = Some(filter.into());
-        self
-    }
-
-    /// Sets the format, in place of the automatic choice.
-    pub fn format(mut self, format: Format) -> Self {
-        self.format = Some(format);
-        self
-    }
-
-    /// Marks errors for Error Reporting: see [`CloudLogging::report_errors`].
-    pub fn report_errors(mut self) -> Self {
-        self.report_errors = true;
-        self
-    }
-
-    /// Starts the log.
-    ///
-    /// # Errors
-    /// [`InvalidTelemetry`] if the filter is invalid, or if the process already has a subscriber. Nothing was
-    /// changed. Don't start without a log. Correct what the error names.
-    pub fn try_init(self) -> Result<(), InvalidTelemetry> {
-        let env = Env::read();
-        let is_interactive = !env.is_cloud_run_service && io::stdout().is_terminal();
-        let format = self.format.unwrap_or(if is_interactive { Format::Human } else { Format::CloudLogging });
-        let text = match (self.filter, env.log_filter) {
-            (Some(text), _) => text,
-            (None, Err(_)) => return Err(InvalidTelemetry::NotUnicode),
-            (None, Ok(text)) if !text.trim().is_empty() => text,
-            _ if format == Format::Human => format!("{DEFAULT_FILTER},pushonce=debug"),
-            _ => DEFAULT_FILTER.to_owned(),
-        };
-        let (filter, muted) = filter(&text)?;
-        let layer = match format {
-            Format::CloudLogging => {
-                let mut layer = CloudLogging::new();
-                if let Some(project) = self.project {
-                    layer = layer.project(project);
-                }
-                if self.report_errors {
-                    layer = layer.report_errors();
-                }
-                layer.boxed()
-            }
-            Format::Human => {
-                let layer = fmt::layer().with_ansi(io::stdout().is_terminal() && !env.no_color);
-                layer.fmt_fields(escaped_fields()).event_format(Readable(format::Format::default())).boxed()
-            }
-        };
-        tracing::subscriber::set_global_default(registry().with(filter).with(layer))?;
-        if muted {
-            tracing::warn!(
-                target: LOG_TARGET,
-                filter = text,
-                "this log filter hides all logs of pushonce, even errors: check the spelling of the levels, or add `pushonce=info`"
-            );
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Every field of a readable line passes through here, so that a key or an error can't control the terminal.
@@ -208,7 +145,7 @@ where
 
 /// Parses a filter. Returns also whether it hides pushonce's errors. This happens if a level is misspelt,
 /// because it is then read as the name of a target.
-fn filter(text: &str) -> Result<(Targets, bool), InvalidTelemetry> {
+fn parse_filter(text: &str) -> Result<(Targets, bool), InvalidTelemetry> {
     let text = text.trim();
     let invalid = |source| InvalidTelemetry::Filter { filter: text.to_owned(), source };
     // Other programs name spans like this, but here it would be read as the name of a target.

@@ -244,16 +244,6 @@ fn an_event_without_a_message_gets_one() {
     assert_eq!(messages, ["ran", "an event of it::logs::entries", "5"]);
 }
 
-#[test]
-fn errors_can_be_marked_for_error_reporting() {
-    let (lines, _guard) = Lines::through(|layer| layer.report_errors());
-    tracing::error!("e");
-    tracing::warn!("w");
-    let [error, warning] = &lines.entries()[..] else { panic!("two entries") };
-    assert!(error.text("@type").ends_with("v1beta1.ReportedErrorEvent"), "{error:?}");
-    assert_eq!(warning.get("@type"), &json!(null));
-}
-
 /// An output that refuses every write.
 struct Broken;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pushonce::telemetry::{CloudLogging, InvalidTelemetry, Logs, init};
+use pushonce::telemetry::{CloudLogging, InvalidTelemetry, init, init_logs};
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use crate::logs::lines::Lines;
@@ -35,13 +35,13 @@ fn an_existing_log_is_kept() {
 fn an_invalid_filter_is_an_error_with_an_example() {
     alone("logs::setup::an_invalid_filter_is_an_error_with_an_example", &[], async {
         for filter in ["pushonce=loud", "a=b=c", "info,[span]=debug", "info,[{key=1}]=debug"] {
-            let error = Logs::new().filter(filter).try_init().unwrap_err();
+            let error = init_logs(Some(filter)).unwrap_err();
             assert!(matches!(error, InvalidTelemetry::Filter { .. }), "{filter}: {error:?}");
             let text = error.to_string();
             assert!(text.contains(filter) && text.contains("`info,pushonce=debug`"), "{text}");
         }
         // None of them has set anything.
-        Logs::new().filter("off").try_init().unwrap();
+        init_logs(Some("off")).unwrap();
     });
 }
 

@@ -116,7 +116,7 @@ impl Console {
             )?,
             Access::Iap { writers, .. } => {
                 // No filter may hide the log of writes.
-                pushonce::telemetry::Logs::new().filter("info").try_init()?;
+                pushonce::telemetry::init_logs(Some("info"))?;
                 tracing::info!(writers = writers.len(), "the console listens on {address}");
             }
         }
