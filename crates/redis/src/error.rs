@@ -37,12 +37,6 @@ pub enum InvalidRedis {
         #[source]
         source: std::io::Error,
     },
-    /// The timeout is zero or too long.
-    #[error("invalid request timeout of {limit:?}: expected more than zero and at most 5 min")]
-    RequestTimeout {
-        /// The timeout as given.
-        limit: Duration,
-    },
     /// The driver rejects the URL or the certificate.
     #[error("the driver rejects the connection URL or the root certificate")]
     Driver {

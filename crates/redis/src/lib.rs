@@ -6,7 +6,7 @@
 //! use pushonce_redis::Redis;
 //!
 //! let store = Redis::new("redis://app:secret@10.0.0.3:6379/0?prefix=orders")?;
-//! let cluster = Redis::builder("redis://10.0.0.4:6379,10.0.0.5:6379").cluster().build()?;
+//! let cluster = Redis::new("redis://10.0.0.4:6379,10.0.0.5:6379?cluster=true")?;
 //! # Ok::<(), pushonce_redis::InvalidRedis>(())
 //! ```
 //!
@@ -36,7 +36,6 @@ mod url;
 use std::fmt;
 use std::sync::Arc;
 
-pub use self::config::RedisBuilder;
 use self::connection::Client;
 pub use self::error::InvalidRedis;
 use self::script::Entry;
@@ -72,19 +71,14 @@ impl Redis {
     ///
     /// | parameter | meaning |
     /// |---|---|
-    /// | `prefix` | the prefix of all names; `pushonce` by default |
+    /// | `prefix` | the prefix of all names: 1 to 64 letters, digits, `-`, `_`, `.` or `:`; `pushonce` by default |
     /// | `cluster` | `true` for a cluster; the URL may then name several hosts, separated by commas |
     /// | `ca` | a PEM file with the root certificate, which Memorystore needs |
     ///
     /// # Errors
     /// [`InvalidRedis`] names the invalid part of the URL.
     pub fn new(url: impl Into<String>) -> Result<Self, InvalidRedis> {
-        Self::builder(url).build()
-    }
-
-    /// Configures a store for a URL.
-    pub fn builder(url: impl Into<String>) -> RedisBuilder {
-        RedisBuilder::new(url.into())
+        Self::with_timeout(&url.into(), config::REQUEST_TIMEOUT)
     }
 
     /// The name of the key's record. A cluster chooses the node by the text in the first braces. The digits of the hash

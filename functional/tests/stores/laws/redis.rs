@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use crate::laws::forwarder::Forwarder;
 use crate::laws::redis_server::{RedisCluster, RedisServer};
 use crate::laws::{report, waivers};
-use crate::redis::{fresh, name, shared};
+use crate::redis::{fresh, name, shared, with_prefix};
 
 struct OnRedis {
     server: &'static str,
@@ -47,7 +47,7 @@ impl Raw {
 impl OnRedis {
     fn at(server: &'static str, url: String) -> Self {
         let raw = Raw::of(url);
-        let store = Arc::new(Redis::builder(&raw.url).prefix(&raw.prefix).build().unwrap());
+        let store = Arc::new(with_prefix(&raw.url, &raw.prefix));
         Self { server, store, raw }
     }
 
@@ -112,7 +112,7 @@ impl Connected {
     fn to(old: &RedisServer, new: &RedisServer, runtime: &Runtime) -> Self {
         let endpoint = Forwarder::to(old.port);
         let raw = Raw::of(new.url());
-        let store = Arc::new(Redis::builder(endpoint.url()).prefix(&raw.prefix).build().unwrap());
+        let store = Arc::new(with_prefix(endpoint.url(), &raw.prefix));
         let written: Store = store.clone().into();
         runtime.block_on(pushonce::lock(before(), &written).run(async { Ok(()) })).unwrap();
         Self { store, raw, _endpoint: endpoint }

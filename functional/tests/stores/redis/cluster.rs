@@ -4,13 +4,12 @@ use std::sync::{Arc, OnceLock};
 
 use pushonce::lock;
 use pushonce::store::Backend;
-use pushonce_redis::Redis;
 use pushonce_testing::support::deadline::Deadline;
 
 use crate::redis::redis_server::{RedisCluster, RedisServer};
 use crate::redis::{
     assert_duplicate, assert_transient, at, existing, fresh, key, name, record, report, store_and_prefix,
-    store_at, written,
+    store_at, with_prefix, written,
 };
 
 /// The cluster that tests share if they don't damage it.
@@ -76,7 +75,7 @@ async fn a_lost_script_is_reloaded_on_every_node() {
 async fn a_failed_node_affects_only_its_own_keys() {
     let cluster = RedisCluster::start();
     let prefix = fresh();
-    let build = || Redis::builder(cluster.url()).prefix(&prefix).build().unwrap();
+    let build = || with_prefix(cluster.url(), &prefix);
     let store = build();
     let out = &cluster.nodes[2];
     let (theirs, others): (Vec<_>, Vec<_>) = (0..20)
@@ -114,7 +113,7 @@ async fn a_failed_node_affects_only_its_own_keys() {
 async fn one_reachable_node_of_the_url_is_enough() {
     let cluster = shared();
     let named = cluster.url().replace("//", "//127.0.0.1:1,");
-    let store = at(named).build().unwrap();
+    let store = at(named);
     store.check().await.unwrap();
     let _ = written(store.swap(&key("po-1"), None, &record(1)).await);
     report::test("redis-cluster", "one_reachable_node_of_the_url_is_enough");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use pushonce::lock;
 use pushonce::store::Backend;
 use pushonce::store::record::State;
+use pushonce_redis::Redis;
 
 use crate::redis::cluster;
 use crate::redis::forwarder::{Cut, Forwarder};
@@ -20,7 +21,7 @@ const SHORT: Duration = Duration::from_secs(1);
 async fn a_silent_server_times_out_and_is_dialled_again() {
     let server = RedisServer::start(&[]);
     let line = Forwarder::to(server.port);
-    let store = at(line.url()).request_timeout(SHORT).build().unwrap();
+    let store = Redis::with_timeout(&line.url(), SHORT).unwrap();
     let deadline = Deadline::until("the store has connected");
     // On a busy machine, connecting may take longer than the timeout.
     while store.read(&key("po-1")).await.is_err() {
@@ -48,7 +49,7 @@ async fn a_silent_server_times_out_and_is_dialled_again() {
 async fn a_silent_connection_is_replaced_after_its_caller_gave_up() {
     let server = RedisServer::start(&[]);
     let line = Forwarder::to(server.port);
-    let store = at(line.url()).request_timeout(Duration::from_secs(60)).build().unwrap();
+    let store = Redis::with_timeout(&line.url(), Duration::from_secs(60)).unwrap();
     let _ = written(store.swap(&key("po-1"), None, &record(1)).await);
     line.silence_open();
     assert!(tokio::time::timeout(SHORT, store.read(&key("po-1"))).await.is_err());
@@ -61,7 +62,7 @@ async fn a_silent_connection_is_replaced_after_its_caller_gave_up() {
 async fn a_cut_connection_leaves_a_write_uncertain() {
     let server = RedisServer::start(&[]);
     let line = Forwarder::to(server.port);
-    let store = at(line.url()).build().unwrap();
+    let store = at(line.url());
     let mut version = written(store.swap(&key("po-1"), None, &record(1)).await);
     for (cut, token) in [(Cut::BeforeTheWrite, 2), (Cut::AfterTheWrite, 3)] {
         line.cut_next(cut);
@@ -84,7 +85,7 @@ async fn a_handler_runs_once_whichever_answer_is_lost() {
     let server = RedisServer::start(&[]);
     for cut in [Cut::BeforeTheWrite, Cut::AfterTheWrite] {
         let line = Arc::new(Forwarder::to(server.port));
-        let store: Store = Arc::new(at(line.url()).build().unwrap()).into();
+        let store: Store = Arc::new(at(line.url())).into();
         assert!(store.read(&key("warm")).await.unwrap().is_none());
         line.cut_next(cut);
         let inside = line.clone();
@@ -114,7 +115,7 @@ fn a_connection_of_an_ended_runtime_is_replaced() {
     for (server, url, failures) in
         [("redis", crate::redis::shared(), 1), ("redis-cluster", cluster::shared().url(), 3)]
     {
-        let store = at(url).build().unwrap();
+        let store = at(url);
         let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let ended = runtime();
         let version = written(ended.block_on(store.swap(&key("po-1"), None, &record(1))));

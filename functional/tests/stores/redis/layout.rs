@@ -110,7 +110,7 @@ async fn an_unreadable_record_fails_only_its_own_write() {
 
 #[tokio::test]
 async fn a_version_of_another_store_creates_nothing() {
-    let store = at(shared()).build().unwrap();
+    let store = at(shared());
     for foreign in [Version::number(1), Version::text("")] {
         let error = store.swap(&key("po-1"), Some(&foreign), &record(1)).await.unwrap_err();
         crate::redis::assert_refused(&error, "another store");
@@ -122,7 +122,7 @@ async fn a_version_of_another_store_creates_nothing() {
 #[tokio::test]
 async fn every_call_is_one_round_trip() {
     let server = RedisServer::start(&[]);
-    let store = at(server.url()).build().unwrap();
+    let store = at(server.url());
     // The first call also connects and loads the script.
     store.check().await.unwrap();
     let asked = || -> u64 {

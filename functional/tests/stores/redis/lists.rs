@@ -8,7 +8,7 @@ use pushonce::store::{Backend as _, Filter, Page, StoreError};
 use pushonce_redis::Redis;
 
 use crate::redis::redis_server::RedisServer;
-use crate::redis::{cluster, fresh, key, name, record, report, store_and_prefix, written};
+use crate::redis::{at, cluster, key, name, record, report, store_and_prefix, written};
 use crate::support::list_keys;
 
 /// Lists all matching keys in pages, and checks that no page exceeds its limit.
@@ -17,7 +17,7 @@ async fn all(store: &Redis, filter: &Filter, limit: usize) -> BTreeSet<String> {
 }
 
 async fn lists(server: &str, url: String) {
-    let store = Redis::builder(&url).prefix(fresh()).build().unwrap();
+    let store = at(&url);
     assert!(store.list(&Filter::default(), &Page::default()).await.unwrap().found.is_empty());
     let mut expected = BTreeSet::new();
     for number in 0..30_u128 {
@@ -30,7 +30,7 @@ async fn lists(server: &str, url: String) {
         expected.insert(key.to_string());
     }
     // A record with another prefix, which must not be listed.
-    let other = Redis::builder(&url).prefix(fresh()).build().unwrap();
+    let other = at(&url);
     let _ = written(other.swap(&key("other"), None, &record(1)).await);
     for limit in [1, 3, 7, 1000] {
         assert_eq!(all(&store, &Filter::default(), limit).await, expected, "by {limit}");

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use pushonce::key::Key;
 use pushonce::store::record::{Id, Record};
 use pushonce::store::{StoreError, Swap, Version};
-use pushonce_redis::{Redis, RedisBuilder};
+use pushonce_redis::Redis;
 
 use crate::support::{assert_duplicate, existing, key};
 
@@ -36,18 +36,25 @@ pub(crate) fn fresh() -> String {
     format!("t-{:016x}", RandomState::new().hash_one(0))
 }
 
-fn at(url: impl Into<String>) -> RedisBuilder {
-    Redis::builder(url).prefix(fresh())
+/// The store for a URL, with this prefix.
+pub(crate) fn with_prefix(url: impl Into<String>, prefix: &str) -> Redis {
+    let url = url.into();
+    let separator = if url.contains('?') { '&' } else { '?' };
+    Redis::new(format!("{url}{separator}prefix={prefix}")).unwrap()
+}
+
+fn at(url: impl Into<String>) -> Redis {
+    with_prefix(url, &fresh())
 }
 
 /// A store and its prefix, for a test that also reads or writes its records directly.
 fn store_and_prefix(url: impl Into<String>) -> (Redis, String) {
     let prefix = fresh();
-    (Redis::builder(url).prefix(&prefix).build().unwrap(), prefix)
+    (with_prefix(url, &prefix), prefix)
 }
 
 fn store_at(url: impl Into<String>) -> Store {
-    Arc::new(at(url).build().unwrap()).into()
+    Arc::new(at(url)).into()
 }
 
 /// A new claim that is kept for 100 seconds.

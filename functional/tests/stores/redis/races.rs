@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures_util::future::join_all;
 use pushonce::guard::{RunError, Skip};
 use pushonce::lock;
-use pushonce_redis::Redis;
 
 use crate::redis::redis_server::RedisServer;
-use crate::redis::{cluster, fresh, report};
+use crate::redis::{cluster, fresh, report, with_prefix};
 
 const RACERS: usize = 20;
 
@@ -32,7 +31,7 @@ async fn one_of_twenty_runs_on_a_promoted_replica() {
 /// Each racer has its own connections. It runs one key that all want, and one of its own.
 async fn one_runs_per_round(url: &str) {
     let prefix = fresh();
-    let store = |_| -> Store { Arc::new(Redis::builder(url).prefix(&prefix).build().unwrap()).into() };
+    let store = |_| -> Store { Arc::new(with_prefix(url, &prefix)).into() };
     let stores: Vec<_> = (0..RACERS).map(store).collect();
     for round in 0..functional::by_suite(20, 200) {
         let (ran, neighbours) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));

@@ -6,13 +6,13 @@ use pushonce::lock;
 use pushonce::store::Backend;
 use pushonce::store::record::{Record, State};
 use pushonce::store::{Standing, Swap};
-use pushonce_redis::Redis;
 use tokio::sync::oneshot;
 
 use crate::redis::forwarder::Forwarder;
 use crate::redis::redis_server::RedisServer;
 use crate::redis::{
-    assert_duplicate, assert_transient, at, existing, fresh, key, record, report, store_at, written,
+    assert_duplicate, assert_transient, at, existing, fresh, key, record, report, store_at, with_prefix,
+    written,
 };
 
 #[tokio::test]
@@ -100,8 +100,7 @@ async fn a_connection_to_a_demoted_primary_is_replaced() {
     let line = Forwarder::to(old.port);
     let prefix = fresh();
     // One store per call, all connected to the old primary.
-    let stores = ["read", "create", "update"]
-        .map(|call| (call, Redis::builder(line.url()).prefix(&prefix).build().unwrap()));
+    let stores = ["read", "create", "update"].map(|call| (call, with_prefix(line.url(), &prefix)));
     let version = written(stores[0].1.swap(&key("po-1"), None, &record(1)).await);
     for (_, store) in &stores {
         assert_eq!(existing(store, &key("po-1")).await.version, version);
@@ -149,7 +148,7 @@ async fn a_failover_that_loses_a_claim_fences_its_holder_out() {
     let old = RedisServer::start(&[]);
     let new = old.replica();
     let line = Forwarder::to(old.port);
-    let store = at(line.url()).build().unwrap();
+    let store = at(line.url());
     // Stop the replication.
     let () = new.ask(&["REPLICAOF", "NO", "ONE"]);
     let claimed = written(store.swap(&key("po-1"), None, &record(1)).await);

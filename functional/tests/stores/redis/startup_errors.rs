@@ -16,7 +16,7 @@ use crate::redis::{assert_refused, assert_transient, at, existing, key, record, 
 #[tokio::test]
 async fn a_server_older_than_redis_5_is_refused() {
     let fake = FakeRedis::with_info("redis_version:4.0.14\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction");
-    let store = at(fake.url()).build().unwrap();
+    let store = at(fake.url());
     for error in [
         store.check().await.unwrap_err(),
         store.read(&key("po-1")).await.unwrap_err(),
@@ -35,7 +35,7 @@ async fn a_server_with_script_replication_is_refused() {
         "EVALSHA" => error.to_owned(),
         _ => "+OK\r\n".to_owned(),
     });
-    let store = at(fake.url()).build().unwrap();
+    let store = at(fake.url());
     assert_refused(&store.check().await.unwrap_err(), "lua-replicate-commands yes");
     assert_refused(&store.swap(&key("po-1"), None, &record(1)).await.unwrap_err(), "Redis 5 or newer");
 }
@@ -43,7 +43,7 @@ async fn a_server_with_script_replication_is_refused() {
 #[tokio::test]
 async fn a_server_that_evicts_records_is_refused() {
     let server = RedisServer::start(&["--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru"]);
-    let store = at(server.url()).build().unwrap();
+    let store = at(server.url());
     assert_refused(&store.check().await.unwrap_err(), "set maxmemory-policy to `noeviction`");
     assert_refused(&store.swap(&key("po-1"), None, &record(1)).await.unwrap_err(), "`allkeys-lru`");
     let () = server.ask(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
@@ -60,7 +60,7 @@ async fn a_server_that_evicts_records_is_refused() {
 #[tokio::test]
 async fn a_full_server_can_still_be_read() {
     let server = RedisServer::start(&[]);
-    let store = at(server.url()).build().unwrap();
+    let store = at(server.url());
     let version = written(store.swap(&key("po-1"), None, &record(1)).await);
     let () = server.ask(&["CONFIG", "SET", "maxmemory", "1"]);
     let error = store.swap(&key("po-2"), None, &record(2)).await.unwrap_err();
@@ -75,7 +75,7 @@ async fn a_full_server_can_still_be_read() {
 #[tokio::test]
 async fn a_write_without_enough_replicas_is_a_transient_error() {
     let server = RedisServer::start(&["--min-replicas-to-write", "1"]);
-    let store = at(server.url()).build().unwrap();
+    let store = at(server.url());
     assert_transient(&store.swap(&key("po-1"), None, &record(1)).await.unwrap_err(), false);
     report::test("redis", "a_write_without_enough_replicas_is_a_transient_error");
 }
@@ -115,14 +115,14 @@ async fn the_documented_permissions_are_needed_and_enough() {
 
 #[tokio::test]
 async fn a_wrong_database_or_kind_of_server_is_refused() {
-    let error = at(format!("{}/9999", shared())).build().unwrap().check().await.unwrap_err();
+    let error = at(format!("{}/9999", shared())).check().await.unwrap_err();
     assert_refused(&error, "no database of that number");
-    let error = at(shared()).cluster().build().unwrap().check().await.unwrap_err();
+    let error = at(format!("{}?cluster=true", shared())).check().await.unwrap_err();
     assert_refused(&error, "remove `cluster=true` from the connection URL");
     let cluster = crate::redis::cluster::shared();
-    let numbered = at(cluster.url().replace('?', "/1?")).build().unwrap();
+    let numbered = at(cluster.url().replace('?', "/1?"));
     assert_refused(&numbered.check().await.unwrap_err(), "no database of that number");
-    let single = at(cluster.url().replace("?cluster=true", "")).build().unwrap();
+    let single = at(cluster.url().replace("?cluster=true", ""));
     let keys: Vec<_> = (0..40).map(|text| key(text.to_string())).collect();
     let writes = keys.iter().map(|key| async { single.swap(key, None, &record(1)).await });
     let errors: Vec<_> = join_all(writes).await.into_iter().filter_map(Result::err).collect();
@@ -164,9 +164,6 @@ async fn a_private_certificate_needs_its_root() {
     let url = format!("rediss://127.0.0.1:{tls}");
     let store = Redis::new(format!("{url}?ca={}", files.path("pem"))).unwrap();
     let _ = written(store.swap(&key("po-1"), None, &record(1)).await);
-    let by_builder =
-        Redis::builder(&url).root_certificate(std::fs::read(files.path("pem")).unwrap()).build().unwrap();
-    by_builder.check().await.unwrap();
     assert_refused(&Redis::new(&url).unwrap().check().await.unwrap_err(), "signed by a trusted authority");
     report::test("redis", "a_private_certificate_needs_its_root");
 }
@@ -176,7 +173,7 @@ async fn a_server_that_never_answers_got_no_write() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", silent.local_addr().unwrap());
     for url in [url.clone(), format!("{url}?cluster=true")] {
-        let store = at(url).request_timeout(Duration::from_millis(300)).build().unwrap();
+        let store = Redis::with_timeout(&url, Duration::from_millis(300)).unwrap();
         assert_transient(&store.swap(&key("po-1"), None, &record(1)).await.unwrap_err(), false);
         assert_transient(&store.read(&key("po-1")).await.unwrap_err(), false);
     }
@@ -194,7 +191,6 @@ fn a_url_is_parsed_and_its_password_never_shown() {
         r#"Redis { nodes: ["one:7000", "two:7001", "three:6379"], prefix: "pushonce", cluster: true }"#
     );
     assert!(described("redis://[::1]:6379").contains("::1:6379"));
-    assert!(!format!("{:?}", Redis::builder("redis://:pa55w0rd@host")).contains("pa55w0rd"));
     for (url, expected) in [
         ("redis:host", "two slashes"),
         ("valkey://pa55w0rd@host", "neither `redis` nor `rediss`"),
@@ -214,8 +210,5 @@ fn a_url_is_parsed_and_its_password_never_shown() {
             .map(|error| error.to_string() + &format!("{error:?}"))
             .collect::<String>();
         assert_eq!((text.contains(expected), text.contains("pa55w0rd")), (true, false), "{url}: {text}");
-    }
-    for limit in [Duration::ZERO, Duration::from_secs(301)] {
-        assert!(Redis::builder("redis://host").request_timeout(limit).build().is_err());
     }
 }

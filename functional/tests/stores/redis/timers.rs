@@ -10,7 +10,7 @@ use pushonce_redis::Redis;
 use pushonce_testing::{ManualTimer, Push};
 
 use crate::redis::redis_server::RedisServer;
-use crate::redis::{cluster, fresh, report};
+use crate::redis::{at, cluster, report};
 
 const INDEX: &str = "pushonce:timers:{zzzx}";
 
@@ -42,7 +42,7 @@ fn scans(server: &RedisServer) -> Option<String> {
 async fn a_poll_reads_the_next_timers_without_a_scan() {
     let server = RedisServer::start(&[]);
     for url in [server.url(), cluster::shared().url()] {
-        let store = Store::new(Redis::builder(url).prefix(fresh()).build().unwrap());
+        let store = Store::new(at(url));
         let timer = park(&store, &[5, 1, 9, 3, 7, 2]).await;
         let all = listed(&store, 100).await;
         assert!(all.len() == 6 && all.is_sorted(), "{all:?}");

@@ -30,7 +30,7 @@ async fn redis_recovers_from_full_memory() {
 #[tokio::test]
 async fn an_operator_makes_room_in_a_full_redis() {
     let server = RedisServer::start(&["--maxmemory-policy", "noeviction"]);
-    let store = Store::new(Redis::builder(server.url()).build().unwrap());
+    let store = Store::new(Redis::new(server.url()).unwrap());
     let reject = async || -> pushonce::Result { Err(DeadLetter::new("no such article").into()) };
     let app =
         Router::new().route("/", post(reject).layer(IdempotentLayer::new("orders", &store).keep_requests()));
