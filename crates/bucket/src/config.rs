@@ -15,10 +15,8 @@ use pushonce_core::time::{Clock, system_clock};
 
 const PREFIX: &str = "pushonce";
 const CLOCK_MARGIN: Duration = Duration::from_secs(5);
-const MAX_CLOCK_MARGIN: Duration = Duration::from_secs(60 * 60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Configures a [`Bucket`]. [`build`](Self::build) checks the settings; the first call connects.
 #[must_use = "a builder does nothing until it is built"]
@@ -53,18 +51,20 @@ impl BucketBuilder {
         Self { clock, ..self }
     }
 
-    /// How far the clocks of clients and servers may differ: 5 s by default, at most an hour. If they differ more, a
+    /// How far the clocks of clients and servers may differ: 5 s by default. If they differ more, a
     /// key may be taken over before its lease has ended.
     ///
     /// The store subtracts the margin, and a second for rounding, from the age of every object. So by default a key is
     /// taken over up to 6 s after its lease has ended, and its duplicates are skipped for up to 6 s longer than the
     /// ttl.
+    #[doc(hidden)]
     pub fn clock_margin(self, margin: Duration) -> Self {
         Self { clock_margin: margin, ..self }
     }
 
-    /// How long one call may take, including its credentials and its connection: 5 s by default, at most 5 min. A lease
+    /// How long one call may take, including its credentials and its connection: 5 s by default. A lease
     /// waits no longer than 5 s for any call.
+    #[doc(hidden)]
     pub fn request_timeout(self, limit: Duration) -> Self {
         Self { request_timeout: limit, ..self }
     }
@@ -82,12 +82,6 @@ impl BucketBuilder {
     pub fn build(self) -> Result<Bucket, InvalidBucket> {
         let names = Names::under(&self.prefix)
             .ok_or_else(|| InvalidBucket::Prefix { prefix: self.prefix.clone() })?;
-        if self.clock_margin > MAX_CLOCK_MARGIN {
-            return Err(InvalidBucket::ClockMargin { margin: self.clock_margin });
-        }
-        if self.request_timeout.is_zero() || self.request_timeout > MAX_TIMEOUT {
-            return Err(InvalidBucket::RequestTimeout { limit: self.request_timeout });
-        }
         let client = self.provider.open(self.request_timeout)?;
         Ok(Bucket {
             client,

@@ -24,18 +24,6 @@ pub enum InvalidBucket {
         /// The prefix as given.
         prefix: String,
     },
-    /// The clock margin is too large.
-    #[error("invalid clock margin of {margin:?}: expected at most an hour")]
-    ClockMargin {
-        /// The margin as given.
-        margin: Duration,
-    },
-    /// The timeout is zero or too long.
-    #[error("invalid request timeout of {limit:?}: expected more than zero and at most 5 min")]
-    RequestTimeout {
-        /// The limit as given.
-        limit: Duration,
-    },
     /// The endpoint has a user or a password. Set credentials in the environment or on the client's builder.
     #[error("the endpoint must have no user and no password")]
     Endpoint,

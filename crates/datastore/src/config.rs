@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn build_checks_names_and_limits() {
+    fn build_checks_names() {
         for project in ["p1", "my-project-1", "example.com:my-project"] {
             assert!(named(project).build().is_ok(), "{project}");
         }
@@ -153,8 +153,5 @@ mod tests {
         }
         assert!(named("p1").namespace("").build().is_ok());
         assert!(named("p1").kind("").build().is_err());
-        for limit in [Duration::ZERO, Duration::from_secs(301), Duration::MAX] {
-            assert!(named("p1").request_timeout(limit).build().is_err(), "{limit:?}");
-        }
     }
 }

@@ -5,11 +5,6 @@ use std::time::Duration;
 use crate::target::DEFAULT_DATABASE;
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_TIMEOUT: Duration = Duration::from_secs(300);
-
-pub(crate) fn is_timeout(limit: Duration) -> bool {
-    !limit.is_zero() && limit <= MAX_TIMEOUT
-}
 
 pub(crate) fn is_project(project: &str) -> bool {
     (1..=100).contains(&project.len()) && all(project, "-.:_")

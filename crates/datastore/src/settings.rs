@@ -39,8 +39,9 @@ macro_rules! shared_settings {
                 Self { settings: Settings { emulator: Some(host.into()), ..self.settings }, ..self }
             }
 
-            /// How long one call may take, including its access token and its connection: 5 s by default, at most 5 min. A
+            /// How long one call may take, including its access token and its connection: 5 s by default. A
             /// lease waits no longer than 5 s for any call.
+            #[doc(hidden)]
             pub fn request_timeout(self, limit: Duration) -> Self {
                 Self { settings: Settings { request_timeout: limit, ..self.settings }, ..self }
             }
@@ -54,9 +55,6 @@ macro_rules! shared_settings {
             }
             if !names::is_database(&database) {
                 return Err($invalid::Database { database });
-            }
-            if !names::is_timeout(limit) {
-                return Err($invalid::RequestTimeout { limit });
             }
             let host = emulator.map_or_else(|| pushonce_core::disabled::emulator(API.emulator), Ok)?;
             let server = Server::choose(&host, google).ok_or($invalid::Emulator { host })?;
@@ -134,12 +132,6 @@ macro_rules! shared_settings {
             #[doc = concat!("`", $variable, "` is set on Cloud Run. Unset it.")]
             #[error(transparent)]
             TestVariableError(#[from] pushonce_core::disabled::TestVariableError),
-            /// The request timeout is zero or too long.
-            #[error("invalid request timeout of {limit:?}: expected more than zero and at most 5 min")]
-            RequestTimeout {
-                /// The timeout as given.
-                limit: Duration,
-            },
         }
 
         pushonce_core::debug_as_text!($invalid);

@@ -18,9 +18,7 @@ use pushonce_core::store::shared::Writes;
 
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 const PURGE_INTERVAL: Duration = Duration::from_secs(3600);
-const MIN_PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Configures a [`Sql`] store. [`build`](Self::build) checks the settings; the first call connects.
 #[must_use = "a builder does nothing until it is built"]
@@ -54,20 +52,21 @@ impl<DB: Dialect> SqlBuilder<DB> {
         Self { table: Some(table.into()), ..self }
     }
 
-    /// How long a call waits for a connection of the pool: 2 s by default, at most 5 min. The pool's own timeout
+    /// How long a call waits for a connection of the pool: 2 s by default. The pool's own timeout
     /// applies too.
+    #[doc(hidden)]
     pub fn acquire_timeout(self, limit: Duration) -> Self {
         Self { acquire_timeout: limit, ..self }
     }
 
-    /// How long one call may take, including its wait for a connection: 5 s by default, at most 5 min. A lease waits no
+    /// How long one call may take, including its wait for a connection: 5 s by default. A lease waits no
     /// longer than 5 s for any call.
+    #[doc(hidden)]
     pub fn request_timeout(self, limit: Duration) -> Self {
         Self { request_timeout: limit, ..self }
     }
 
-    /// Deletes expired records in the background, about this often. The default is an hour, and the shortest
-    /// interval is 1 s. Zero turns it off.
+    /// Deletes expired records in the background, about this often. The default is an hour. Zero turns it off.
     ///
     /// The first round starts with the first write, or one interval after the startup check. A round continues until no
     /// expired record is left, and pauses between its statements. One instance that purges is enough, but every
@@ -85,14 +84,6 @@ impl<DB: Dialect> SqlBuilder<DB> {
     /// # Errors
     /// [`InvalidSql`] names the invalid setting.
     pub fn build(self) -> Result<Sql<DB>, InvalidSql> {
-        for limit in [self.acquire_timeout, self.request_timeout] {
-            if limit.is_zero() || limit > MAX_TIMEOUT {
-                return Err(InvalidSql::Timeout { limit });
-            }
-        }
-        if let Some(interval) = self.purge_every.filter(|interval| *interval < MIN_PURGE_INTERVAL) {
-            return Err(InvalidSql::Interval { interval });
-        }
         let table = self.table.as_deref().map_or_else(|| Ok(Table::default()), Table::new)?;
         Ok(self.build_unchecked(table))
     }
@@ -186,14 +177,8 @@ mod tests {
     }
 
     #[test]
-    fn build_checks_names_and_limits() {
-        assert!(builder().table("ledger.claims").purge_every(MIN_PURGE_INTERVAL).build().is_ok());
+    fn build_checks_the_table_name() {
+        assert!(builder().table("ledger.claims").build().is_ok());
         assert!(matches!(builder().table("a;b").build(), Err(InvalidSql::Table { .. })));
-        for limit in [Duration::ZERO, Duration::from_secs(301), Duration::MAX] {
-            assert!(matches!(builder().request_timeout(limit).build(), Err(InvalidSql::Timeout { .. })));
-            assert!(matches!(builder().acquire_timeout(limit).build(), Err(InvalidSql::Timeout { .. })));
-        }
-        let often = builder().purge_every(Duration::from_millis(999)).build();
-        assert!(matches!(often, Err(InvalidSql::Interval { .. })));
     }
 }

@@ -1,7 +1,5 @@
 //! Configuration errors, and the classification of driver errors.
 
-use std::time::Duration;
-
 use sqlx::Error;
 use sqlx::error::DatabaseError;
 
@@ -20,18 +18,6 @@ pub enum InvalidSql {
     Table {
         /// The name as given.
         table: String,
-    },
-    /// A timeout is zero or too long.
-    #[error("invalid timeout of {limit:?}: expected more than zero and at most 5 min")]
-    Timeout {
-        /// The timeout as given.
-        limit: Duration,
-    },
-    /// The interval between purges is too short.
-    #[error("`purge_every` must be at least 1 s")]
-    Interval {
-        /// The interval as given.
-        interval: Duration,
     },
 }
 

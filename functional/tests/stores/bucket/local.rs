@@ -1,7 +1,6 @@
 //! URLs and settings, and what the builder refuses.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
@@ -80,12 +79,6 @@ fn the_builder_refuses_invalid_bucket_settings() {
     let builder = || Bucket::builder(Arc::new(InMemory::new()));
     assert!(matches!(builder().prefix("a//b").build(), Err(InvalidBucket::Prefix { .. })));
     assert!(matches!(builder().prefix("").build(), Err(InvalidBucket::Prefix { .. })));
-    let margin = Duration::from_secs(3601);
-    assert!(matches!(builder().clock_margin(margin).build(), Err(InvalidBucket::ClockMargin { .. })));
-    for limit in [Duration::ZERO, Duration::from_secs(301)] {
-        let built = builder().request_timeout(limit).build();
-        assert!(matches!(built, Err(InvalidBucket::RequestTimeout { .. })), "{limit:?}");
-    }
     let s3 = object_store::aws::AmazonS3Builder::new().with_bucket_name("b");
     let endpoint = s3.clone().with_endpoint("http://user:pa55w0rd@host");
     let refused = Bucket::s3(endpoint).build().unwrap_err();
