@@ -100,28 +100,6 @@ pub const TRIP: Metric =
 pub const ALL: &[Metric] =
     &[DELIVERIES, UNAUTHORIZED, IN_FLIGHT, CLAIM, WORK, COMPLETE, LEASE_LEFT, TRIPS, TRIP];
 
-/// The values of the label `outcome`: the names of [`Outcome`](crate::outcome::Outcome), in its order. `unauthorized`
-/// is missing, because [`UNAUTHORIZED`] counts it.
-pub const OUTCOMES: &[&str] = &[
-    "ran",
-    "duplicate",
-    "conflict",
-    "uncertain",
-    "failed",
-    "in-progress",
-    "lost",
-    "unavailable",
-    "misuse",
-    "unkeyed",
-    "refused",
-    "unguarded",
-    "dead-lettered",
-    "skipped",
-    "continued",
-    "stale",
-    "waiting",
-    "incomplete",
-];
 /// The values of the label `reason`. The module `pushonce::oidc` explains them. A webhook has only `signature`.
 pub const REASONS: &[&str] = &[
     "missing",

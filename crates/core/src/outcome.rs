@@ -13,104 +13,76 @@ use crate::store::StoreError;
 /// The header of each answer of the layer, with the name of its [`Outcome`].
 pub const HEADER: HeaderName = HeaderName::from_static("pushonce-outcome");
 
-/// The outcome of one push. Its name is part of the API: it is the `event` of the log line and the value of the header
-/// `pushonce-outcome`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Outcome {
+macro_rules! outcomes {
+    ($($(#[$doc:meta])* $outcome:ident = $name:literal,)*) => {
+        /// The outcome of one push. Its name is part of the API: it is the `event` of the log line and the value of the header
+        /// `pushonce-outcome`.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum Outcome {
+            $($(#[$doc])* $outcome,)*
+        }
+
+        impl Outcome {
+            /// All outcomes.
+            pub const ALL: &'static [Self] = &[$(Self::$outcome),*];
+
+            /// The name.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$outcome => $name,)*
+                }
+            }
+        }
+    };
+}
+
+outcomes! {
     /// The handler returned 2xx, and the key is recorded. Or the handler committed the key in its own transaction, with
     /// any response. Acked.
-    Ran,
+    Ran = "ran",
     /// The key was already recorded, so the handler did not run. Acked.
-    Duplicate,
+    Duplicate = "duplicate",
     /// A duplicate whose payload differs from the recorded one, if payloads are checked. Acked if the route only
     /// alerts and the key is done, and nacked otherwise.
-    Conflict,
+    Conflict = "conflict",
     /// The handler succeeded, but that could not be recorded, so it may run again. Acked. Look at the log.
-    Uncertain,
+    Uncertain = "uncertain",
     /// The handler failed, and can run again. Nacked, unless a timer retries it.
-    Failed,
+    Failed = "failed",
     /// Another run holds the key. Nacked.
-    InProgress,
+    InProgress = "in-progress",
     /// Under `at_most_once`, the work failed or crashed, and will not run again.
-    Lost,
+    Lost = "lost",
     /// The handler did not run because of the store, the memory budget or a shutdown. Or a shutdown cancelled it. Or
     /// its own transaction lost the key to another run, or its commit had no clear answer. Nacked.
-    Unavailable,
+    Unavailable = "unavailable",
     /// The program is wrong: for example, its key rule failed, or two modes use one key. Nacked.
-    Misuse,
+    Misuse = "misuse",
     /// The message has no key. Nacked, and the handler did not run.
-    Unkeyed,
+    Unkeyed = "unkeyed",
     /// The request is no push, too large, or was not read in time. Nacked.
-    Refused,
+    Refused = "refused",
     /// The message has no key, and the layer allows that. The handler ran, and may run again.
-    Unguarded,
+    Unguarded = "unguarded",
     /// The push has no valid token from the expected sender, or the token can't be checked now. Nacked, and the
     /// handler did not run.
-    Unauthorized,
+    Unauthorized = "unauthorized",
     /// The handler rejected the message. Acked if it was stored or published as a dead letter, and nacked if that failed.
-    DeadLettered,
+    DeadLettered = "dead-lettered",
     /// The task of the message was cancelled or has expired, so the handler did not run. Acked.
-    Skipped,
+    Skipped = "skipped",
     /// The time of the delivery was over between two steps. The rest runs in another delivery. Acked.
-    Continued,
+    Continued = "continued",
     /// Under `newest`, the message's entity has begun a newer version, so the handler did not run. Acked.
-    Stale,
+    Stale = "stale",
     /// The request is stored, and a timer runs it later. Acked.
-    Waiting,
+    Waiting = "waiting",
     /// A step or a sleep came after the handler had committed its key, so it never runs. Acked, and listed.
-    Incomplete,
+    Incomplete = "incomplete",
 }
 
 impl Outcome {
-    /// All outcomes.
-    pub const ALL: &'static [Self] = &[
-        Self::Ran,
-        Self::Duplicate,
-        Self::Conflict,
-        Self::Uncertain,
-        Self::Failed,
-        Self::InProgress,
-        Self::Lost,
-        Self::Unavailable,
-        Self::Misuse,
-        Self::Unkeyed,
-        Self::Refused,
-        Self::Unguarded,
-        Self::Unauthorized,
-        Self::DeadLettered,
-        Self::Skipped,
-        Self::Continued,
-        Self::Stale,
-        Self::Waiting,
-        Self::Incomplete,
-    ];
-
-    /// The name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Ran => "ran",
-            Self::Duplicate => "duplicate",
-            Self::Conflict => "conflict",
-            Self::Uncertain => "uncertain",
-            Self::Failed => "failed",
-            Self::InProgress => "in-progress",
-            Self::Lost => "lost",
-            Self::Unavailable => "unavailable",
-            Self::Misuse => "misuse",
-            Self::Unkeyed => "unkeyed",
-            Self::Refused => "refused",
-            Self::Unguarded => "unguarded",
-            Self::Unauthorized => "unauthorized",
-            Self::DeadLettered => "dead-lettered",
-            Self::Skipped => "skipped",
-            Self::Continued => "continued",
-            Self::Stale => "stale",
-            Self::Waiting => "waiting",
-            Self::Incomplete => "incomplete",
-        }
-    }
-
     /// The outcome with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|outcome| outcome.name() == name)

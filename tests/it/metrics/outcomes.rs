@@ -8,8 +8,7 @@ use axum::routing::post;
 use http::{Request, StatusCode};
 use pushonce::key::{attribute, json_pointer, key_fn};
 use pushonce::layer::PayloadCheck;
-use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome};
-use pushonce_core::measure::OUTCOMES;
+use pushonce::{DeadLetter, Failure, IdempotentLayer};
 use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::support::deadline::Deadline;
 use serde_json::json;
@@ -17,7 +16,7 @@ use serde_json::json;
 use crate::fixture::{Gate, yield_until};
 use crate::metrics::fixture::{World, app, message, panics, posted, push, send, with_data, wrapped};
 use crate::metrics::given_up::AllCancelled;
-use crate::metrics::samples::{RECORDER, in_flight, listen, outcomes, times};
+use crate::metrics::samples::{RECORDER, in_flight, listen, outcome_labels, outcomes, times};
 use pushonce_testing::support::fake_topic::FakeTopic;
 
 /// Sends pushes, and keeps the outcomes of their answers.
@@ -34,7 +33,7 @@ impl Pushes {
     /// The expected counts, in the order of the table.
     fn counts(&self) -> Vec<(&'static str, u64)> {
         let count = |outcome: &str| self.outcomes.iter().filter(|seen| *seen == outcome).count() as u64;
-        OUTCOMES.iter().map(|outcome| (*outcome, count(outcome))).filter(|(_, count)| *count > 0).collect()
+        outcome_labels().map(|outcome| (outcome, count(outcome))).filter(|(_, count)| *count > 0).collect()
     }
 }
 
@@ -48,12 +47,6 @@ fn layer(consumer: &str) -> (World, IdempotentLayer) {
     let world = World::new();
     let layer = IdempotentLayer::new(consumer, world.store.clone());
     (world, layer)
-}
-
-#[test]
-fn the_label_has_every_outcome_of_a_consumer() {
-    let all = Outcome::ALL.iter().filter(|outcome| **outcome != Outcome::Unauthorized);
-    assert_eq!(all.map(|outcome| outcome.name()).collect::<Vec<_>>(), OUTCOMES);
 }
 
 #[tokio::test]

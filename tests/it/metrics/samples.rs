@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
+use pushonce::Outcome;
 use pushonce::telemetry::Prometheus;
-use pushonce_core::measure::OUTCOMES;
 
 /// The recorder of this process. Tests run at the same time, so each has consumers of its own.
 pub(crate) static RECORDER: LazyLock<Prometheus> =
@@ -60,7 +60,12 @@ pub(crate) fn outcomes(consumer: &str) -> Vec<(&'static str, u64)> {
     let count = |outcome: &str| {
         sample_of(&text, "pushonce_deliveries_total", &[("consumer", consumer), ("outcome", outcome)]) as u64
     };
-    OUTCOMES.iter().map(|outcome| (*outcome, count(outcome))).filter(|(_, count)| *count > 0).collect()
+    outcome_labels().map(|outcome| (outcome, count(outcome))).filter(|(_, count)| *count > 0).collect()
+}
+
+/// The values of the label `outcome`. Rejected tokens have a metric of their own.
+pub(crate) fn outcome_labels() -> impl Iterator<Item = &'static str> {
+    Outcome::ALL.iter().filter(|outcome| **outcome != Outcome::Unauthorized).map(|outcome| outcome.name())
 }
 
 /// The number of values in a histogram of a consumer.

@@ -7,10 +7,10 @@ use axum::routing::post;
 use http::Request;
 use pushonce::IdempotentLayer;
 use pushonce::key::Consumer;
-use pushonce_core::measure::{ALL, CONSUMERS, Kind, OPERATIONS, OTHERS, OUTCOMES, REASONS, RESULTS};
+use pushonce_core::measure::{ALL, CONSUMERS, Kind, OPERATIONS, OTHERS, REASONS, RESULTS};
 
 use crate::metrics::fixture::{World, app, push, send};
-use crate::metrics::samples::{RECORDER, Sample, samples};
+use crate::metrics::samples::{RECORDER, Sample, outcome_labels, samples};
 
 const DOC: &str = include_str!("../../../docs/telemetry.md");
 
@@ -34,7 +34,7 @@ fn the_docs_list_every_metric() {
     });
     let documented: Vec<_> = DOC.lines().filter(|line| line.starts_with("| `pushonce_")).collect();
     assert_eq!(documented, rows.collect::<Vec<_>>());
-    for value in [OUTCOMES, REASONS, OPERATIONS, RESULTS, &[OTHERS]].concat() {
+    for value in outcome_labels().chain([REASONS, OPERATIONS, RESULTS, &[OTHERS]].concat()) {
         assert!(DOC.contains(&format!("`{value}`")), "{value} is not documented");
     }
     assert!(DOC.contains(&format!("at most {CONSUMERS}")));

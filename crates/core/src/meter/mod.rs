@@ -12,7 +12,7 @@ use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Unit};
 use self::recorder::listener;
 use crate::key::Consumer;
 use crate::lease::Lease;
-use crate::measure::{self, CONSUMERS, Kind, Metric, OPERATIONS, OUTCOMES, RESULTS};
+use crate::measure::{self, CONSUMERS, Kind, Metric, OPERATIONS, RESULTS};
 use crate::outcome::Outcome;
 use crate::time::Clock;
 
@@ -32,7 +32,7 @@ static OTHERS: LazyLock<Consumer> = LazyLock::new(|| Consumer::reserved("others"
 
 /// The metrics of one consumer.
 struct Meters {
-    /// In the order of [`OUTCOMES`].
+    /// In the order of [`Outcome::ALL`].
     outcomes: Vec<Counter>,
     in_flight: Gauge,
     claim: Histogram,
@@ -54,10 +54,8 @@ pub fn announce(consumer: &Consumer) {
 
 /// Counts a push or a run by its outcome.
 pub fn count(consumer: &Consumer, outcome: Outcome) {
-    if let Some(meters) = of(consumer)
-        && let Some(at) = OUTCOMES.iter().position(|name| *name == outcome.name())
-    {
-        catch_panic(|| meters.outcomes[at].increment(1));
+    if let Some(meters) = of(consumer) {
+        catch_panic(|| meters.outcomes[outcome as usize].increment(1));
     }
 }
 
@@ -262,11 +260,13 @@ const METADATA: Metadata<'static> = Metadata::new("pushonce", Level::INFO, None)
 impl Meters {
     fn made(consumer: &Consumer) -> Self {
         let label = || Label::new("consumer", consumer.as_str().to_owned());
+        let deliveries = |outcome: &Outcome| match outcome {
+            // `measure::UNAUTHORIZED` counts this outcome.
+            Outcome::Unauthorized => Counter::noop(),
+            _ => counter(measure::DELIVERIES, vec![label(), Label::new("outcome", outcome.name())]),
+        };
         Self {
-            outcomes: OUTCOMES
-                .iter()
-                .map(|name| counter(measure::DELIVERIES, vec![label(), Label::new("outcome", *name)]))
-                .collect(),
+            outcomes: Outcome::ALL.iter().map(deliveries).collect(),
             in_flight: metrics::with_recorder(|recorder| {
                 recorder.register_gauge(&Key::from_parts(measure::IN_FLIGHT.name, vec![label()]), &METADATA)
             }),
