@@ -31,7 +31,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn the_status_of_a_key_is_readable() {
+async fn the_status_of_a_key_follows_its_record() {
     let (w, clock) = World::manual();
     let key = key("po-1");
     assert!(w.store.inspect(&key).await.unwrap().is_none());
@@ -39,19 +39,19 @@ async fn the_status_of_a_key_is_readable() {
     let (store, inspected) = (w.store.clone(), key.clone());
     let during = clock.clone();
     let guard = lock(&key, &w.store).lease(LEASE).ttl(TTL);
-    let words = guard.run_with(|_| async move {
+    let statuses = guard.run_with(|_| async move {
         during.advance(Duration::from_secs(20));
         let held = store.inspect(&inspected).await?.unwrap();
         during.advance(Duration::from_secs(40));
         let lapsed = store.inspect(&inspected).await?.unwrap();
         assert_eq!((held.age, lapsed.age), (Duration::from_secs(20), LEASE));
-        Ok([held.status.to_string(), lapsed.status.to_string()])
+        Ok([held.status, lapsed.status])
     });
-    let [held, lapsed] = words.await.unwrap();
-    assert_eq!(held, "held for another 40 s");
-    assert_eq!(lapsed, "lapsed: free, but its holder may still complete it");
+    let [held, lapsed] = statuses.await.unwrap();
+    assert_eq!(held, Status::Held { left: Duration::from_secs(40) });
+    assert_eq!(lapsed, Status::Lapsed);
 
-    assert_eq!(w.status(&key).await.to_string(), "done for another 60 min");
+    assert_eq!(w.status(&key).await, Status::Done { left: TTL });
     clock.advance(TTL);
     assert_eq!(w.status(&key).await, Status::Expired);
     let failed = lock(&key, &w.store).run(async { Err::<(), _>("no".into()) }).await;

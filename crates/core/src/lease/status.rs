@@ -1,6 +1,5 @@
 //! What a record says about its key: the `Status`, and the `History` of its runs.
 
-use std::fmt;
 use std::time::Duration;
 
 use crate::store::Stored;
@@ -98,30 +97,6 @@ impl Stored {
     }
 }
 
-/// In words, with a rounded time.
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
-            Self::Held { left } => write!(f, "held for another {}", round(left)),
-            Self::Lapsed => f.write_str("lapsed: free, but its holder may still complete it"),
-            Self::Released => f.write_str("released: free"),
-            Self::Started { left } => write!(f, "started, and not run again for another {}", round(left)),
-            Self::Done { left } => write!(f, "done for another {}", round(left)),
-            Self::Expired => f.write_str("expired: free"),
-        }
-    }
-}
-
-/// The time in its largest useful unit, rounded up, so that an operator doesn't come back too early.
-fn round(left: Duration) -> String {
-    let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
-    let units = [(24 * 60 * 60, "d"), (60 * 60, "h"), (60, "min"), (1, "s")];
-    // Use a unit only for a count of two or more. Rounding 61 minutes up to 2 h would nearly double them.
-    let fits = units.into_iter().find(|(length, _)| seconds >= 2 * length);
-    let (length, unit) = fits.unwrap_or((1, "s"));
-    format!("{} {unit}", seconds.div_ceil(length))
-}
-
 /// Whether `at_most_once` has marked the key as done before its work, and that work has not finished.
 pub fn is_started(record: &Record) -> bool {
     record.receipt.as_ref().is_some_and(|receipt| receipt.progress == Progress::Started)
@@ -143,7 +118,7 @@ pub(super) fn left_of(length: Duration, stored: &Stored) -> Option<Duration> {
 mod tests {
     use std::time::Duration;
 
-    use super::{Status, round};
+    use super::Status;
     use crate::store::record::{Progress, Receipt, Record, RunMode, State};
     use crate::store::{Stored, Version};
 
@@ -154,25 +129,11 @@ mod tests {
             let blank = Record::blank(RunMode::AtMostOnce, Duration::from_secs(10), Duration::from_secs(100));
             let record = Record { state: State::Done, receipt, ..blank };
             Status::of(&Stored { record, version: Version::number(1), age: Duration::from_secs(age) })
-                .to_string()
         };
-        assert_eq!(status(Progress::Started, 4), "held for another 6 s");
-        assert_eq!(status(Progress::Started, 10), "started, and not run again for another 90 s");
-        assert_eq!(status(Progress::Finished, 4), "done for another 96 s");
-        assert_eq!(status(Progress::Finished, 100), "expired: free");
-    }
-
-    #[test]
-    fn times_are_rounded_up() {
-        for (millis, words) in [
-            (1, "1 s"),
-            (1_001, "2 s"),
-            (119_000, "119 s"),
-            (120_001, "3 min"),
-            (900_000, "15 min"),
-            (604_799_000, "7 d"),
-        ] {
-            assert_eq!(round(Duration::from_millis(millis)), words);
-        }
+        let seconds = Duration::from_secs;
+        assert_eq!(status(Progress::Started, 4), Status::Held { left: seconds(6) });
+        assert_eq!(status(Progress::Started, 10), Status::Started { left: seconds(90) });
+        assert_eq!(status(Progress::Finished, 4), Status::Done { left: seconds(96) });
+        assert_eq!(status(Progress::Finished, 100), Status::Expired);
     }
 }

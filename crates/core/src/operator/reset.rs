@@ -64,7 +64,6 @@ impl Store {
     /// lock(("orders", "po-1"), &store).run(async { Ok(()) }).await?;
     /// let inspected = store.inspect(&("orders", "po-1").into_key()?).await?.ok_or("no record")?;
     /// assert!(matches!(inspected.status, Status::Done { .. }));
-    /// assert_eq!(inspected.status.to_string(), "done for another 7 d");
     /// # Ok(()) }
     /// ```
     ///
