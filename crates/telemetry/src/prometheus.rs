@@ -3,9 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use axum::Router;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use http::header::CONTENT_TYPE;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
@@ -18,7 +16,7 @@ static INSTALLED: OnceLock<Prometheus> = OnceLock::new();
 /// Prometheus' text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Installs a metrics recorder for this process, and returns its route. A second call returns the same one.
+/// Installs a metrics recorder for this process, and returns its metrics. A second call returns the same ones.
 ///
 /// It records everything that the program reports through the crate `metrics`. pushonce's histograms have the
 /// buckets of [`measure::ALL`](pushonce_core::measure::ALL). All others are summaries.
@@ -27,10 +25,12 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// use axum::{Router, routing::get};
 ///
 /// let metrics = pushonce::telemetry::prometheus()?;
-/// let app: Router = Router::new().route("/healthz", get(|| async { "ok" })).merge(metrics.route());
+/// let app: Router = Router::new().route("/metrics", get(async move || metrics));
 /// # let _ = app;
 /// # Ok::<(), pushonce::telemetry::NoPrometheus>(())
 /// ```
+///
+/// Every caller of the server can read such a route. It shows the names of consumers and their numbers, but no keys.
 ///
 /// A background thread sums up the histograms every five seconds, so memory stays bounded even if no program
 /// reads the metrics. It needs no tokio runtime.
@@ -74,13 +74,6 @@ impl Prometheus {
     /// The metrics of this process, if [`prometheus`] was called.
     pub fn installed() -> Option<&'static Self> {
         INSTALLED.get()
-    }
-
-    /// The route `GET /metrics`, to merge into a router. Every caller of the server can read it. It shows the
-    /// names of consumers and their numbers, but no keys.
-    pub fn route<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let metrics = self.clone();
-        Router::new().route("/metrics", get(async move || metrics))
     }
 
     /// All metrics in Prometheus' text format.
