@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Unit};
+use metrics::{Counter, Gauge, Histogram, Unit, counter, gauge, histogram};
 
 use self::recorder::listener;
 use crate::key::Consumer;
@@ -15,6 +15,9 @@ use crate::lease::Lease;
 use crate::measure::{self, CONSUMERS, Kind, Metric, OPERATIONS, RESULTS};
 use crate::outcome::Outcome;
 use crate::time::Clock;
+
+/// The target of every metric, by which a recorder can filter.
+const TARGET: &str = "pushonce";
 
 /// The counters, gauges and histograms of one recorder.
 #[derive(Default)]
@@ -76,7 +79,8 @@ pub fn unauthorized(reason: &str) {
 /// The counts of rejected tokens, if there is a recorder.
 fn refusals() -> Option<Arc<[Counter]>> {
     let listener = listener()?;
-    let counts = |name: &&'static str| counter(measure::UNAUTHORIZED, vec![Label::new("reason", *name)]);
+    let counts =
+        |name: &&'static str| counter!(target: TARGET, measure::UNAUTHORIZED.name, "reason" => *name);
     let made = |handles: &mut Handles| {
         handles.refusals.insert(measure::REASONS.iter().map(counts).collect()).clone()
     };
@@ -255,53 +259,40 @@ fn catch_panic<T>(call: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(call)).ok()
 }
 
-const METADATA: Metadata<'static> = Metadata::new("pushonce", Level::INFO, None);
-
 impl Meters {
     fn made(consumer: &Consumer) -> Self {
-        let label = || Label::new("consumer", consumer.as_str().to_owned());
+        let name = || consumer.as_str().to_owned();
         let deliveries = |outcome: &Outcome| match outcome {
             // `measure::UNAUTHORIZED` counts this outcome.
             Outcome::Unauthorized => Counter::noop(),
-            _ => counter(measure::DELIVERIES, vec![label(), Label::new("outcome", outcome.name())]),
+            _ => {
+                counter!(target: TARGET, measure::DELIVERIES.name, "consumer" => name(), "outcome" => outcome.name())
+            }
         };
+        let times = |metric: Metric| histogram!(target: TARGET, metric.name, "consumer" => name());
         Self {
             outcomes: Outcome::ALL.iter().map(deliveries).collect(),
-            in_flight: metrics::with_recorder(|recorder| {
-                recorder.register_gauge(&Key::from_parts(measure::IN_FLIGHT.name, vec![label()]), &METADATA)
-            }),
-            claim: histogram(measure::CLAIM, label()),
-            work: histogram(measure::WORK, label()),
-            complete: histogram(measure::COMPLETE, label()),
-            lease_left: histogram(measure::LEASE_LEFT, label()),
+            in_flight: gauge!(target: TARGET, measure::IN_FLIGHT.name, "consumer" => name()),
+            claim: times(measure::CLAIM),
+            work: times(measure::WORK),
+            complete: times(measure::COMPLETE),
+            lease_left: times(measure::LEASE_LEFT),
         }
     }
 }
 
 impl TripMeters {
     fn made() -> Self {
-        let labels = || OPERATIONS.iter().map(|name| Label::new("operation", *name));
-        let counts = |operation: Label| {
-            let results = RESULTS.iter().map(|name| Label::new("result", *name));
-            results.map(|result| counter(measure::TRIPS, vec![operation.clone(), result])).collect()
+        let counts = |operation: &'static str| {
+            let count = |result: &'static str| counter!(target: TARGET, measure::TRIPS.name, "operation" => operation, "result" => result);
+            RESULTS.iter().copied().map(count).collect()
         };
+        let times = |operation: &'static str| histogram!(target: TARGET, measure::TRIP.name, "operation" => operation);
         Self {
-            counts: labels().map(counts).collect(),
-            times: labels().map(|operation| histogram(measure::TRIP, operation)).collect(),
+            counts: OPERATIONS.iter().copied().map(counts).collect(),
+            times: OPERATIONS.iter().copied().map(times).collect(),
         }
     }
-}
-
-fn counter(metric: Metric, labels: Vec<Label>) -> Counter {
-    metrics::with_recorder(|recorder| {
-        recorder.register_counter(&Key::from_parts(metric.name, labels), &METADATA)
-    })
-}
-
-fn histogram(metric: Metric, label: Label) -> Histogram {
-    metrics::with_recorder(|recorder| {
-        recorder.register_histogram(&Key::from_parts(metric.name, vec![label]), &METADATA)
-    })
 }
 
 fn describe(metric: &Metric) {
