@@ -302,21 +302,9 @@ impl Attempt {
 
     fn to_claim(&self, record: Box<Record>, version: Version) -> Claim {
         let since = self.since.clone().unwrap_or_else(|| Stopwatch::start(self.entry.store.clock()));
-        let (entry, holder, found) = (self.entry.clone(), self.request.holder, self.found.clone());
-        let (journal, attempt, time_limit) = Default::default();
-        Claim {
-            entry,
-            holder,
-            record,
-            version,
-            found,
-            since,
-            idle: true,
-            has_foreign_steps: false,
-            journal,
-            time_limit,
-            attempt,
-        }
+        let mut claim = Claim::new(self.entry.clone(), self.request.holder, record, version, since);
+        (claim.found, claim.idle) = (self.found.clone(), true);
+        claim
     }
 
     /// Returns the claim if more than half of its lease is left. Otherwise it renews the lease first.
