@@ -7,10 +7,8 @@ use std::time::Duration;
 use http::StatusCode;
 use object_store::client::{HttpError, HttpErrorKind};
 
+use pushonce_core::chain::excerpt;
 use pushonce_core::store::{BoxError, StoreError};
-
-/// How many characters of the server's message an error repeats.
-const MAX_EXCERPT_CHARS: usize = 300;
 
 /// An invalid setting of a store in a bucket.
 #[derive(thiserror::Error)]
@@ -195,10 +193,6 @@ fn shown(status: Option<StatusCode>, message: &str) -> String {
 fn tag<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(value, _)| value)
-}
-
-fn excerpt(message: &str) -> String {
-    message.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_CHARS).collect()
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ pub use crate::unseen::OneLine;
 
 /// The most sources that are followed, in case a chain leads back to itself.
 const MAX_SOURCES: usize = 64;
+/// How many characters of a server's message an error repeats.
+const MAX_EXCERPT_CHARS: usize = 300;
 
 /// The source of every `DeadLetter`. `anyhow` and `#[error(transparent)]` hide an error's type, but not its source.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +37,11 @@ pub fn chain(error: &(dyn Error + 'static)) -> String {
     // The error is user code and may panic, and the push must still get a response.
     catch_unwind(AssertUnwindSafe(join))
         .unwrap_or_else(|_| "an error that panics when it is shown".to_owned())
+}
+
+/// The start of the first line of a server's message, for the text of an error.
+pub fn excerpt(message: &str) -> String {
+    message.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_CHARS).collect()
 }
 
 /// Implements `Debug` for an error that ends a program's start, as its text. A `main` that returns an error prints its

@@ -6,10 +6,8 @@ use gcloud_sdk::error::ErrorKind as DriverErrorKind;
 use gcloud_sdk::tonic::{Code, ConnectError, Status};
 
 use super::target::{Api, Call, ErrorKind, Target};
+use pushonce_core::chain::excerpt;
 use pushonce_core::store::StoreError;
-
-/// How many characters of the server's message an error repeats.
-const MAX_EXCERPT_CHARS: usize = 300;
 
 const CREDENTIALS: &str = "invalid credentials: check the Application Default Credentials";
 const DATABASE: &str = "check the project and the database, or create it";
@@ -124,10 +122,6 @@ fn refused(target: &Target, what: &str, source: pushonce_core::store::BoxError) 
 /// Whether the connection failed before the request was sent.
 fn never_sent(status: &Status) -> bool {
     std::iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<ConnectError>())
-}
-
-fn excerpt(message: &str) -> String {
-    message.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_CHARS).collect()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //! ```
 //! use pushonce_datastore::Datastore;
 //!
-//! let store = Datastore::new("my-project")?;
+//! let store = Datastore::builder("my-project").build()?;
 //! let other = Datastore::from_url("datastore://my-project/orders?namespace=blue&kind=claims")?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

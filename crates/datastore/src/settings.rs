@@ -62,14 +62,6 @@ macro_rules! shared_settings {
         }
 
         impl $store {
-            /// Returns the store in a project's default database, with the defaults of its [`builder`](Self::builder).
-            ///
-            /// # Errors
-            #[doc = concat!("[`", stringify!($invalid), "`]: correct the project's id or `", $variable, "`.")]
-            pub fn new(project: impl Into<String>) -> Result<Self, $invalid> {
-                Self::builder(project).build()
-            }
-
             /// Configures a store of a project.
             pub fn builder(project: impl Into<String>) -> $builder {
                 $builder::new(project.into())

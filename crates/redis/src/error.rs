@@ -6,9 +6,6 @@ use redis::{ErrorKind as DriverErrorKind, RedisError};
 
 use pushonce_core::store::{BoxError, StoreError};
 
-/// How many characters of the server's message an error repeats.
-const MAX_EXCERPT_CHARS: usize = 300;
-
 /// An invalid setting of a Redis store. Its text has no value of the URL, which may contain a password.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
@@ -211,7 +208,7 @@ fn refused(remedy: &str, error: RedisError) -> StoreError {
 }
 
 fn excerpt(error: &RedisError) -> String {
-    server_message(error).lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_CHARS).collect()
+    pushonce_core::chain::excerpt(&server_message(error))
 }
 
 #[cfg(test)]

@@ -3,9 +3,6 @@
 use sqlx::Error;
 use sqlx::error::DatabaseError;
 
-/// How many characters of the database's message an error repeats.
-const MAX_EXCERPT_CHARS: usize = 300;
-
 /// An invalid setting of a SQL store.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -129,5 +126,5 @@ fn handshake_remedy(error: &std::io::Error) -> Option<&'static str> {
 pub(super) fn excerpt(error: &Error) -> String {
     let message =
         error.as_database_error().map_or_else(|| error.to_string(), |error| error.message().to_owned());
-    message.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_CHARS).collect()
+    pushonce_core::chain::excerpt(&message)
 }

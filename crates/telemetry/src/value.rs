@@ -116,7 +116,7 @@ struct Bounded {
 impl Bounded {
     fn push(&mut self, more: &str) {
         let room = if self.left_out == 0 { VALUE_LIMIT - self.text.len() } else { 0 };
-        let kept = (0..=room.min(more.len())).rfind(|at| more.is_char_boundary(*at)).unwrap_or_default();
+        let kept = more.floor_char_boundary(room);
         self.text.push_str(&more[..kept]);
         self.left_out += more.len() - kept;
     }

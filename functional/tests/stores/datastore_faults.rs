@@ -263,7 +263,7 @@ async fn unreadable_credentials_are_refused() {
         let missing = [("GOOGLE_APPLICATION_CREDENTIALS", "/nonexistent/key.json")];
         return in_a_child("datastore_faults::unreadable_credentials_are_refused", &missing);
     }
-    let store = Datastore::new("p1").unwrap();
+    let store = Datastore::builder("p1").build().unwrap();
     let error = store.check().await.unwrap_err();
     assert!(matches!(error, StoreError::Refused { .. }), "{error:?}");
     assert!(error.to_string().contains("no credentials"), "{error}");

@@ -173,8 +173,7 @@ impl Blob {
 
     fn entry(self, owner: &Entry, index: usize) -> Result<Entry, StoreError> {
         let name = format!("{}-{}-{index}", hash(&owner.key.in_full()), self.id);
-        let key = Space::Chunks.key(name).map_err(|error| StoreError::refused(error.to_string()))?;
-        Ok(Entry { store: owner.store.clone(), key })
+        Entry::in_space(&owner.store, Space::Chunks, name)
     }
 }
 

@@ -153,11 +153,8 @@ pub struct Mailbox {
 
 impl Mailbox {
     pub fn of(store: &Store, key: &Key) -> Result<Self, StoreError> {
-        let name = Space::Signals
-            .key(hash(&key.in_full()))
-            .map_err(|error| StoreError::refused(error.to_string()))?;
-        let entry = |key| Entry { store: store.clone(), key };
-        Ok(Self { at: entry(name), key: entry(key.clone()) })
+        let at = Entry::in_space(store, Space::Signals, hash(&key.in_full()))?;
+        Ok(Self { at, key: Entry { store: store.clone(), key: key.clone() } })
     }
 
     /// How the wait of the run with this fence has ended. If it `times_out`, that is written unless a signal came first.

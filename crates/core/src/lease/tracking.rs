@@ -308,8 +308,7 @@ impl RunFailure {
 
 fn truncate(mut text: String, limit: usize) -> String {
     if text.len() > limit {
-        let end = (0..=limit - '…'.len_utf8()).rev().find(|end| text.is_char_boundary(*end));
-        text.truncate(end.unwrap_or_default());
+        text.truncate(text.floor_char_boundary(limit - '…'.len_utf8()));
         text.push('…');
     }
     text

@@ -126,6 +126,5 @@ fn decode(stored: Option<&Stored>) -> BTreeMap<String, History> {
 }
 
 fn entry(store: &Store, shard: u8) -> Result<Entry, StoreError> {
-    let key = Space::Activity.key(shard.to_string());
-    Ok(Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? })
+    Entry::in_space(store, Space::Activity, shard.to_string())
 }

@@ -85,6 +85,5 @@ fn decode(stored: Option<&Stored>) -> Names {
 }
 
 fn entry(store: &Store) -> Result<Entry, StoreError> {
-    let key = Space::Consumers.key("all");
-    Ok(Entry { store: store.clone(), key: key.map_err(|error| StoreError::refused(error.to_string()))? })
+    Entry::in_space(store, Space::Consumers, "all")
 }

@@ -3,7 +3,7 @@
 //! ```
 //! use pushonce_datastore::firestore::Firestore;
 //!
-//! let store = Firestore::new("my-project")?;
+//! let store = Firestore::builder("my-project").build()?;
 //! let other = Firestore::from_url("firestore://my-project/shop?collection=claims")?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

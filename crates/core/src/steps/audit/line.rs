@@ -6,7 +6,7 @@ const MAX_NAME_BYTES: usize = 64;
 
 /// A step's name as the audit stores it.
 pub(super) fn cut(name: &str) -> &str {
-    (0..=MAX_NAME_BYTES.min(name.len())).rev().find_map(|end| name.get(..end)).unwrap_or_default()
+    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }
 
 /// How a step, a sleep or a wait has ended.
