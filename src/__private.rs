@@ -9,7 +9,7 @@ pub use crate::oidc::iap::{Iap, IapRejection};
 pub use crate::publish::{MAX_ATTRIBUTES, MAX_VALUE_BYTES};
 pub use crate::pubsub::dead_letter;
 pub use crate::push_auth::PushAuth;
-pub use crate::sender::{cloud_scheduler::IsForced, key_header, signing::Signing};
+pub use crate::sender::{cloud_scheduler::IsForced, key_header, profile::Profile, signing::Signing};
 #[cfg(feature = "serve")]
 pub use crate::serve::front::{Front, respond_to_probe, serve_front, serve_steps};
 pub use crate::{body, canonical, document, problem, setting};

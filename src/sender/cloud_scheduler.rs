@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::{Content, NotAccepted, Request, RetryPolicy, Sender, Signing};
+use super::{Content, NotAccepted, Profile, Request, RetryPolicy, Sender, Signing};
 use crate::delivery::{Delivery, Origin};
 use pushonce_core::key::{join, split};
 
@@ -56,7 +56,7 @@ impl CloudScheduler {
 
 impl Sender for CloudScheduler {
     fn read(&self, request: &Request<'_>) -> Result<Content, NotAccepted> {
-        let tick = request.headers(self.id_headers());
+        let tick = request.headers(self.profile().id_headers);
         let due =
             request.header(Self::SCHEDULE_TIME).and_then(|time| DateTime::parse_from_rfc3339(time).ok());
         let is_forced = match request.head.extensions.get() {
@@ -76,8 +76,8 @@ impl Sender for CloudScheduler {
         RetryPolicy { timeout: Duration::MAX, window: Duration::ZERO }
     }
 
-    fn id_headers(&self) -> &'static [&'static str] {
-        &[JOB_NAME, Self::SCHEDULE_TIME]
+    fn profile(&self) -> Profile {
+        Profile { id_headers: &[JOB_NAME, Self::SCHEDULE_TIME], has_google_token: true, ..Profile::default() }
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
@@ -85,9 +85,5 @@ impl Sender for CloudScheduler {
         request.default_header("x-cloudscheduler", "true")?;
         request.default_header(JOB_NAME, request.id)?;
         request.default_header(Self::SCHEDULE_TIME, time)
-    }
-
-    fn has_google_token(&self) -> bool {
-        true
     }
 }

@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 
-use super::{Content, NotAccepted, Request, Sender, Signing};
+use super::{Content, NotAccepted, Profile, Request, Sender, Signing};
 use crate::delivery::Delivery;
 use pushonce_core::key::join;
 use pushonce_core::key::spaces::hash;
@@ -41,8 +41,13 @@ impl Sender for CloudTasks {
         Ok(event.with_attempt(retries.map(|retries: u32| retries.saturating_add(1))).into())
     }
 
-    fn id_headers(&self) -> &'static [&'static str] {
-        &[QUEUE_NAME, TASK_NAME]
+    fn profile(&self) -> Profile {
+        Profile {
+            id_headers: &[QUEUE_NAME, TASK_NAME],
+            has_google_token: true,
+            takes_slices: true,
+            ..Profile::default()
+        }
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {
@@ -52,14 +57,6 @@ impl Sender for CloudTasks {
         }
         request.default_header(QUEUE_NAME, "local")?;
         request.default_header(TASK_NAME, request.id)
-    }
-
-    fn has_google_token(&self) -> bool {
-        true
-    }
-
-    fn takes_slices(&self) -> bool {
-        true
     }
 
     fn status(&self, outcome: Outcome, status: StatusCode) -> StatusCode {

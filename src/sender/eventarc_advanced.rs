@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use super::{Content, NotAccepted, Request, RetryPolicy, Sender, retried};
+use super::{Content, NotAccepted, Profile, Request, RetryPolicy, Sender, retried};
 use crate::delivery::Delivery;
 use pushonce_core::outcome::Outcome;
 
@@ -19,8 +19,8 @@ impl Sender for EventarcAdvanced {
         Ok(Delivery::decode(&request.head.headers, request.body.clone())?.into())
     }
 
-    fn has_google_token(&self) -> bool {
-        true
+    fn profile(&self) -> Profile {
+        Profile { has_google_token: true, ..Profile::default() }
     }
 
     /// Eventarc Advanced tries again only after these codes.

@@ -5,7 +5,7 @@ use http::Response;
 use http::header::CONTENT_TYPE;
 
 use super::secrets::{Keys, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing};
+use super::{Content, NotAccepted, Profile, Request, RetryPolicy, Secrets, Sender, Signing};
 use crate::delivery::Delivery;
 use pushonce_core::key::hex;
 
@@ -58,8 +58,8 @@ impl Sender for GitHub {
         RetryPolicy::seconds(10, 0)
     }
 
-    fn body_limit(&self) -> Option<usize> {
-        Some(25 * 1024 * 1024)
+    fn profile(&self) -> Profile {
+        Profile { body_limit: Some(25 * 1024 * 1024), ..Profile::default() }
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {

@@ -73,6 +73,7 @@ mod header;
 mod idempotency_key;
 #[doc(hidden)]
 pub mod key_header;
+pub(crate) mod profile;
 mod request;
 #[cfg(feature = "webhooks")]
 mod secrets;
@@ -114,6 +115,7 @@ pub use self::eventarc_advanced::EventarcAdvanced;
 pub use self::github::GitHub;
 pub use self::header::{Header, header};
 pub use self::idempotency_key::IdempotencyKey;
+use self::profile::Profile;
 pub(crate) use self::request::Credentials;
 pub use self::request::Request;
 #[cfg(feature = "webhooks")]
@@ -162,16 +164,10 @@ pub trait Sender: fmt::Debug + Send + Sync + 'static {
         RetryPolicy { timeout: Duration::MAX, window: Duration::MAX }
     }
 
-    /// How long an event can be resent by hand, if that is longer than its retries.
+    /// What the layer must know about a built-in sender.
     #[doc(hidden)]
-    fn resend_window(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    /// The size of its largest requests, if that is above the layer's default limit.
-    #[doc(hidden)]
-    fn body_limit(&self) -> Option<usize> {
-        None
+    fn profile(&self) -> Profile {
+        Profile::default()
     }
 
     /// Checks the settings when the layer is built.
@@ -193,40 +189,10 @@ pub trait Sender: fmt::Debug + Send + Sync + 'static {
         Err(signing::NO_SHARED_SECRET)
     }
 
-    /// The headers that identify its events, for the error if one is missing.
-    #[doc(hidden)]
-    fn id_headers(&self) -> &'static [&'static str] {
-        &[]
-    }
-
-    /// Whether its requests have a token of a Google service account, like a push.
-    #[doc(hidden)]
-    fn has_google_token(&self) -> bool {
-        false
-    }
-
-    /// Whether the layer's [`slices`](crate::IdempotentLayer::slices) can come through this sender.
-    #[doc(hidden)]
-    fn takes_slices(&self) -> bool {
-        false
-    }
-
     /// Whether the sender needs the handler's response. Then that is kept with the key, duplicates get it again, and
     /// rejections are described in `application/problem+json`.
     #[doc(alias("replay_responses"))]
     fn wants_answers(&self) -> bool {
-        false
-    }
-
-    /// Whether the copies of one event have different payloads by design.
-    #[doc(hidden)]
-    fn retries_differ(&self) -> bool {
-        false
-    }
-
-    /// Whether it gives its commands an id, so that a deferred route defers them.
-    #[doc(hidden)]
-    fn defers_commands(&self) -> bool {
         false
     }
 }
@@ -244,12 +210,8 @@ impl<S: Sender + ?Sized> Sender for Arc<S> {
         (**self).retry_policy()
     }
 
-    fn resend_window(&self) -> Duration {
-        (**self).resend_window()
-    }
-
-    fn body_limit(&self) -> Option<usize> {
-        (**self).body_limit()
+    fn profile(&self) -> Profile {
+        (**self).profile()
     }
 
     fn check(&self) -> Result<(), &'static str> {
@@ -264,28 +226,8 @@ impl<S: Sender + ?Sized> Sender for Arc<S> {
         (**self).sign(request)
     }
 
-    fn id_headers(&self) -> &'static [&'static str] {
-        (**self).id_headers()
-    }
-
-    fn has_google_token(&self) -> bool {
-        (**self).has_google_token()
-    }
-
-    fn takes_slices(&self) -> bool {
-        (**self).takes_slices()
-    }
-
     fn wants_answers(&self) -> bool {
         (**self).wants_answers()
-    }
-
-    fn retries_differ(&self) -> bool {
-        (**self).retries_differ()
-    }
-
-    fn defers_commands(&self) -> bool {
-        (**self).defers_commands()
     }
 }
 

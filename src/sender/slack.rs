@@ -8,7 +8,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::secrets::{Keys, check_time, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing};
+use super::{Content, NotAccepted, Profile, Request, RetryPolicy, Secrets, Sender, Signing};
 use crate::delivery::{Delivery, Origin};
 use crate::form::{find_urlencoded, media_type, starts_like_json};
 use pushonce_core::key::hex;
@@ -131,8 +131,8 @@ impl Sender for Slack {
         request.set_header("x-slack-signature", &format!("v0={}", hex(signature.as_ref())))
     }
 
-    fn defers_commands(&self) -> bool {
-        self.defers_commands
+    fn profile(&self) -> Profile {
+        Profile { defers_commands: self.defers_commands, ..Profile::default() }
     }
 
     fn check(&self) -> Result<(), &'static str> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aws_lc_rs::hmac::{HMAC_SHA256, Key};
 
 use super::secrets::{Keys, check_time, has_signed, signature, unsigned};
-use super::{Content, NotAccepted, Request, RetryPolicy, Secrets, Sender, Signing};
+use super::{Content, NotAccepted, Profile, Request, RetryPolicy, Secrets, Sender, Signing};
 use crate::delivery::Delivery;
 use crate::setting::clean;
 use pushonce_core::key::hex;
@@ -42,11 +42,6 @@ impl Stripe {
 }
 
 impl Sender for Stripe {
-    /// `pending_webhooks` counts down.
-    fn retries_differ(&self) -> bool {
-        true
-    }
-
     fn read(&self, request: &Request<'_>) -> Result<Content, NotAccepted> {
         let header = request.header("stripe-signature").unwrap_or_default();
         let values = |name| header.split(',').filter_map(move |pair| pair.trim().strip_prefix(name));
@@ -61,8 +56,8 @@ impl Sender for Stripe {
         RetryPolicy::seconds(20, 3 * 24 * 60 * 60)
     }
 
-    fn resend_window(&self) -> Duration {
-        Duration::from_secs(30 * 24 * 60 * 60)
+    fn profile(&self) -> Profile {
+        Profile { resend_window: Duration::from_secs(30 * 24 * 60 * 60), ..Profile::default() }
     }
 
     fn sign(&self, request: &mut Signing<'_>) -> Result<(), &'static str> {

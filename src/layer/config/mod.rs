@@ -182,8 +182,8 @@ impl Config {
     pub(super) fn fit_to_sender(&mut self) {
         let Some(sender) = &self.sender else { return };
         let (RetryPolicy { timeout, window: retries }, window) =
-            (sender.retry_policy(), sender.resend_window());
-        if let Some(limit) = sender.body_limit().filter(|_| !self.explicit.body_limit) {
+            (sender.retry_policy(), sender.profile().resend_window);
+        if let Some(limit) = sender.profile().body_limit.filter(|_| !self.explicit.body_limit) {
             self.options.limits.body = limit.min(self.limits.budget);
         }
         let Settings { wait, lease, ttl, .. } = self.settings;

@@ -24,7 +24,7 @@ impl Config {
         let sizing_warnings = check_sizing(&options).map_err(InvalidLayer::Sizing)?;
         let auth = match &options.sender {
             _ if !options.reads_env => None,
-            Some(sender) if !sender.has_google_token() => None,
+            Some(sender) if !sender.profile().has_google_token => None,
             sender => PushAuth::from_env(sender.clone()).map_err(InvalidLayer::PushAuth)?,
         };
         if auth.is_none() {
@@ -149,7 +149,7 @@ impl Config {
         if self.has_keys_per_route && self.shares_consumer {
             return Err(InvalidLayer::KeysPerRoute);
         }
-        if !self.is_deferred && self.sender.as_ref().is_some_and(|sender| sender.defers_commands()) {
+        if !self.is_deferred && self.sender.as_ref().is_some_and(|sender| sender.profile().defers_commands) {
             return Err(InvalidLayer::Sender("commands can be deferred only on a route with `deferred`"));
         }
         if let Some(Err(why)) = self.sender.as_ref().map(|sender| sender.check()) {
@@ -165,7 +165,9 @@ impl Config {
         if self.next_slices.is_some() && self.settings.mode == RunMode::AtMostOnce {
             return Err(InvalidLayer::Slices("`at_most_once` never runs a handler again"));
         }
-        if self.next_slices.is_some() && self.sender.as_ref().is_some_and(|sender| !sender.takes_slices()) {
+        if self.next_slices.is_some()
+            && self.sender.as_ref().is_some_and(|sender| !sender.profile().takes_slices)
+        {
             return Err(InvalidLayer::Slices(
                 "this sender can't deliver them: put its events into a queue with `sender::enqueue`",
             ));
@@ -191,7 +193,9 @@ impl Config {
             }
         }
         match self.hooks.iter().find(|(outcome, _)| *outcome == Outcome::Unauthorized) {
-            Some((outcome, _)) if self.sender.as_ref().is_none_or(|sender| sender.has_google_token()) => {
+            Some((outcome, _))
+                if self.sender.as_ref().is_none_or(|sender| sender.profile().has_google_token) =>
+            {
                 Err(InvalidLayer::Hook { outcome: *outcome })
             }
             _ => Ok(()),

@@ -14,9 +14,10 @@ const SENDERS: [(&dyn Sender, &str, &str); 2] =
 
 /// Replaces the advice of a rejection if the request's headers give better advice. The status stays.
 pub(in crate::layer) fn explain(config: &Config, headers: &HeaderMap, why: Rejection) -> Rejection {
-    let expected = config.sender.as_ref().map_or(&[][..], |sender| sender.id_headers());
+    let expected = config.sender.as_ref().map_or(&[][..], |sender| sender.profile().id_headers);
     let other = SENDERS.iter().find(|(sender, ..)| {
-        sender.id_headers() != expected && sender.id_headers().iter().any(|name| headers.contains_key(*name))
+        let names = sender.profile().id_headers;
+        names != expected && names.iter().any(|name| headers.contains_key(*name))
     });
     let advice = other.map(|(_, rust, proxy)| {
         format!(

@@ -70,7 +70,7 @@ pub(in crate::layer) fn check_can_wait(writer: &RequestWriter, event: &Event) ->
 /// Warns of each header that isn't stored, and so will be missing in a wake. Headers omitted on purpose get no warning.
 pub(super) fn warn_of_omitted_headers(writer: &RequestWriter, event: &Event) {
     let config = &writer.config;
-    let has_token = config.sender.as_ref().is_none_or(|sender| sender.has_google_token());
+    let has_token = config.sender.as_ref().is_none_or(|sender| sender.profile().has_google_token);
     let omitted = writer.arrived(event).http.iter().flat_map(|http| &http.omitted);
     for field in
         omitted.filter(|field| field.starts_with("header:") && !config.field_policy.is_omitted(field))

@@ -250,11 +250,6 @@ impl Encoding {
 }
 
 impl Sender for SignedWebhook {
-    /// Many such senders put the time or the number of the attempt into the body.
-    fn retries_differ(&self) -> bool {
-        true
-    }
-
     fn read(&self, request: &Request<'_>) -> Result<Content, NotAccepted> {
         if let Some(response) = self.respond_to_handshake(request) {
             return Ok(Content::Answer(response));

@@ -2,10 +2,9 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{Method, StatusCode};
-use pushonce::__private::Signing;
+use pushonce::__private::{Profile, Signing};
 use pushonce::Outcome;
 use pushonce::sender::{Content, NotAccepted, Request, RetryPolicy, Sender};
 
@@ -39,12 +38,8 @@ impl<F: Fn(&Request<'_>, Read) -> Read + Send + Sync + 'static> Sender for Adapt
         self.0.retry_policy()
     }
 
-    fn resend_window(&self) -> Duration {
-        self.0.resend_window()
-    }
-
-    fn body_limit(&self) -> Option<usize> {
-        self.0.body_limit()
+    fn profile(&self) -> Profile {
+        self.0.profile()
     }
 
     fn check(&self) -> Result<(), &'static str> {
@@ -59,19 +54,21 @@ impl<F: Fn(&Request<'_>, Read) -> Read + Send + Sync + 'static> Sender for Adapt
         self.0.sign(request)
     }
 
-    fn has_google_token(&self) -> bool {
-        self.0.has_google_token()
-    }
-
-    fn retries_differ(&self) -> bool {
-        self.0.retries_differ()
-    }
-
-    fn defers_commands(&self) -> bool {
-        self.0.defers_commands()
-    }
-
     fn wants_answers(&self) -> bool {
         self.0.wants_answers()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pushonce::sender::CloudTasks;
+
+    use super::*;
+
+    #[test]
+    fn an_adapted_sender_keeps_its_whole_profile() {
+        let profile = adapt(Arc::new(CloudTasks), |_, content| content).profile();
+        assert_eq!(profile, CloudTasks.profile());
+        assert!(profile.takes_slices && !profile.id_headers.is_empty());
     }
 }

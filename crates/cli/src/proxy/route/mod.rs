@@ -298,7 +298,7 @@ impl Route {
             let invalid = |_| "the duplicate status is not an HTTP status: expected one such as 200";
             layer = layer.duplicate_status(StatusCode::from_u16(status).map_err(invalid)?);
         }
-        let body_limit = self.body_limit.or_else(|| sender.as_ref()?.body_limit());
+        let body_limit = self.body_limit.or_else(|| sender.as_ref()?.profile().body_limit);
         layer = set_if_some(layer, sender, IdempotentLayer::sender);
         layer = set_if_some(layer, self.lease, IdempotentLayer::lease);
         layer = set_if_some(layer, self.time_limit, IdempotentLayer::time_limit);

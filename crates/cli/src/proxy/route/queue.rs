@@ -26,7 +26,8 @@ impl Route {
         self.reject_guard_options("enqueue")?;
         let sender = sender.ok_or("`enqueue` needs a `sender` other than Pub/Sub")?;
         sender.check()?;
-        let auth = if sender.has_google_token() { PushAuth::from_env(Some(sender.clone()))? } else { None };
+        let auth =
+            if sender.profile().has_google_token { PushAuth::from_env(Some(sender.clone()))? } else { None };
         let attributes =
             self.attribute.iter().map(|text| self.parse_attribute(text)).collect::<Result<Vec<_>, _>>()?;
         let enqueue = enqueue_with_attributes(sender, parts.publisher(topic)?, topic, attributes);
