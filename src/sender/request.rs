@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use http::request::Parts;
-use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, SeqAccess, Visitor};
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
@@ -86,7 +86,12 @@ impl<'a> Request<'a> {
 
     /// The elements of the body, if that is a JSON array of at most 10,000. Each is a slice of it.
     pub fn elements(&self) -> Option<Vec<Bytes>> {
-        let Elements(elements) = serde_json::from_slice(crate::delivery::without_bom(self.body)).ok()?;
+        let body = crate::delivery::without_bom(self.body);
+        // Counting allocates nothing, so a body of many tiny elements can't fill the memory.
+        if serde_json::from_slice::<Vec<IgnoredAny>>(body).ok()?.len() > MAX_EVENTS {
+            return None;
+        }
+        let elements: Vec<&RawValue> = serde_json::from_slice(body).ok()?;
         Some(elements.into_iter().map(|element| self.body.slice_ref(element.get().as_bytes())).collect())
     }
 
@@ -139,35 +144,5 @@ impl fmt::Debug for Request<'_> {
             .field("path", &self.head.uri.path())
             .field("body_len", &self.body.len())
             .finish_non_exhaustive()
-    }
-}
-
-/// The elements of an array, not parsed yet. Their number is limited, so that a small body can't fill the memory.
-struct Elements<'a>(Vec<&'a RawValue>);
-
-impl<'de> Deserialize<'de> for Elements<'de> {
-    fn deserialize<D: Deserializer<'de>>(array: D) -> Result<Self, D::Error> {
-        array.deserialize_seq(Collect)
-    }
-}
-
-struct Collect;
-
-impl<'de> Visitor<'de> for Collect {
-    type Value = Elements<'de>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "an array of at most {MAX_EVENTS} elements")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
-        let mut elements = Vec::new();
-        while let Some(element) = array.next_element()? {
-            if elements.len() == MAX_EVENTS {
-                return Err(A::Error::invalid_length(MAX_EVENTS + 1, &self));
-            }
-            elements.push(element);
-        }
-        Ok(Elements(elements))
     }
 }
