@@ -27,7 +27,7 @@ use tower_service::Service as _;
 
 use self::client_timeout::ClientTimeout;
 use self::front::Front;
-use self::waiting::{Arriving, Departing, Waiting};
+use self::waiting::{Waiting, Watched};
 use crate::push_auth::{RemotePeer, has_only_local_routes};
 use crate::timer::screen::screen_and_call;
 use crate::timer::wake::is_wake;
@@ -243,7 +243,7 @@ fn connect(
         async move {
             connection.works();
             let asked = (front.is_none() && request.method() == Method::GET).then(|| request.uri().clone());
-            let mut request = request.map(|body| Arriving { body, connection: connection.clone() });
+            let mut request = request.map(|body| Watched::request(body, connection.clone()));
             if !peer.to_canonical().is_loopback() {
                 request.extensions_mut().insert(RemotePeer);
             }
@@ -253,9 +253,7 @@ fn connect(
                     let (request, handle) = (request.map(Body::new), |request| front.handle(request, peer));
                     let response: BoxFuture<'_, _> =
                         if is_wake { Box::pin(screen_and_call(request, handle)) } else { handle(request) };
-                    Ok(response
-                        .await
-                        .map(|body| Body::new(Departing { body, connection: connection.clone() })))
+                    Ok(response.await.map(|body| Body::new(Watched::response(body, connection.clone()))))
                 }
                 None if is_wake => {
                     let call = |request: Request<Body>| router.call(request).map(IntoResponse::into_response);

@@ -6,9 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 use tokio::sync::Notify;
 
 /// The most waiting connections. Cloud Run sends an instance at most 1000 requests at once.
@@ -116,57 +114,38 @@ impl Drop for Connection {
     }
 }
 
-/// The body of a request. While the client sends nothing, its connection counts as waiting.
-pub(super) struct Arriving {
-    pub(super) body: Incoming,
-    pub(super) connection: Arc<Connection>,
+/// A body that tells its connection whether it waits for the client.
+pub(super) struct Watched<B> {
+    body: B,
+    connection: Arc<Connection>,
+    is_request: bool,
 }
 
-impl Body for Arriving {
-    type Data = Bytes;
-    type Error = hyper::Error;
+impl<B> Watched<B> {
+    /// The body of a request. While the client sends nothing, its connection counts as waiting.
+    pub(super) fn request(body: B, connection: Arc<Connection>) -> Self {
+        Self { body, connection, is_request: true }
+    }
+
+    /// The body of a proxied response. While the service sends nothing, as between two events, its connection is not idle.
+    pub(super) fn response(body: B, connection: Arc<Connection>) -> Self {
+        Self { body, connection, is_request: false }
+    }
+}
+
+impl<B: Body + Unpin> Body for Watched<B> {
+    type Data = B::Data;
+    type Error = B::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(context);
-        if frame.is_pending() {
+        if frame.is_pending() == self.is_request {
             self.connection.waits();
         } else {
             self.connection.works();
-        }
-        frame
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
-/// The body of a proxied response. While the service sends nothing, as between two events, its connection is not idle.
-pub(super) struct Departing {
-    pub(super) body: axum::body::Body,
-    pub(super) connection: Arc<Connection>,
-}
-
-impl Body for Departing {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let frame = Pin::new(&mut self.body).poll_frame(context);
-        if frame.is_pending() {
-            self.connection.works();
-        } else {
-            self.connection.waits();
         }
         frame
     }
@@ -182,6 +161,7 @@ impl Body for Departing {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use futures_util::FutureExt as _;
 
     use super::*;
@@ -205,7 +185,7 @@ mod tests {
         let [streaming, finished] = [(); 2].map(|()| Arc::new(waiting.connection()));
         let silent = axum::body::Body::from_stream(futures_util::stream::pending::<std::io::Result<Bytes>>());
         for (body, connection) in [(silent, streaming.clone()), ("done".into(), finished.clone())] {
-            let _ = Pin::new(&mut Departing { body, connection })
+            let _ = Pin::new(&mut Watched::response(body, connection))
                 .poll_frame(&mut Context::from_waker(std::task::Waker::noop()));
         }
         let _idle: Vec<_> = (0..MAX_IDLE).map(|_| waiting.connection()).collect();
