@@ -97,18 +97,7 @@ class AsyncSteps:
         async def do(
             self,
             name: str,
-            work: Callable[[str], Awaitable[T]],
-            *,
-            at_most_once: Literal[False] = False,
-            permanent: ExceptionTypes = (),
-            allow_transaction: bool = False,
-        ) -> T: ...
-
-        @overload
-        async def do(
-            self,
-            name: str,
-            work: Callable[[str], Future[T]],
+            work: Callable[[str], Awaitable[T] | Future[T]],
             *,
             at_most_once: Literal[False] = False,
             permanent: ExceptionTypes = (),
@@ -130,18 +119,7 @@ class AsyncSteps:
         async def do(
             self,
             name: str,
-            work: Callable[[str], Awaitable[T]],
-            *,
-            at_most_once: bool,
-            permanent: ExceptionTypes = (),
-            allow_transaction: bool = False,
-        ) -> T | None: ...
-
-        @overload
-        async def do(
-            self,
-            name: str,
-            work: Callable[[str], Future[T]],
+            work: Callable[[str], Awaitable[T] | Future[T]],
             *,
             at_most_once: bool,
             permanent: ExceptionTypes = (),
