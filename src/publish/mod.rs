@@ -62,28 +62,6 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-impl<P: Publisher + ?Sized> Publisher for Arc<P> {
-    fn publish<'a>(
-        &'a self,
-        topic: &'a str,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<Arc<str>, PublishError>> {
-        (**self).publish(topic, message)
-    }
-
-    fn check(&self, topic: &str) -> Result<(), InvalidTopic> {
-        (**self).check(topic)
-    }
-
-    fn check_message(&self, message: &Message) -> Result<(), String> {
-        (**self).check_message(message)
-    }
-
-    fn delivery_delay(&self) -> Duration {
-        (**self).delivery_delay()
-    }
-}
-
 /// The name of a topic is invalid. Correct it, then start the service.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the topic is {name:?}: expected {expected}")]
