@@ -6,9 +6,10 @@ use std::ops::ControlFlow;
 use clap::Args;
 use indicatif::ProgressBar;
 use pushonce::store::{Page, StoreError};
+use pushonce_submit::Listed;
 use serde::Serialize;
 
-use crate::output::{chain, escape, line, unless_closed};
+use crate::output::{chain, line, unless_closed};
 use crate::progress;
 use crate::store::retry;
 use crate::table::PagedTable;
@@ -39,33 +40,15 @@ pub(crate) trait Row: Serialize {
     fn cells(&self) -> Vec<String>;
 }
 
-/// One page of rows.
-pub(crate) struct Listed<R> {
-    /// An unreadable record is an error of its own, and the others still appear.
-    pub(crate) rows: Vec<Result<R, String>>,
-    pub(crate) next: Option<String>,
-}
-
-impl<R> Listed<R> {
-    /// Converts a page of tasks or dead letters. `what` names one in errors, and `row` may omit it.
-    pub(crate) fn select<T>(
-        page: pushonce_submit::Listed<T>,
-        what: &str,
-        row: impl Fn(T) -> Option<R>,
-    ) -> Self {
-        let describe = |error: StoreError| format!("{what}: {}", chain(&error));
-        let rows = page.found.into_iter().filter_map(|found| found.map(&row).map_err(describe).transpose());
-        Self { rows: rows.collect(), next: page.next }
-    }
-}
-
-/// Prints the rows of all pages.
+/// Prints the matching rows of all pages. `what` names a row in errors.
 ///
 /// # Errors
 /// The store failed, or a record was unreadable. The second error comes after all other rows.
 pub(crate) async fn list<R: Row>(
     json: bool,
     limit: &Limit,
+    what: &str,
+    matches: impl Fn(&R) -> bool,
     pages: impl AsyncFn(&Page) -> Result<Listed<R>, StoreError>,
 ) -> Result<Output, BoxError> {
     let mut left = limit.get();
@@ -77,13 +60,14 @@ pub(crate) async fn list<R: Row>(
     while left > 0 {
         let listed = retry(async || pages(&page).await).await?;
         let mut rows = Vec::new();
-        for row in listed.rows {
+        for row in listed.found {
             match row {
+                Ok(row) if !matches(&row) => {}
                 Ok(row) if rows.len() < left => rows.push(row),
                 Ok(_) => break,
-                Err(what) => {
+                Err(error) => {
                     unreadable += 1;
-                    let say = || writeln!(io::stderr(), "pushonce: {}", escape(&what));
+                    let say = || writeln!(io::stderr(), "pushonce: {what}: {}", chain(&error));
                     // If stderr fails, there is nowhere to report it.
                     let _ =
                         progress.as_ref().map_or_else(say, |progress: &ProgressBar| progress.suspend(say));

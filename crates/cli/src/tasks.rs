@@ -6,7 +6,7 @@ use pushonce_submit::{Cancelled, Task, TaskId, Tasks as SubmittedTasks};
 use serde_json::json;
 
 use crate::output::{format_time, render};
-use crate::rows::{Limit, Listed, Row, list};
+use crate::rows::{Limit, Row, list};
 use crate::store::StoreArgs;
 use crate::{BoxError, Output, table};
 
@@ -84,9 +84,7 @@ impl Tasks {
             Command::List { state, limit } => {
                 let matches =
                     |task: &Task| state.as_ref().is_none_or(|state| *state == task.state.to_string());
-                let row = |task| Some(task).filter(matches);
-                list(json, limit, async |page| Ok(Listed::select(tasks.list(page).await?, "a task", row)))
-                    .await
+                list(json, limit, "a task", matches, async |page| tasks.list(page).await).await
             }
             &Command::Get { id } => {
                 let task = tasks.get(id).await?;
