@@ -88,7 +88,7 @@ impl Google {
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, api: &str, path: &str) -> Result<T, CallError> {
-        self.send(api, path, None).await
+        self.bounded(Box::pin(self.pubsub.0.call(api, path, None))).await
     }
 
     /// For the APIs whose `getIamPolicy` is a POST.
@@ -98,16 +98,7 @@ impl Google {
         path: &str,
         body: &Value,
     ) -> Result<T, CallError> {
-        self.send(api, path, Some(body)).await
-    }
-
-    async fn send<T: DeserializeOwned>(
-        &self,
-        api: &str,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<T, CallError> {
-        self.bounded(Box::pin(self.pubsub.0.call(api, path, body))).await
+        self.bounded(Box::pin(self.pubsub.0.call(api, path, Some(body)))).await
     }
 
     async fn bounded<T>(&self, read: impl Future<Output = Result<T, CallError>>) -> Result<T, CallError> {
