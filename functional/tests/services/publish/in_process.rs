@@ -3,7 +3,6 @@
 use pushonce::Store;
 use pushonce_testing::support::deadline::Deadline;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -139,7 +138,7 @@ async fn a_push_that_hangs_is_aborted_and_sent_again() {
             std::future::pending::<()>().await;
         }
     });
-    let publisher = InProcess::new(Router::new().route("/", hangs_once)).ack_deadline(Duration::from_secs(5));
+    let publisher = InProcess::new(Router::new().route("/", hangs_once));
     publisher.publish(TOPIC, &message("slow")).await.unwrap();
     Deadline::until("the publisher is idle").wait(publisher.idle()).await;
     assert_eq!(*calls.lock().unwrap(), 2);
@@ -164,12 +163,12 @@ async fn a_handler_that_panics_does_not_end_the_deliveries() {
 
 #[tokio::test(start_paused = true)]
 async fn after_the_last_attempt_the_next_ordered_message_is_pushed() {
-    let seen = Seen::planned(&[500, 500, 500]);
-    let publisher = InProcess::new(seen.router("/")).attempts(3);
+    let seen = Seen::planned(&[500; 20]);
+    let publisher = InProcess::new(seen.router("/"));
     publisher.publish(TOPIC, &ordered("poison", "a")).await.unwrap();
     publisher.publish(TOPIC, &ordered("next", "a")).await.unwrap();
     Deadline::until("the publisher is idle").wait(publisher.idle()).await;
-    assert_eq!(seen.texts(), ["poison", "poison", "poison", "next"]);
+    assert_eq!(seen.texts(), [vec!["poison"; 20], vec!["next"]].concat());
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,8 +198,7 @@ async fn other_ordering_keys_and_topics_do_not_wait() {
         }
         noted.lock().unwrap().push(text);
     });
-    let publisher =
-        InProcess::new(Router::new().route("/", slow_first)).ack_deadline(Duration::from_secs(3600));
+    let publisher = InProcess::new(Router::new().route("/", slow_first));
     publisher.publish(TOPIC, &ordered("held", "a")).await.unwrap();
     publisher.publish(TOPIC, &ordered("behind", "a")).await.unwrap();
     publisher.publish(TOPIC, &ordered("other key", "b")).await.unwrap();

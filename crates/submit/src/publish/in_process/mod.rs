@@ -6,7 +6,6 @@ mod queue;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -26,10 +25,11 @@ use pushonce_core::time::system_clock;
 ///
 /// [`publish`](Publisher::publish) accepts the same messages as Pub/Sub, returns an id at once, and pushes
 /// in the background. It sends Pub/Sub's wrapped body to the path `/`, and repeats it with growing pauses
-/// until the service acks. Messages with the same topic and ordering key go one at a time, in order.
+/// until the service acks. Each push has 10 seconds to respond. Messages with the same topic and ordering key
+/// go one at a time, in order.
 ///
-/// This is **not** a durable queue. Messages are lost when the process ends, and after the last
-/// [attempt](Self::attempts); an error in the log names the message. Other instances get none of them. In
+/// This is **not** a durable queue. Messages are lost when the process ends, and after 20 attempts, which
+/// take about two minutes; an error in the log names the message. Other instances get none of them. In
 /// production, use `CloudPubSub`.
 ///
 /// ```
@@ -46,18 +46,9 @@ use pushonce_core::time::system_clock;
 /// ```
 #[derive(Clone)]
 pub struct InProcess {
-    settings: Settings,
-    queue: Arc<Queue>,
-}
-
-#[derive(Debug, Clone)]
-struct Settings {
     path: String,
     topics: BTreeMap<String, String>,
-    ack_deadline: Duration,
-    attempts: u32,
-    first_pause: Duration,
-    longest_pause: Duration,
+    queue: Arc<Queue>,
 }
 
 impl InProcess {
@@ -76,15 +67,7 @@ impl InProcess {
     /// Creates a publisher without a service. Messages wait for [`connect`](Self::connect). Use this if the
     /// service itself needs the publisher.
     pub fn unconnected() -> Self {
-        let settings = Settings {
-            path: "/".to_owned(),
-            topics: BTreeMap::new(),
-            ack_deadline: Duration::from_secs(10),
-            attempts: 20,
-            first_pause: Duration::from_millis(100),
-            longest_pause: Duration::from_secs(10),
-        };
-        Self { settings, queue: Arc::default() }
+        Self { path: "/".to_owned(), topics: BTreeMap::new(), queue: Arc::default() }
     }
 
     /// Sets the service, which also gets the messages that are waiting. If the service holds this publisher,
@@ -101,35 +84,14 @@ impl InProcess {
     /// The path to push to. Default `/`.
     #[must_use]
     pub fn path(mut self, path: impl Into<String>) -> Self {
-        self.settings.path = path.into();
+        self.path = path.into();
         self
     }
 
     /// Pushes the messages of one topic to a path of their own, such as the receiver of dead letters.
     #[must_use]
     pub fn topic(mut self, topic: impl Into<String>, path: impl Into<String>) -> Self {
-        self.settings.topics.insert(topic.into(), path.into());
-        self
-    }
-
-    /// How long to wait for the response to a push before it is repeated. Default 10 seconds, as in Pub/Sub.
-    #[must_use]
-    pub fn ack_deadline(mut self, deadline: Duration) -> Self {
-        self.settings.ack_deadline = deadline;
-        self
-    }
-
-    /// How many times to push a message before it is dropped. Default 20, about two minutes.
-    #[must_use]
-    pub fn attempts(mut self, most: u32) -> Self {
-        self.settings.attempts = most;
-        self
-    }
-
-    /// The pause after the first failed push, which doubles up to `longest`. Default 100 ms and 10 seconds.
-    #[must_use]
-    pub fn pause(mut self, first: Duration, longest: Duration) -> Self {
-        (self.settings.first_pause, self.settings.longest_pause) = (first, longest);
+        self.topics.insert(topic.into(), path.into());
         self
     }
 
@@ -151,13 +113,13 @@ impl Publisher for InProcess {
                 let what = "the process is shutting down".to_owned();
                 return Err(PublishError::Unavailable { what, source: None });
             }
-            let path = self.settings.topics.get(topic).unwrap_or(&self.settings.path);
+            let path = self.topics.get(topic).unwrap_or(&self.path);
             let push = Push::new(topic, path, message, system_clock().wall()).map_err(|error| {
                 let what = format!("{path:?} is not a valid path");
                 PublishError::Refused { what, source: Some(error.into()) }
             })?;
             let id = push.id.clone();
-            self.queue.clone().push(push, self.settings.clone());
+            self.queue.clone().push(push);
             Ok(id)
         })
     }
@@ -165,6 +127,9 @@ impl Publisher for InProcess {
 
 impl fmt::Debug for InProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("InProcess").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("InProcess")
+            .field("path", &self.path)
+            .field("topics", &self.topics)
+            .finish_non_exhaustive()
     }
 }

@@ -6,9 +6,16 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Settings;
 use super::push::{Attempt, Push, Target};
 use pushonce_core::task;
+
+/// How long to wait for the response to a push before it is repeated, as in Pub/Sub.
+const ACK_DEADLINE: Duration = Duration::from_secs(10);
+/// How many times to push a message before it is dropped.
+const MAX_ATTEMPTS: u32 = 20;
+/// The pause after the first failed push, which doubles up to `MAX_PAUSE`.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The service and the messages for it.
 #[derive(Default)]
@@ -17,12 +24,11 @@ pub(super) struct Queue {
     /// The number of messages that are not delivered yet.
     waiting: watch::Sender<usize>,
     /// Messages that wait for an earlier one with the same topic and ordering key.
-    behind: Mutex<HashMap<Order, VecDeque<QueuedPush>>>,
+    behind: Mutex<HashMap<Order, VecDeque<Push>>>,
 }
 
 /// A topic and an ordering key.
 type Order = (Arc<str>, String);
-type QueuedPush = (Push, Settings);
 
 impl Queue {
     pub(super) fn connect(&self, target: Target) {
@@ -34,20 +40,20 @@ impl Queue {
         let _ = self.waiting.subscribe().wait_for(|waiting| *waiting == 0).await;
     }
 
-    pub(super) fn push(self: Arc<Self>, push: Push, settings: Settings) {
+    pub(super) fn push(self: Arc<Self>, push: Push) {
         self.waiting.send_modify(|waiting| *waiting += 1);
         if let Some(order) = push.order() {
             let mut behind = self.behind.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(line) = behind.get_mut(&order) {
-                return line.push_back((push, settings));
+                return line.push_back(push);
             }
             behind.insert(order, VecDeque::new());
         }
         drop(task::spawn(async move {
-            let mut next = Some((push, settings));
-            while let Some((push, settings)) = next {
+            let mut next = Some(push);
+            while let Some(push) = next {
                 let order = push.order();
-                self.deliver(push, &settings).await;
+                self.deliver(push).await;
                 self.waiting.send_modify(|waiting| *waiting -= 1);
                 next = order.and_then(|order| self.next(&order));
             }
@@ -55,7 +61,7 @@ impl Queue {
     }
 
     /// The next message with this ordering key. If there is none, the key is free again.
-    fn next(&self, order: &Order) -> Option<QueuedPush> {
+    fn next(&self, order: &Order) -> Option<Push> {
         let mut behind = self.behind.lock().unwrap_or_else(PoisonError::into_inner);
         let next = behind.get_mut(order)?.pop_front();
         if next.is_none() {
@@ -65,11 +71,11 @@ impl Queue {
     }
 
     /// Pushes the message until the service acks it or the attempts are used up.
-    async fn deliver(&self, mut push: Push, settings: &Settings) {
-        let mut pause = settings.first_pause;
-        for attempt in 1..=settings.attempts {
+    async fn deliver(&self, mut push: Push) {
+        let mut pause = FIRST_PAUSE;
+        for attempt in 1..=MAX_ATTEMPTS {
             let Some(target) = self.target().await else { return log_lost(&push) };
-            match push.attempt(&target, attempt, settings.ack_deadline).await {
+            match push.attempt(&target, attempt, ACK_DEADLINE).await {
                 Attempt::Acked => return,
                 Attempt::Nacked(status) => {
                     tracing::debug!(message_id = %push.id, attempt, %status, "not acked; will retry after a pause");
@@ -79,12 +85,12 @@ impl Queue {
                     tracing::debug!(message_id = %push.id, attempt, error, "not acked; will retry after a pause");
                 }
             }
-            if attempt < settings.attempts && !sleep_unless_stopping(pause).await {
+            if attempt < MAX_ATTEMPTS && !sleep_unless_stopping(pause).await {
                 return log_lost(&push);
             }
-            pause = pause.saturating_mul(2).min(settings.longest_pause);
+            pause = pause.saturating_mul(2).min(MAX_PAUSE);
         }
-        let (topic, attempts) = (&push.topic, settings.attempts);
+        let (topic, attempts) = (&push.topic, MAX_ATTEMPTS);
         tracing::error!(message_id = %push.id, %topic, attempts, "message dropped: no attempt was acked");
     }
 
