@@ -15,7 +15,6 @@ use crate::delivery::{Delivery, PayloadError, Refused};
 use pushonce_core::__private::Handled;
 use pushonce_core::disabled::disabled;
 use pushonce_core::lease::Cause;
-use pushonce_core::store::BoxError;
 
 /// The size limit of a push: a message of 10 MB in base64, and room for its attributes.
 pub(crate) const BODY_LIMIT: usize = 16 * 1024 * 1024;
@@ -122,7 +121,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Metadata {
 pub(crate) async fn read(request: Request) -> Result<Delivery, NotExtracted> {
     let (parts, body) = request.into_parts();
     let limits = Limits::of("the limit of a push", BODY_LIMIT);
-    let (body, buffered) = body::read(body, limits).await.map_err(NotExtracted::unread)?;
+    let (body, buffered) = body::read(body, limits).await?;
     Delivery::decode(&parts.headers, buffered.until_dropped(body)).map_err(NotExtracted::Refused)
 }
 
@@ -169,39 +168,20 @@ pub enum NotExtracted {
     /// The data does not have the expected type: 422.
     #[error(transparent)]
     Data(PayloadError),
-    /// The body broke off: 400.
-    #[error("the body broke off")]
-    Body(#[source] BoxError),
-    /// The body has more than 16 MiB: 413.
-    #[error("the body has more than 16 MiB")]
-    TooLarge,
-    /// The body did not arrive within 30 seconds: 408.
-    #[error("the body did not arrive within 30 seconds")]
-    Slow,
-    /// This process buffers too many bytes of bodies: 503. Lower the number of requests that it handles at once.
-    #[error("this process buffers too many bytes of bodies")]
-    Busy,
-}
-
-impl NotExtracted {
-    fn unread(error: Unread) -> Self {
-        match error {
-            Unread::TooLarge { .. } => Self::TooLarge,
-            Unread::Slow { .. } => Self::Slow,
-            Unread::OverBudget { .. } => Self::Busy,
-            Unread::Broken(error) => Self::Body(error),
-        }
-    }
+    /// The body was not read. It broke off (400), exceeds 16 MiB (413), or did not arrive within 30 seconds (408). Or this
+    /// process buffers too many bytes of bodies (503): lower the number of requests that it handles at once.
+    #[error(transparent)]
+    Unread(#[from] Unread),
 }
 
 impl IntoResponse for NotExtracted {
     fn into_response(self) -> Response {
         let status = match self {
-            Self::Refused(_) | Self::Body(_) => StatusCode::BAD_REQUEST,
+            Self::Refused(_) | Self::Unread(Unread::Broken(_)) => StatusCode::BAD_REQUEST,
             Self::Data(_) => StatusCode::UNPROCESSABLE_ENTITY,
-            Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::Slow => StatusCode::REQUEST_TIMEOUT,
-            Self::Busy => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unread(Unread::TooLarge { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::Unread(Unread::Slow { .. }) => StatusCode::REQUEST_TIMEOUT,
+            Self::Unread(Unread::OverBudget { .. }) => StatusCode::SERVICE_UNAVAILABLE,
         };
         // None of the texts contains data of the request.
         let text = self.to_string();
