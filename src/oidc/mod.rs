@@ -116,6 +116,6 @@ mod verifier;
 
 pub use self::error::InvalidPushAuth;
 pub use self::layer::PushAuthLayer;
-pub use self::service::{PushAuthService, ResponseFuture};
+pub use self::service::PushAuthService;
 pub use self::token::Caller;
 pub(crate) use self::verifier::Verifier;

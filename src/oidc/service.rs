@@ -1,8 +1,5 @@
 //! The service: passes the requests of expected callers on, and rejects all others.
 
-use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -30,7 +27,7 @@ where
 {
     type Response = Response<R>;
     type Error = S::Error;
-    type Future = ResponseFuture<R, S::Error>;
+    type Future = BoxFuture<'static, Result<Response<R>, S::Error>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(context)
@@ -41,7 +38,7 @@ where
         let clone = self.inner.clone();
         let mut ready = std::mem::replace(&mut self.inner, clone);
         let verifier = self.verifier.clone();
-        ResponseFuture(Box::pin(async move {
+        Box::pin(async move {
             let (mut parts, body) = request.into_parts();
             if is_wake(&parts.headers) && matches!(Box::pin(screen(&mut parts)).await, Screened::Idle) {
                 return Ok(ack_idle().map(R::from));
@@ -57,24 +54,6 @@ where
                 Ok(()) => ready.call(Request::from_parts(parts, body)).await,
                 Err(response) => Ok(response.map(R::from)),
             }
-        }))
-    }
-}
-
-/// The response to one request.
-#[must_use = "the request is not handled before this is awaited"]
-pub struct ResponseFuture<R, E>(BoxFuture<'static, Result<Response<R>, E>>);
-
-impl<R, E> Future for ResponseFuture<R, E> {
-    type Output = Result<Response<R>, E>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.as_mut().poll(context)
-    }
-}
-
-impl<R, E> fmt::Debug for ResponseFuture<R, E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ResponseFuture").finish_non_exhaustive()
+        })
     }
 }
