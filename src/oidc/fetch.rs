@@ -50,11 +50,18 @@ pub(super) enum FetchError {
 impl KeyServer {
     /// Checks the URL. Does not connect.
     pub(super) fn new(url: &str) -> Result<Self, InvalidPushAuth> {
-        let url = url.parse::<Uri>().ok().filter(is_safe).ok_or(InvalidPushAuth::KeysUrl)?;
+        // The message leaves the URL out, because it may have a password.
+        let url = url.parse::<Uri>().ok().filter(is_safe).ok_or_else(|| {
+            InvalidPushAuth::of(
+                "PUSHONCE_PUSH_KEYS_URL",
+                "the URL of the keys is invalid or not safe: expected https, or http to this machine, without a password",
+            )
+        })?;
         // `jsonwebtoken` panics if a build has two providers and none is installed. An error means that one is.
         let _ = jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default();
         // `is_safe` has checked the URL.
-        let client = https_client().map_err(|error| InvalidPushAuth::Tls { what: error.to_string() })?;
+        let client =
+            https_client().map_err(|error| InvalidPushAuth::new(format!("TLS cannot be set up: {error}")))?;
         Ok(Self { url, client })
     }
 

@@ -13,7 +13,7 @@ use super::service::PushAuthService;
 use super::token::{EVENT_GRID, Expected, Issuer};
 use super::verifier::{Mode, Verifier};
 use crate::sender::{EventGrid, Sender};
-use pushonce_core::__private::env::{Env, NotUnicode, clean};
+use pushonce_core::__private::env::{Env, MISNAMED_PUSH_AUTH, NotUnicode, clean};
 use pushonce_core::disabled::reject_on_cloud_run;
 use pushonce_core::meter;
 use pushonce_core::time::{Clock, system_clock};
@@ -108,18 +108,29 @@ impl PushAuthLayer {
     pub fn from_env() -> Result<Option<Self>, InvalidPushAuth> {
         let Env { push_auth, has_misnamed_push_auth, is_cloud_run_service: on_cloud_run, .. } = Env::read();
         if has_misnamed_push_auth {
-            return Err(InvalidPushAuth::Misnamed);
+            return Err(InvalidPushAuth::new(MISNAMED_PUSH_AUTH));
         }
-        let [mode, audiences, callers, url] = push_auth
-            .map(|variable| variable.map_err(|NotUnicode(name)| InvalidPushAuth::NotUnicode { name }));
+        let [mode, audiences, callers, url] = push_auth.map(|variable| {
+            variable.map_err(|NotUnicode(name)| InvalidPushAuth::new(format!("`{name}` is not UTF-8")))
+        });
         let (mode, audiences, callers, url) = (mode?, split_list(&audiences?), split_list(&callers?), url?);
         if !url.is_empty() {
-            reject_on_cloud_run("PUSHONCE_PUSH_KEYS_URL").map_err(InvalidPushAuth::TestVariableError)?;
+            reject_on_cloud_run("PUSHONCE_PUSH_KEYS_URL")
+                .map_err(|error| InvalidPushAuth::new(error.to_string()))?;
         }
         // There is no default, because neither mode is right for every service.
         let mut layer = match &*mode {
-            "" if on_cloud_run => return Err(InvalidPushAuth::Unset),
-            "" if !audiences.is_empty() || !callers.is_empty() => return Err(InvalidPushAuth::Missing),
+            "" if on_cloud_run => {
+                return Err(InvalidPushAuth::new(
+                    "`PUSHONCE_PUSH_AUTH` is not set: on Cloud Run choose `verify`, `platform` (only if the service requires \
+                     authentication) or `none`",
+                ));
+            }
+            "" if !audiences.is_empty() || !callers.is_empty() => {
+                return Err(InvalidPushAuth::new(
+                    "`PUSHONCE_PUSH_AUTH` is not set, but a push audience or service account is: set it to `verify` or `platform`",
+                ));
+            }
             "" => return Ok(None),
             "none" => {
                 if on_cloud_run {
@@ -131,12 +142,16 @@ impl PushAuthLayer {
             }
             "verify" => Self::verify(audiences, callers),
             "platform" => Self::platform(audiences, callers),
-            _ => return Err(InvalidPushAuth::Mode { value: mode }),
+            _ => {
+                return Err(InvalidPushAuth::new(format!(
+                    "`PUSHONCE_PUSH_AUTH` is {mode:?}: expected `verify`, `platform` or `none`"
+                )));
+            }
         };
         if !url.is_empty() {
             layer = layer.keys_url(url);
         }
-        layer.check().map_err(|source| InvalidPushAuth::Environment { mode, source: Box::new(source) })?;
+        layer.check().map_err(|error| error.in_mode(&mode))?;
         Ok(Some(layer))
     }
 

@@ -106,15 +106,27 @@ impl Verifier {
 
 impl Expected {
     pub(super) fn checked(&self) -> Result<(), InvalidPushAuth> {
+        const AUDIENCE: &str = "PUSHONCE_PUSH_AUDIENCE";
+        const CALLER: &str = "PUSHONCE_PUSH_SERVICE_ACCOUNT";
         if self.audiences.is_empty() {
-            return Err(InvalidPushAuth::NoAudience);
+            return Err(InvalidPushAuth::of(
+                AUDIENCE,
+                "there is no audience: expected the audience of the push subscription",
+            ));
         }
+        // An audience alone proves nothing, because anybody can get a token for any audience.
         if self.callers.is_empty() {
-            return Err(InvalidPushAuth::NoCaller);
+            return Err(InvalidPushAuth::of(
+                CALLER,
+                "there is no caller: expected the e-mail of the push subscription's service account",
+            ));
         }
         let blank = |text: &&String| text.is_empty() || text.trim() != *text;
         if let Some(value) = self.audiences.iter().find(blank) {
-            return Err(InvalidPushAuth::Audience { value: value.clone() });
+            return Err(InvalidPushAuth::of(
+                AUDIENCE,
+                format!("the audience {value:?} is blank or has whitespace around it"),
+            ));
         }
         let is_email = |text: &str| {
             let parts = text.split_once('@');
@@ -123,7 +135,10 @@ impl Expected {
         };
         let is_caller = |caller: &String| self.issuer != Issuer::Google || is_email(caller);
         match self.callers.iter().find(|caller| !is_caller(caller)) {
-            Some(value) => Err(InvalidPushAuth::Caller { value: value.clone() }),
+            Some(value) => Err(InvalidPushAuth::of(
+                CALLER,
+                format!("the caller {value:?} is not the e-mail of a service account"),
+            )),
             None => Ok(()),
         }
     }

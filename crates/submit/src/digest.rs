@@ -10,8 +10,7 @@ use pushonce_core::key::hex;
 /// strings don't matter. Numbers are compared by their exact decimal value: `1.0` equals `1`, and two
 /// different integers of nineteen digits stay different.
 pub(super) fn json(text: &str) -> Result<String, InvalidSubmission> {
-    let canonical =
-        canonicalize(text).map_err(|error| InvalidSubmission::Input { what: error.to_string() })?;
+    let canonical = canonicalize(text).map_err(InvalidSubmission::input)?;
     Ok(digest("json", canonical.text.as_bytes()))
 }
 
@@ -58,7 +57,7 @@ mod tests {
         let nested = |depth| format!("{}1{}", "[".repeat(depth), "]".repeat(depth));
         assert!(json(&nested(MAX_DEPTH)).is_ok());
         for text in [nested(MAX_DEPTH + 1), nested(1_000_000), "[{\"a\":".repeat(65), "[".repeat(129)] {
-            assert!(matches!(json(&text), Err(InvalidSubmission::Input { what }) if what.contains("128")));
+            assert!(json(&text).unwrap_err().to_string().contains("128"));
         }
         // Arrays side by side and brackets in strings don't count as nesting.
         for text in ["[[],".repeat(99) + "1" + &"]".repeat(99), format!("[{}1]", "[],".repeat(999))] {

@@ -13,7 +13,7 @@ use pushonce_core::time::{NoAnswer, answer_within};
 pub(super) fn check(submission: &Submission, task: &Task) -> Result<(), InvalidSubmission> {
     let message = message(submission, task);
     match submission.settings.publisher.check_message(&message).err().or_else(|| violated_limit(&message)) {
-        Some(what) => Err(InvalidSubmission::Message { what }),
+        Some(what) => Err(InvalidSubmission::new(format!("the message can't be published: {what}"))),
         None => Ok(()),
     }
 }

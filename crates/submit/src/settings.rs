@@ -5,7 +5,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use super::validate::{self, InvalidSubmission};
-use pushonce::publish::{InvalidTopic, Publisher};
+use pushonce::publish::Publisher;
 use pushonce_core::store::Store;
 
 /// Stores keep microseconds, and no store responds within a millisecond.
@@ -40,14 +40,20 @@ impl Settings {
         ];
         let wrong = times.into_iter().find(|(_, value)| *value < MIN_DURATION || *value > MAX_DURATION);
         if let Some((name, value)) = wrong {
-            return Err(InvalidSubmitter::Time { name, value });
+            let message =
+                format!("`{name}` is {value:?}: expected at least a millisecond and at most a year");
+            return Err(InvalidSubmitter { message, source: None });
         }
         for name in self.queues.keys() {
-            validate::name("queue", name)
-                .map_err(|source| InvalidSubmitter::Queue { name: name.clone(), source })?;
+            validate::name("queue", name).map_err(|source| InvalidSubmitter {
+                message: format!("invalid queue name `{name}`"),
+                source: Some(source),
+            })?;
         }
         for topic in self.queues.values().chain([&self.topic]) {
-            self.publisher.check(topic)?;
+            self.publisher
+                .check(topic)
+                .map_err(|error| InvalidSubmitter { message: error.to_string(), source: None })?;
         }
         Ok(())
     }
@@ -72,27 +78,10 @@ pub enum Overload {
 
 /// A setting of the submitter is invalid. Nothing was submitted. Correct the program.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum InvalidSubmitter {
-    /// A time is too short or too long.
-    #[error("`{name}` is {value:?}: expected at least a millisecond and at most a year")]
-    Time {
-        /// The setting's name.
-        name: &'static str,
-        /// Its value.
-        value: Duration,
-    },
-    /// The name of a queue is invalid.
-    #[error("invalid queue name `{name}`")]
-    Queue {
-        /// Its name.
-        name: String,
-        /// What is wrong with it.
-        source: InvalidSubmission,
-    },
-    /// The publisher has no such topic.
-    #[error(transparent)]
-    Topic(#[from] InvalidTopic),
+#[error("{message}")]
+pub struct InvalidSubmitter {
+    message: String,
+    source: Option<InvalidSubmission>,
 }
 
 pushonce_core::debug_as_text!(InvalidSubmitter);

@@ -140,7 +140,9 @@ impl Submission {
         }
         for (what, time) in [("idempotency ttl", Some(self.ttl)), ("time to run", self.run_within)] {
             if time.is_some_and(|time| time.is_zero() || time > MAX_DURATION) {
-                return Err(InvalidSubmission::Time { what });
+                return Err(InvalidSubmission::new(format!(
+                    "invalid {what}: expected more than zero and at most a year"
+                )));
             }
         }
         for name in self.attributes.keys() {
@@ -150,7 +152,7 @@ impl Submission {
                 name if name.starts_with("goog") => "starts with `goog`, which is reserved for Google",
                 _ => continue,
             };
-            return Err(InvalidSubmission::Attribute { name: name.clone(), problem });
+            return Err(InvalidSubmission::new(format!("the attribute `{name}` {problem}")));
         }
         Ok(())
     }

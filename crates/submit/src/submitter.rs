@@ -102,7 +102,7 @@ impl Submitter {
         match serde_json::to_string(input) {
             Ok(input) => self.submit_json(task_type, input),
             Err(error) => {
-                let invalid = InvalidSubmission::Input { what: error.to_string() };
+                let invalid = InvalidSubmission::input(error);
                 Submission::new(&self.0, task_type.into(), Bytes::new(), Err(invalid))
             }
         }

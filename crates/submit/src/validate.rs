@@ -1,5 +1,7 @@
 //! The rules for keys and names in a submission.
 
+use std::fmt::Display;
+
 /// In bytes. A key of this length fits an HTTP header, a message attribute and a database column.
 const KEY_LIMIT: usize = 255;
 /// In bytes, for task types, queues, tenants and custom scopes. So a scope with a tenant fits a message attribute.
@@ -7,60 +9,37 @@ const NAME_LIMIT: usize = 128;
 
 /// A submission is invalid. Nothing was recorded or published. Return 400.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum InvalidSubmission {
-    /// The idempotency key is empty, blank, too long, or has control characters.
-    #[error(
-        "the idempotency key {problem}: expected 1 to 255 bytes that are not blank and have no control characters"
-    )]
-    Key {
-        /// What is wrong with it.
-        problem: &'static str,
-    },
-    /// A name is empty, blank, too long, or has control characters.
-    #[error(
-        "the {what} {problem}: expected 1 to 128 bytes that are not blank and have no control characters"
-    )]
-    Name {
-        /// Which name.
-        what: &'static str,
-        /// What is wrong with it.
-        problem: &'static str,
-    },
-    /// The attribute's name is reserved for this library or for Google.
-    #[error("the attribute `{name}` {problem}")]
-    Attribute {
-        /// Its name.
-        name: String,
-        /// What is wrong with it.
-        problem: &'static str,
-    },
-    /// Pub/Sub does not accept the message: it is too large, or has too many or too long attributes.
-    #[error("the message can't be published: {what}")]
-    Message {
-        /// What is too large, and Pub/Sub's limit.
-        what: String,
-    },
-    /// The input is not valid JSON.
-    #[error("the input is not valid JSON: {what}")]
-    Input {
-        /// What is wrong. It never quotes the input.
-        what: String,
-    },
-    /// A time is zero or too long.
-    #[error("invalid {what}: expected more than zero and at most a year")]
-    Time {
-        /// Which time.
-        what: &'static str,
-    },
+#[error("{message}")]
+pub struct InvalidSubmission {
+    message: String,
+    /// Whether the idempotency key is invalid, which has an error code of its own over HTTP.
+    pub(crate) is_key: bool,
+}
+
+impl InvalidSubmission {
+    pub(super) fn new(message: String) -> Self {
+        Self { message, is_key: false }
+    }
+
+    /// `error` must not quote the input.
+    pub(super) fn input(error: impl Display) -> Self {
+        Self::new(format!("the input is not valid JSON: {error}"))
+    }
 }
 
 pub(super) fn key(text: &str) -> Result<(), InvalidSubmission> {
-    problem(text, KEY_LIMIT).map_or(Ok(()), |problem| Err(InvalidSubmission::Key { problem }))
+    check("idempotency key", text, KEY_LIMIT).map_err(|invalid| InvalidSubmission { is_key: true, ..invalid })
 }
 
-pub(super) fn name(what: &'static str, text: &str) -> Result<(), InvalidSubmission> {
-    problem(text, NAME_LIMIT).map_or(Ok(()), |problem| Err(InvalidSubmission::Name { what, problem }))
+pub(super) fn name(what: &str, text: &str) -> Result<(), InvalidSubmission> {
+    check(what, text, NAME_LIMIT)
+}
+
+fn check(what: &str, text: &str, limit: usize) -> Result<(), InvalidSubmission> {
+    let Some(problem) = problem(text, limit) else { return Ok(()) };
+    Err(InvalidSubmission::new(format!(
+        "the {what} {problem}: expected 1 to {limit} bytes that are not blank and have no control characters"
+    )))
 }
 
 fn problem(text: &str, limit: usize) -> Option<&'static str> {

@@ -1,39 +1,40 @@
 //! Checks a layer's options at startup.
 
+use std::fmt::Display;
+
 use super::{Config, Mode};
 use crate::body::Limits;
 use crate::delivery::pointer;
 use crate::inbox::storage::credentials::FieldPolicy;
-use crate::key_rule::{KeyRule, KeyRuleError};
+use crate::key_rule::KeyRule;
 use crate::layer::options::Options;
-use crate::publish::InvalidTopic;
 use crate::push_auth::PushAuth;
 use crate::sizing::{Finding, InvalidSizing, Sizing};
 use pushonce_core::__private::env::Env;
-use pushonce_core::disabled::{TestVariableError, disabled};
-use pushonce_core::execution::{InvalidSetting, Settings};
-use pushonce_core::key::{Consumer, InvalidKey};
+use pushonce_core::disabled::disabled;
+use pushonce_core::execution::Settings;
+use pushonce_core::key::Consumer;
 use pushonce_core::outcome::Outcome;
 use pushonce_core::store::record::RunMode;
 
 impl Config {
     pub(in crate::layer) fn validate(options: Options) -> Result<Self, InvalidLayer> {
-        let is_disabled = options.reads_env && disabled().map_err(InvalidLayer::Disabled)?;
-        let consumer = Consumer::new(&options.consumer_name).map_err(InvalidLayer::Consumer)?;
-        options.settings.checked().map_err(InvalidLayer::Setting)?;
-        let sizing_warnings = check_sizing(&options).map_err(InvalidLayer::Sizing)?;
+        let is_disabled = options.reads_env && disabled().map_err(InvalidLayer::new)?;
+        let consumer = Consumer::new(&options.consumer_name).map_err(InvalidLayer::new)?;
+        options.settings.checked().map_err(InvalidLayer::new)?;
+        let sizing_warnings = check_sizing(&options).map_err(InvalidLayer::new)?;
         let auth = match &options.sender {
             _ if !options.reads_env => None,
             Some(sender) if !sender.profile().has_google_token => None,
-            sender => PushAuth::from_env(sender.clone()).map_err(InvalidLayer::PushAuth)?,
+            sender => PushAuth::from_env(sender.clone()).map_err(InvalidLayer::new)?,
         };
         if auth.is_none() {
             crate::push_auth::note_public_route();
         }
-        options.rules().try_for_each(KeyRule::check).map_err(InvalidLayer::Key)?;
+        options.rules().try_for_each(KeyRule::check).map_err(InvalidLayer::new)?;
         let fields: Vec<_> = options.rules().flat_map(KeyRule::fields).collect();
         let field_policy = FieldPolicy::new(&options.stored_fields, &options.omitted_fields, &fields)
-            .map_err(InvalidLayer::DeadLetters)?;
+            .map_err(InvalidLayer::new)?;
         let mode = if options.sender.as_ref().is_some_and(|sender| sender.wants_answers()) {
             Mode::Api
         } else {
@@ -42,14 +43,19 @@ impl Config {
         let (period, length) = options.key.period().unzip();
         if let Some(needed) = length.map(|length| 2 * length).filter(|needed| options.settings.ttl < *needed)
         {
-            return Err(InvalidLayer::Period { hours: needed.as_secs() / 3600 });
+            let hours = needed.as_secs() / 3600;
+            let ttl = if hours % 24 == 0 { format!("{} days", hours / 24) } else { format!("{hours} hours") };
+            return Err(InvalidLayer(format!(
+                "`ttl` must cover two of the key's periods, or a forced run could repeat the last job: set it to at least {ttl}"
+            )));
         }
         let has_fallback = options.rules().any(KeyRule::has_fallback);
         let compared_paths =
             options.compared.iter().map(|member| pointer::parse(member.trim())).collect::<Result<_, _>>();
-        let compared_paths = compared_paths.map_err(InvalidLayer::Compare)?;
+        let compared_paths = compared_paths.map_err(|why| InvalidLayer::unusable("compare", why))?;
         if options.explicit.check && !options.compared.is_empty() {
-            return Err(InvalidLayer::Compare(
+            return Err(InvalidLayer::unusable(
+                "compare",
                 "`payload_check` compares the whole data, or nothing: remove one of them",
             ));
         }
@@ -71,10 +77,12 @@ impl Config {
             sizing_warnings,
         };
         config.check_options()?;
-        config.check_newest().map_err(InvalidLayer::Newest)?;
-        config.check_timers().map_err(InvalidLayer::Timers)?;
-        config.check_concurrency().map_err(InvalidLayer::Concurrency)?;
-        config.check_dead_letters().map_err(InvalidLayer::DeadLetters)?;
+        config.check_newest().map_err(|why| InvalidLayer::unusable("newest", why))?;
+        config
+            .check_timers()
+            .map_err(|why| InvalidLayer(format!("`timers` and `deferred` can't work: {why}")))?;
+        config.check_concurrency().map_err(|why| InvalidLayer(format!("`concurrency` {why}")))?;
+        config.check_dead_letters().map_err(InvalidLayer::new)?;
         Ok(config)
     }
 
@@ -147,47 +155,53 @@ impl Config {
 
     fn check_options(&self) -> Result<(), InvalidLayer> {
         if self.has_keys_per_route && self.shares_consumer {
-            return Err(InvalidLayer::KeysPerRoute);
+            return Err(InvalidLayer::new(
+                "`keys_per_route` keeps paths apart, and `shared_consumer` lets them share their keys: remove one",
+            ));
         }
         if !self.is_deferred && self.sender.as_ref().is_some_and(|sender| sender.profile().defers_commands) {
-            return Err(InvalidLayer::Sender("commands can be deferred only on a route with `deferred`"));
+            return Err(InvalidLayer::new("commands can be deferred only on a route with `deferred`"));
         }
         if let Some(Err(why)) = self.sender.as_ref().map(|sender| sender.check()) {
-            return Err(InvalidLayer::Sender(why));
+            return Err(InvalidLayer::new(why));
         }
         let Limits { body, budget, .. } = self.limits;
         if body == 0 || budget < body {
-            return Err(InvalidLayer::Limits { body, budget });
+            return Err(InvalidLayer(format!(
+                "`body_limit` is {body} bytes: expected more than zero, and at most the {budget} that the process may buffer"
+            )));
         }
         for (publisher, topic) in self.dead_letters.iter().chain(&self.next_slices) {
-            publisher.check(topic).map_err(InvalidLayer::Topic)?;
+            publisher.check(topic).map_err(InvalidLayer::new)?;
         }
         if self.next_slices.is_some() && self.settings.mode == RunMode::AtMostOnce {
-            return Err(InvalidLayer::Slices("`at_most_once` never runs a handler again"));
+            return Err(InvalidLayer::unusable("slices", "`at_most_once` never runs a handler again"));
         }
         if self.next_slices.is_some()
             && self.sender.as_ref().is_some_and(|sender| !sender.profile().takes_slices)
         {
-            return Err(InvalidLayer::Slices(
+            return Err(InvalidLayer::unusable(
+                "slices",
                 "this sender can't deliver them: put its events into a queue with `sender::enqueue`",
             ));
         }
         if self.next_slices.is_some()
             && (!self.fields.is_empty() || self.methods.iter().any(|method| self.adds_method(method)))
         {
-            return Err(InvalidLayer::Slices(
+            return Err(InvalidLayer::unusable(
+                "slices",
                 "the next slice is another request, without this one's method, path, headers, query or form: take the key \
                  from the data or an attribute, and remove `guard_methods`",
             ));
         }
         if let Some(status) = self.duplicate_status {
             if self.mode == Mode::Api {
-                return Err(InvalidLayer::Sender(
+                return Err(InvalidLayer::new(
                     "this sender's duplicates get the first response: remove the duplicate status",
                 ));
             }
             if !matches!(status.as_u16(), 200..=202 | 204) {
-                return Err(InvalidLayer::Sender(
+                return Err(InvalidLayer::new(
                     "the duplicate status must be 200, 201, 202 or 204, or the sender would retry",
                 ));
             }
@@ -196,7 +210,10 @@ impl Config {
             Some((outcome, _))
                 if self.sender.as_ref().is_none_or(|sender| sender.profile().has_google_token) =>
             {
-                Err(InvalidLayer::Hook { outcome: *outcome })
+                Err(InvalidLayer(format!(
+                    "the hook on `{outcome}` would never be called, because a wrong push token is refused before the message is read; \
+                     use the metric `pushonce_unauthorized_total` or the log"
+                )))
             }
             _ => Ok(()),
         }
@@ -220,83 +237,17 @@ fn check_sizing(options: &Options) -> Result<Vec<Finding>, InvalidSizing> {
 
 /// The settings of a layer are invalid. Correct what the message names, then start the service.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
-pub enum InvalidLayer {
-    /// The consumer's name is invalid.
-    #[error(transparent)]
-    Consumer(InvalidKey),
-    /// A duration is zero or overflows.
-    #[error(transparent)]
-    Setting(InvalidSetting),
-    /// The lease, time limit or TTL doesn't fit the push subscription, or the subscription's variables are invalid.
-    #[error(transparent)]
-    Sizing(InvalidSizing),
-    /// The environment variables that configure the push token check are invalid.
-    #[error("{0}")]
-    PushAuth(String),
-    /// A key rule can never find a key.
-    #[error(transparent)]
-    Key(KeyRuleError),
-    /// A pointer of `compare` is invalid, or the route also has a `payload_check`.
-    #[error("`compare` can't work: {0}")]
-    Compare(&'static str),
-    /// The settings of the sender are invalid.
-    #[error("{0}")]
-    Sender(&'static str),
-    /// `body_limit` is zero, or larger than `body_budget`.
-    #[error(
-        "`body_limit` is {body} bytes: expected more than zero, and at most the {budget} that the process may buffer"
-    )]
-    Limits {
-        /// The limit of one body.
-        body: usize,
-        /// The budget of the process.
-        budget: usize,
-    },
-    /// The topic given to `dead_letters` or `slices` is invalid.
-    #[error(transparent)]
-    Topic(InvalidTopic),
-    /// `slices` can't be used with this route's sender or other options.
-    #[error("`slices` can't work: {0}")]
-    Slices(&'static str),
-    /// A hook was registered with `on` for an outcome that this layer never reports.
-    #[error(
-        "the hook on `{outcome}` would never be called, because a wrong push token is refused before the message is read; \
-         use the metric `pushonce_unauthorized_total` or the log"
-    )]
-    Hook {
-        /// The hook's outcome.
-        outcome: Outcome,
-    },
-    /// `PUSHONCE_DISABLED` has an invalid value, or is set on Cloud Run.
-    #[error(transparent)]
-    Disabled(TestVariableError),
-    /// An option for dead letters, replays or stored fields is invalid, or conflicts with another option.
-    #[error("{0}")]
-    DeadLetters(&'static str),
-    /// `newest` or `supersede` is missing an option that it requires, or conflicts with another option.
-    #[error("`newest` can't work: {0}")]
-    Newest(&'static str),
-    /// `timers` or `deferred` can't be used with the other options, or in this environment.
-    #[error("`timers` and `deferred` can't work: {0}")]
-    Timers(String),
-    /// `concurrency` is zero, or the route has no timers.
-    #[error("`concurrency` {0}")]
-    Concurrency(&'static str),
-    /// The key has a calendar period, and the TTL doesn't cover two of them.
-    #[error(
-        "`ttl` must cover two of the key's periods, or a forced run could repeat the last job: set it to at least {}",
-        if hours % 24 == 0 { format!("{} days", hours / 24) } else { format!("{hours} hours") }
-    )]
-    Period {
-        /// The shortest TTL.
-        hours: u64,
-    },
-    /// Both `keys_per_route` and `shared_consumer` are set.
-    #[error(
-        "`keys_per_route` keeps paths apart, and `shared_consumer` lets them share their keys: remove one"
-    )]
-    KeysPerRoute,
-}
+#[error("{0}")]
+pub struct InvalidLayer(String);
 
 pushonce_core::debug_as_text!(InvalidLayer);
+
+impl InvalidLayer {
+    fn new(message: impl Display) -> Self {
+        Self(message.to_string())
+    }
+
+    fn unusable(option: &str, why: &str) -> Self {
+        Self(format!("`{option}` can't work: {why}"))
+    }
+}

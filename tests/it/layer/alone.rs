@@ -7,7 +7,6 @@ use axum::body::Body;
 use axum::routing::{any, post};
 use http::{Method, Request};
 use pushonce::key::attribute;
-use pushonce::layer::InvalidLayer;
 use pushonce::sender::CloudTasks;
 use pushonce::store::record::{Ended, State};
 use pushonce::{Drained, Failure, Lease, drain};
@@ -84,8 +83,8 @@ fn a_layer_cannot_be_disabled_on_cloud_run() {
     let variables = [("PUSHONCE_DISABLED", "1"), ("K_SERVICE", "orders")];
     alone("a_layer_cannot_be_disabled_on_cloud_run", &variables, async {
         let world = World::new();
-        let refused = world.layer().check();
-        assert!(matches!(refused, Err(InvalidLayer::Disabled(_))), "{refused:?}");
+        let refused = world.layer().check().unwrap_err();
+        assert!(refused.to_string().starts_with("`PUSHONCE_DISABLED` is for tests only"), "{refused}");
         let built = std::panic::catch_unwind(|| app(Runs::default().answering(&[200]), World::new().layer()));
         assert!(built.is_err());
     });

@@ -14,7 +14,7 @@ use base64::prelude::BASE64_STANDARD;
 use http::Request;
 use pushonce::guard::mutex;
 use pushonce::key::{IntoKey as _, attribute, key_fn};
-use pushonce::layer::{End, InvalidLayer};
+use pushonce::layer::End;
 use pushonce::store::record::{Ended, Progress, State};
 use pushonce::store::{BoxError, Force, Reset};
 use pushonce::{Ack, DeadLetter, Failure, History, IdempotentLayer, Lease, lock};
@@ -538,7 +538,7 @@ fn a_blank_topic_is_refused() {
     for topic in ["", "  "] {
         let layer = world.layer().dead_letters(FakeTopic::new(), topic);
         let refused = layer.check().unwrap_err();
-        assert!(matches!(refused, InvalidLayer::Topic(_)), "{refused:?}");
+        assert!(refused.to_string().starts_with("the topic is"), "{refused}");
         assert!(refused.to_string().contains("projects/p/topics/"), "{refused}");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pushonce::guard::{RunError, mutex};
 use pushonce::key::{attribute, key_fn};
-use pushonce::layer::{InvalidLayer, PayloadCheck};
+use pushonce::layer::PayloadCheck;
 use pushonce::{DeadLetter, Failure, IdempotentLayer, Outcome};
 use pushonce_testing::chaos::{Fault, On};
 use serde_json::json;
@@ -112,7 +112,6 @@ fn a_hook_that_would_never_be_called_is_refused() {
     let layer = World::new().layer().on(Outcome::Ran, |_| Ok(()));
     assert!(layer.check().is_ok());
     let refused = layer.on(Outcome::Unauthorized, |_| Ok(())).check().unwrap_err();
-    assert!(matches!(refused, InvalidLayer::Hook { outcome: Outcome::Unauthorized }), "{refused:?}");
     assert!(refused.to_string().starts_with("the hook on `unauthorized` would never be called"), "{refused}");
 }
 

@@ -6,14 +6,14 @@ use axum::Router;
 use axum::body::Body;
 use axum::routing::any;
 use http::{Method, Request};
-use pushonce::oidc::{InvalidPushAuth, PushAuthLayer};
+use pushonce::oidc::PushAuthLayer;
 use pushonce_testing::{Claims, KeyServer};
 use tower::ServiceExt as _;
 
 use crate::fixture::secs;
 use crate::oidc::fixture::{AUDIENCE, CALLER, Mode, World};
 
-fn invalid(audiences: &[&str], callers: &[&str]) -> [InvalidPushAuth; 2] {
+fn invalid(audiences: &[&str], callers: &[&str]) -> [String; 2] {
     let layers = [
         PushAuthLayer::verify(audiences.iter().copied(), callers.iter().copied()),
         PushAuthLayer::platform(audiences.iter().copied(), callers.iter().copied()),
@@ -24,23 +24,24 @@ fn invalid(audiences: &[&str], callers: &[&str]) -> [InvalidPushAuth; 2] {
         let panic = std::panic::catch_unwind(router).unwrap_err();
         let said = panic.downcast_ref::<String>().unwrap();
         assert_eq!(*said, format!("invalid `PushAuthLayer`: {error}"));
-        error
+        error.to_string()
     })
 }
 
 #[test]
 fn a_layer_needs_an_audience_and_a_caller() {
-    let both = |error: InvalidPushAuth| [error.clone(), error];
-    assert_eq!(invalid(&[], &[CALLER]), both(InvalidPushAuth::NoAudience));
-    assert_eq!(invalid(&[AUDIENCE], &[]), both(InvalidPushAuth::NoCaller));
-    assert_eq!(invalid(&[], &[]), both(InvalidPushAuth::NoAudience));
+    let no_audience = "there is no audience: expected the audience of the push subscription";
+    let no_caller = "there is no caller: expected the e-mail of the push subscription's service account";
+    assert_eq!(invalid(&[], &[CALLER]), [no_audience; 2]);
+    assert_eq!(invalid(&[AUDIENCE], &[]), [no_caller; 2]);
+    assert_eq!(invalid(&[], &[]), [no_audience; 2]);
     for audience in ["", " ", " https://a.example.com", "https://a.example.com\n"] {
-        let expected = InvalidPushAuth::Audience { value: audience.to_owned() };
-        assert_eq!(invalid(&[AUDIENCE, audience], &[CALLER]), both(expected));
+        let expected = format!("the audience {audience:?} is blank or has whitespace around it");
+        assert_eq!(invalid(&[AUDIENCE, audience], &[CALLER]), [expected.as_str(); 2]);
     }
     for caller in ["", "pusher", "@example.com", "pusher@", "a@b, c@d", " pusher@example.com", "*"] {
-        let expected = InvalidPushAuth::Caller { value: caller.to_owned() };
-        assert_eq!(invalid(&[AUDIENCE], &[CALLER, caller]), both(expected));
+        let expected = format!("the caller {caller:?} is not the e-mail of a service account");
+        assert_eq!(invalid(&[AUDIENCE], &[CALLER, caller]), [expected.as_str(); 2]);
     }
 }
 
@@ -49,7 +50,7 @@ fn an_unsafe_keys_url_is_refused() {
     for url in ["http://keys.example.com/", "keys", "https://u:pa55w0rd@keys.example.com/"] {
         let layer = PushAuthLayer::verify([AUDIENCE], [CALLER]).keys_url(url);
         let error = layer.check().unwrap_err();
-        assert_eq!(error, InvalidPushAuth::KeysUrl);
+        assert!(error.to_string().starts_with("the URL of the keys is invalid or not safe"), "{error}");
         assert!(!error.to_string().contains("pa55w0rd") && !format!("{layer:?}").contains("pa55w0rd"));
         // A later setting replaces the invalid URL, and `platform` ignores it.
         layer.keys_url("https://keys.example.com/").check().unwrap();

@@ -33,7 +33,7 @@ impl From<SubmitError> for Problem {
                 Code::Conflict,
                 "The key belongs to a task with another input or type. Use another key, or the same input and type.",
             ),
-            SubmitError::Invalid(invalid @ InvalidSubmission::Key { .. }) => {
+            SubmitError::Invalid(invalid) if invalid.is_key => {
                 Self::new(Code::InvalidKey, sentence(&invalid))
             }
             SubmitError::Invalid(invalid) => Self::new(Code::InvalidSubmission, sentence(&invalid)),

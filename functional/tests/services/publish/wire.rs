@@ -8,7 +8,7 @@ use gcloud_sdk::tonic::Code;
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::{IdempotentLayer, Store};
 use pushonce_submit::Submitter;
-use pushonce_submit::publish::{CloudPubSub, CloudTasksPublisher, InvalidPublisher};
+use pushonce_submit::publish::{CloudPubSub, CloudTasksPublisher};
 use pushonce_testing::support::deadline::Deadline;
 use tokio::net::TcpListener;
 
@@ -239,11 +239,10 @@ async fn invalid_settings_are_refused_by_the_builder() {
     for host in ["", "localhost", "http://localhost:8085", "user@localhost:8085", "local host:1"] {
         let built = CloudPubSub::builder().emulator(host).build();
         let error = built.expect_err(host);
-        assert!(matches!(error, InvalidPublisher::Emulator { .. }), "{host}: {error}");
         assert!(error.to_string().contains("expected host:port"), "{error}");
     }
     let built = CloudPubSub::builder().emulator("localhost:8085").timeout(Duration::ZERO).build();
-    assert!(matches!(built, Err(InvalidPublisher::Timeout)), "{built:?}");
+    assert_eq!(built.unwrap_err().to_string(), "the publisher's timeout is zero: expected more");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pushonce::store::Memory;
-use pushonce_submit::{InvalidSubmission, Scope, Submission, SubmitError, Submitter};
+use pushonce_submit::{Scope, Submission, SubmitError, Submitter};
 use pushonce_testing::support::fake_topic::FakeTopic;
 
 use crate::submit::fixture::{World, tasks_of};
@@ -43,16 +43,16 @@ async fn an_invalid_submission_leaves_no_record_and_no_message() {
     for (what, submission) in refused {
         let shown = format!("{submission:?}");
         let Err(SubmitError::Invalid(error)) = submission.send().await else { panic!("sent: {shown}") };
-        let found = match error {
-            InvalidSubmission::Key { .. } => "key",
-            InvalidSubmission::Name { .. } => "name",
-            InvalidSubmission::Time { .. } => "time",
-            InvalidSubmission::Attribute { .. } => "attribute",
-            InvalidSubmission::Message { .. } => "message",
-            InvalidSubmission::Input { .. } => "input",
-            other => panic!("{other:?}"),
+        let expected = match what {
+            "key" => "expected 1 to 255 bytes",
+            "name" => "expected 1 to 128 bytes",
+            "time" => "expected more than zero and at most a year",
+            "attribute" => "is reserved",
+            "message" => "the message can't be published",
+            "input" => "the input is not valid JSON",
+            other => panic!("{other}"),
         };
-        assert_eq!(found, what, "{shown}");
+        assert!(error.to_string().contains(expected), "{error}: {shown}");
     }
     assert_eq!((world.store.spaces().len(), world.tasks().len()), (0, 0));
     // A corrected submission can use the same key.

@@ -23,7 +23,7 @@ use self::error::{not_connected, publish_error};
 pub use self::tasks::CloudTasksPublisher;
 use super::limits;
 use pushonce::publish::{InvalidTopic, Message, PublishError, Publisher};
-use pushonce_core::disabled::{self, TestVariableError};
+use pushonce_core::disabled;
 use pushonce_core::google;
 use pushonce_core::store::{BoxError, BoxFuture};
 
@@ -79,7 +79,7 @@ impl CloudPubSub {
     /// [`InvalidPublisher`]. Correct the configuration.
     pub fn from_env() -> Result<Self, InvalidPublisher> {
         let builder = Self::builder();
-        match disabled::emulator(EMULATOR)? {
+        match disabled::emulator(EMULATOR).map_err(|error| InvalidPublisher::new(error.to_string()))? {
             host if host.is_empty() => builder.build(),
             host => builder.emulator(host).build(),
         }
@@ -250,19 +250,20 @@ impl CloudPubSubBuilder {
     /// [`InvalidPublisher`]. Correct the configuration.
     pub fn build(self) -> Result<CloudPubSub, InvalidPublisher> {
         if self.timeout.is_zero() {
-            return Err(InvalidPublisher::Timeout);
+            return Err(InvalidPublisher::new("the publisher's timeout is zero: expected more"));
         }
         let emulator = self.emulator.map(|host| match host.parse::<Authority>() {
             Ok(authority) if authority.port_u16().is_some() && !authority.as_str().contains('@') => {
                 Ok(authority)
             }
-            _ => Err(InvalidPublisher::Emulator { host }),
+            _ => Err(InvalidPublisher::new(format!(
+                "invalid address of the Pub/Sub emulator {host:?}: expected host:port, such as localhost:8085"
+            ))),
         });
         let emulator = emulator.transpose()?;
         let credentials = match &emulator {
             Some(_) => anonymous::Builder::new().build(),
-            None => google::credentials()
-                .map_err(|error| InvalidPublisher::Credentials { source: error.into() })?,
+            None => google::credentials().map_err(InvalidPublisher::credentials)?,
         };
         let endpoint = emulator.map(|host| format!("http://{host}")).or(self.google);
         let client = Mutex::default();
@@ -272,33 +273,20 @@ impl CloudPubSubBuilder {
 
 /// The publisher's configuration is invalid.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
-pub enum InvalidPublisher {
-    /// The emulator's address is invalid.
-    #[error("invalid address of the Pub/Sub emulator {host:?}: expected host:port, such as localhost:8085")]
-    Emulator {
-        /// The address.
-        host: String,
-    },
-    /// `PUBSUB_EMULATOR_HOST` is set on Cloud Run. Unset it.
-    #[error(transparent)]
-    TestVariableError(#[from] TestVariableError),
-    /// The Application Default Credentials are invalid.
-    #[error("cannot use the Application Default Credentials")]
-    Credentials {
-        /// The error of Google's library.
-        #[source]
-        source: BoxError,
-    },
-    /// The URL of the tasks' target is invalid.
-    #[error("invalid target of the tasks {url:?}: expected https://HOST/PATH")]
-    Url {
-        /// The URL.
-        url: String,
-    },
-    /// The timeout is zero.
-    #[error("the publisher's timeout is zero: expected more")]
-    Timeout,
+#[error("{message}")]
+pub struct InvalidPublisher {
+    message: String,
+    source: Option<BoxError>,
 }
 
 pushonce_core::debug_as_text!(InvalidPublisher);
+
+impl InvalidPublisher {
+    fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into(), source: None }
+    }
+
+    fn credentials(error: impl Into<BoxError>) -> Self {
+        Self { source: Some(error.into()), ..Self::new("cannot use the Application Default Credentials") }
+    }
+}

@@ -68,8 +68,7 @@ impl CloudTasksPublisher {
     /// # Errors
     /// [`InvalidPublisher`]. Correct the configuration.
     pub fn new(url: impl Into<Arc<str>>) -> Result<Self, InvalidPublisher> {
-        let credentials =
-            google::credentials().map_err(|error| InvalidPublisher::Credentials { source: error.into() })?;
+        let credentials = google::credentials().map_err(InvalidPublisher::credentials)?;
         Self::with(url.into(), credentials, None)
     }
 
@@ -85,7 +84,9 @@ impl CloudTasksPublisher {
         endpoint: Option<Arc<str>>,
     ) -> Result<Self, InvalidPublisher> {
         if url.parse::<Uri>().ok().and_then(|url| url.authority().cloned()).is_none() {
-            return Err(InvalidPublisher::Url { url: url.to_string() });
+            return Err(InvalidPublisher::new(format!(
+                "invalid target of the tasks {url:?}: expected https://HOST/PATH"
+            )));
         }
         let (account, audience, deadline, client) = Default::default();
         Ok(Self { url, account, audience, delay: Duration::ZERO, deadline, endpoint, credentials, client })
