@@ -1,6 +1,6 @@
 //! The extractors `PubSub<T>`, `Metadata` and `Delivery`, and the default body limit.
 
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -45,12 +45,6 @@ impl<T> Deref for PubSub<T> {
     type Target = T;
     fn deref(&self) -> &T {
         &self.0
-    }
-}
-
-impl<T> DerefMut for PubSub<T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.0
     }
 }
 

@@ -78,15 +78,7 @@ const NO_FILES: [i32; 2] = [23, 24];
 pub fn serve(router: Router) -> Serve {
     // Builds the layers of the handlers now, instead of for each request.
     let router = router.with_state(());
-    Serve {
-        router,
-        front: None,
-        is_public: true,
-        listener: None,
-        drain: DRAIN_TIMEOUT,
-        header_timeout: None,
-        signal: None,
-    }
+    Serve { router, front: None, is_public: true, listener: None, drain: DRAIN_TIMEOUT, signal: None }
 }
 
 /// A server that runs when it is awaited. Made by [`serve`].
@@ -99,7 +91,6 @@ pub struct Serve {
     is_public: bool,
     listener: Option<TcpListener>,
     drain: Duration,
-    header_timeout: Option<Duration>,
     signal: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
@@ -122,14 +113,6 @@ impl Serve {
     /// How long to drain after the signal. Default eight seconds; keep it under Cloud Run's ten.
     pub fn drain(mut self, limit: Duration) -> Self {
         self.drain = limit;
-        self
-    }
-
-    /// How long a connection may take to send the headers of a request, from its start or from the last response. No
-    /// limit by default. Set it higher than the time for which a proxy keeps idle connections. Google's load balancers
-    /// keep them for ten minutes.
-    pub fn header_timeout(mut self, limit: Duration) -> Self {
-        self.header_timeout = Some(limit);
         self
     }
 
@@ -179,8 +162,9 @@ impl Serve {
         }
         tracing::info!("{announcement} {}", listener.local_addr()?);
         let mut http = http1::Builder::new();
+        // hyper's default closes an idle connection after 30 seconds, but Google's load balancers reuse one for ten minutes.
         http.timer(TokioTimer::new())
-            .header_read_timeout(self.header_timeout)
+            .header_read_timeout(None)
             .max_headers(MAX_HEADERS)
             .max_header_size(MAX_HEADER_BYTES);
         let connections = watch::Sender::new(());

@@ -16,7 +16,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt as _;
-use pushonce::inbox::{EventRow, Inbox};
+use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox};
 use pushonce::key::{IntoKey, Key};
 use pushonce::store::record::{Ended, State};
 use pushonce::store::{Backend, Clock, Memory, Record};
@@ -426,4 +426,9 @@ pub(crate) fn file(name: &str) -> Request<Body> {
 /// What pushonce's features have stored in the record, by name.
 pub(crate) fn members(record: &pushonce::store::Record) -> serde_json::Map<String, serde_json::Value> {
     serde_json::to_value(&record.members).unwrap().as_object().cloned().unwrap_or_default()
+}
+
+/// The status of the key's most urgent stored event, or else of its last run.
+pub(crate) async fn key_status(inbox: &Inbox, key: &Key) -> Option<EventStatus> {
+    inbox.events_of(key, Depth::All).await.unwrap().row().map(|event| event.status)
 }

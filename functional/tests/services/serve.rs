@@ -13,7 +13,7 @@ use functional::process::Instance;
 use functional::supplier::Supplier;
 use http::StatusCode;
 use pushonce::store::Memory;
-use pushonce::{Delivery, IdempotentLayer, PubSub, Serve, serve};
+use pushonce::{Delivery, IdempotentLayer, PubSub, serve};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -29,15 +29,15 @@ struct Running {
 }
 
 impl Running {
-    /// Serves a guarded route with the default settings.
+    /// Serves a guarded route.
     async fn of(route: MethodRouter) -> Self {
-        Self::start(guarded(route), |server| server).await
+        Self::start(guarded(route)).await
     }
 
-    async fn start(app: Router, set: impl FnOnce(Serve) -> Serve) -> Self {
+    async fn start(app: Router) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let server = set(serve(app).listener(listener).until(std::future::pending()));
+        let server = serve(app).listener(listener).until(std::future::pending());
         Self { address, _serving: AbortOnDropHandle::new(tokio::spawn(async { server.await.unwrap() })) }
     }
 }
@@ -109,7 +109,7 @@ async fn healthz_answers_unless_the_app_has_that_route() {
         (own.layer(deny), "/healthz", 200, "ok"),
         (Router::new().route("/{*all}", post(async || ())), "/healthz", 200, "ok"),
     ] {
-        let server = Running::start(app, |server| server).await;
+        let server = Running::start(app).await;
         assert_eq!(asked(&server, path).await, (status, body.to_owned()));
     }
 }
@@ -152,22 +152,6 @@ async fn a_message_of_10_mb_passes() {
         let headers = "content-type: application/json\r\n";
         assert_eq!(status_and_outcome(&send(&server, headers, body.as_bytes()).await), (200, "ran"));
     }
-}
-
-#[tokio::test]
-async fn a_connection_without_a_request_is_closed() {
-    let server = Running::start(guarded(post(async || ())), |server| {
-        server.header_timeout(Duration::from_millis(100))
-    })
-    .await;
-    // No bytes, a possible start of HTTP/2, and half of the headers.
-    for sent in ["", "P", "PRI * HTTP/2.0\r\n", "POST / HTTP/1.1\r\nhost: localhost\r\nx-goog"] {
-        let mut stream = open(server.address, sent).await;
-        assert!(!answer(&mut stream).await.contains(" 200 "), "{sent:?}");
-    }
-    // The same between two requests.
-    let mut stream = open(server.address, b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-    assert_eq!(status_and_outcome(&answer(&mut stream).await).0, 405);
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,7 +198,7 @@ async fn announced_bodies_take_nothing_from_the_budget() {
 async fn a_truncated_body_claims_no_key() {
     let memory = Arc::new(Memory::new());
     let route = post(async || ()).layer(IdempotentLayer::new("orders", memory.clone()));
-    let server = Running::start(Router::new().route("/", route), |server| server).await;
+    let server = Running::start(Router::new().route("/", route)).await;
     let mut stream = open(server.address, head("", 1000)).await;
     stream.write_all(br#"{"message":{"messageId":"m"}}"#).await.unwrap();
     stream.shutdown().await.unwrap();

@@ -43,17 +43,6 @@ export function requireGuard(headers: RequestHeaders): Run {
   };
 }
 
-/** Whether the request came through a route of the proxy. */
-export function isGuarded(headers: RequestHeaders): boolean {
-  try {
-    requireGuard(headers);
-    return true;
-  } catch (error) {
-    if (error instanceof NotGuarded) return false;
-    throw error;
-  }
-}
-
 /**
  * Response headers that reject the message for good. The reason is cut to 1,000 bytes. `%` and everything but printable
  * ASCII is percent-encoded.

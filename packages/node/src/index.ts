@@ -3,7 +3,7 @@
 export type { BatchOptions, ItemResult } from "./batch.js";
 export { NotGuarded, PermanentFailure, StepFailed, Waiting } from "./errors.js";
 export type { RouteOptions } from "./options.js";
-export { deadLetter, isGuarded, requireGuard, type History, type RequestHeaders, type Run } from "./headers.js";
+export { deadLetter, requireGuard, type History, type RequestHeaders, type Run } from "./headers.js";
 export type { Message } from "./message.js";
 export { once, type Context } from "./once.js";
 export type { PublishOptions } from "./publish.js";

@@ -1,16 +1,16 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { test } from "node:test";
-import { deadLetter, isGuarded, StepFailed } from "pushonce";
+import { deadLetter, NotGuarded, requireGuard, StepFailed } from "pushonce";
 import { FakeProxy } from "pushonce/testing";
 
 // The guard check only parses these URLs.
 process.env.PUSHONCE_LOCAL = "192.0.2.1:3001";
-const accepts = (url) => isGuarded({ "Pushonce-Steps": url });
+const guard = (url) => requireGuard({ "Pushonce-Steps": url });
 
 test("what --local allows is accepted", () => {
   for (const authority of ["127.0.0.1:80", "127.1.2.3:1", "[::1]:1", "0.0.0.0:1", "[::]:1", "192.0.2.1:3001"]) {
-    assert.ok(accepts(`http://${authority}/runs/a-1`), authority);
+    assert.doesNotThrow(() => guard(`http://${authority}/runs/a-1`), authority);
   }
 });
 
@@ -20,7 +20,7 @@ test("other URLs are rejected", () => {
     ...authorities.map((authority) => `http://${authority}/runs/a`),
     ...["admin", "runs/..", "runs/a?", "runs/a\n"].map((path) => `http://127.0.0.1:1/${path}`),
   ];
-  assert.deepEqual([undefined, "", "fake:1", ...urls].filter(accepts), []);
+  for (const url of [undefined, "", "fake:1", ...urls]) assert.throws(() => guard(url), NotGuarded, `accepted ${url}`);
 });
 
 test("any reason is a valid header", () => {

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from ._batch import ItemResult
 from ._errors import NotGuarded, OpenTransaction, PermanentFailure, StepFailed, Waiting
-from ._headers import Headers, History, Run, dead_letter, is_guarded, require_guard
+from ._headers import Headers, History, Run, dead_letter, require_guard
 from ._message import Message
 from ._once import once
 from ._signal import signal, signal_existing
@@ -41,7 +41,6 @@ __all__ = [
     "Steps",
     "Waiting",
     "dead_letter",
-    "is_guarded",
     "once",
     "require_guard",
     "signal",

@@ -59,15 +59,6 @@ def require_guard(headers: Headers) -> Run:
     )
 
 
-def is_guarded(headers: Headers) -> bool:
-    """Whether the request came through a route of the proxy."""
-    try:
-        require_guard(headers)
-    except NotGuarded:
-        return False
-    return True
-
-
 def dead_letter(reason: str) -> dict[str, str]:
     """Response headers that reject the message for good.
 

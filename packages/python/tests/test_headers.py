@@ -1,7 +1,7 @@
 import socket
 
 import pytest
-from pushonce import Run, StepFailed, Steps, dead_letter, is_guarded, require_guard
+from pushonce import NotGuarded, Run, StepFailed, Steps, dead_letter, require_guard
 
 
 def test_the_run_describes_each_attempt(message):
@@ -32,7 +32,9 @@ def test_other_urls_are_rejected(monkeypatch):
     authorities = ["192.0.2.1:1", "192.0.2.2:3001", "127.0.0.1.invalid:1", "127.0.0.1:1@a.invalid", "127.0.0.1:99999"]
     urls = [f"http://{authority}/runs/a" for authority in authorities]
     urls += [f"http://127.0.0.1:1/{path}" for path in ["admin", "runs/..", "runs/a?", "runs/a\n"]]
-    assert [url for url in ["", "fake:1", *urls] if is_guarded({"pushonce-steps": url})] == []
+    for url in ["", "fake:1", *urls]:
+        with pytest.raises(NotGuarded):
+            require_guard({"pushonce-steps": url})
 
 
 def test_without_the_proxy_no_step_begins():

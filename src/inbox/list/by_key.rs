@@ -79,22 +79,9 @@ impl KeyEvents {
 
 impl Inbox {
     /// The status of the stored request with this id, such as `dl-3f0c…`. `None` if there is none, for example because the
-    /// event is done and its request was deleted. For a key, use [`key_status`](Self::key_status).
+    /// event is done and its request was deleted.
     pub async fn status(&self, id: &str) -> Result<Option<EventStatus>, StoreError> {
         Ok(self.event(id).await?.map(|event| event.status))
-    }
-
-    /// The status of the key's most urgent stored event. If the key has no stored event, this is the status of its last run.
-    /// Returns `None` if the store has neither.
-    ///
-    /// This normally reads every stored request. If the key is done, or its record already lists an open event, it reads
-    /// only the first few hundred. It may then miss an older event, from before the key was reused for new work.
-    pub async fn key_status(&self, key: &Key) -> Result<Option<EventStatus>, StoreError> {
-        let mut found = self.events_of(key, Depth::Search).await?;
-        if found.is_undecided() {
-            found = self.events_of(key, Depth::All).await?;
-        }
-        Ok(found.row().map(|event| event.status))
     }
 
     /// The stored event with this id, including its data. `None` if there is none, or if it was removed because it is done.

@@ -10,7 +10,7 @@ use pushonce_testing::{ManualTimer, Push};
 
 use super::Shop;
 use super::topics::{TOPIC, forwarded, last_push, order, receive};
-use crate::fixture::{DAY, Diary, SECOND, World, app, key};
+use crate::fixture::{DAY, Diary, SECOND, World, app, key, key_status};
 
 /// Notes each side effect with its idempotency key. Only a redriven message succeeds.
 fn supplier(diary: &Diary, layer: IdempotentLayer, step_bytes: Option<usize>) -> Router {
@@ -59,7 +59,7 @@ async fn a_redrive_resumes_on_any_day_of_the_retention() {
                 "{case}"
             );
             assert!(failure.detail.contains("a bug") && !failure.needs_from_start, "{case}: {failure:?}");
-            assert_eq!(world.inbox().key_status(&own).await.unwrap(), Some(EventStatus::DeadLettered));
+            assert_eq!(key_status(&world.inbox(), &own).await, Some(EventStatus::DeadLettered));
 
             let copy = redrive(&world).await.unwrap();
             for status in [200, 204] {

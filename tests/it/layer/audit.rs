@@ -13,7 +13,7 @@ use pushonce_testing::{ManualTimer, Push};
 use tracing::Level;
 
 use crate::fixture::members;
-use crate::fixture::{DAY, Diary, Gate, HOUR, World, app, assert_outcome, key, push, two_steps};
+use crate::fixture::{DAY, Diary, Gate, HOUR, World, app, assert_outcome, key, key_status, push, two_steps};
 
 async fn succeed(_: String) -> Result<String, &'static str> {
     Ok("a secret".to_owned())
@@ -51,7 +51,7 @@ async fn a_dismissed_finding_stays_away_and_its_event_keeps_waiting() {
     assert_eq!(inbox.findings_of(&key("m")).await.unwrap(), listed.findings);
 
     inbox.dismiss(finding).await.unwrap();
-    assert_eq!(inbox.key_status(&key("m")).await.unwrap(), Some(EventStatus::Waiting));
+    assert_eq!(key_status(&inbox, &key("m")).await, Some(EventStatus::Waiting));
     timer.advance(DAY).await;
     assert_eq!(
         (diary.read(), inbox.failures().await.unwrap().findings),

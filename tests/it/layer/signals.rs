@@ -16,7 +16,9 @@ use pushonce_testing::support::log::Log;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::fixture::{DAY, SECOND, World, app, events, key, mentions, message, push, skip_time, started};
+use crate::fixture::{
+    DAY, SECOND, World, app, events, key, key_status, mentions, message, push, skip_time, started,
+};
 use crate::layer::wakes::{Tasks, wake};
 
 const WAITING: (u16, &str) = (202, "waiting");
@@ -254,7 +256,7 @@ async fn a_value_of_another_type_fails_with_a_remedy_and_is_not_quoted() {
     let _ = shop.inbox.rerun_step(&key("m"), "paid", Force::Yes).await.unwrap();
     assert_eq!(shop.inbox.signal(&key("m"), "paid", &7).await.unwrap(), Signalled::Sent);
     shop.inbox.replay(failure.request.unwrap().id).send(app).await.unwrap();
-    assert_eq!(shop.inbox.key_status(&key("m")).await.unwrap(), Some(pushonce::inbox::EventStatus::Done));
+    assert_eq!(key_status(&shop.inbox, &key("m")).await, Some(pushonce::inbox::EventStatus::Done));
 }
 
 #[tokio::test(start_paused = true)]
@@ -584,7 +586,7 @@ async fn a_replaced_event_that_no_wake_has_closed_is_stale_and_tidying_removes_i
             waiting.iter().map(|waiting| waiting.key.as_ref().unwrap().text()).collect::<Vec<_>>(),
             ["moved"]
         );
-        assert_eq!(shop.inbox.key_status(&key("first")).await.unwrap(), Some(EventStatus::Stale));
+        assert_eq!(key_status(&shop.inbox, &key("first")).await, Some(EventStatus::Stale));
         assert_eq!([shop.pay("first", "v").await, shop.pay("first", "v").await], [Signalled::Late; 2]);
         assert!(shop.world.failures().await.is_empty());
         assert!(!shop.has_stored(&encode("first")).await && shop.has_stored(&encode("moved")).await);
@@ -602,10 +604,7 @@ async fn a_replaced_event_whose_timer_is_lost_is_stale_and_needs_no_replay() {
     let failures = shop.world.failures().await;
     for (name, status) in [("first", EventStatus::Stale), ("moved", EventStatus::Stuck)] {
         let failure = failures.iter().find(|failure| failure.key == Some(key(name))).unwrap();
-        assert_eq!(
-            (failure.status, shop.inbox.key_status(&key(name)).await.unwrap()),
-            (status, Some(status))
-        );
+        assert_eq!((failure.status, key_status(&shop.inbox, &key(name)).await), (status, Some(status)));
         assert_eq!(failure.detail.contains("replay it"), status == EventStatus::Stuck, "{}", failure.detail);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pushonce::Store;
 use pushonce::inbox::EventStatus::{self, *};
-use pushonce::inbox::Inbox;
+use pushonce::inbox::{Depth, Inbox};
 use pushonce::key::IntoKey as _;
 use pushonce::store::{Backend as _, Filter, Page};
 
@@ -47,7 +47,8 @@ impl World {
             .flat_map(|account| account.keys.iter().map(|key| (key.clone(), account.event.number)))
             .collect();
         for (key, event) in keys {
-            let status = inbox.key_status(&("shop", &*key).into_key().unwrap()).await.unwrap();
+            let found = inbox.events_of(&("shop", &*key).into_key().unwrap(), Depth::All).await.unwrap();
+            let status = found.row().map(|event| event.status);
             // That may have closed a cancelled event, and raised its entity's version.
             let all =
                 self.memory.list(&Filter::default(), &Page { after: None, limit: usize::MAX }).await.unwrap();
