@@ -82,7 +82,7 @@ async fn exported_metrics_match_the_table_and_hide_messages() {
 
 #[tokio::test]
 async fn the_route_serves_prometheus_text() {
-    let app = axum::Router::new().merge(RECORDER.route::<()>());
+    let app = axum::Router::new().route("/metrics", axum::routing::get(async || RECORDER.clone()));
     let answer = send(&app, Request::get("/metrics").body(Body::empty()).unwrap()).await;
     assert_eq!(answer.status, 200);
     assert_eq!(answer.headers["content-type"], "text/plain; version=0.0.4; charset=utf-8");
