@@ -3,12 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pushonce::Store;
 use pushonce::inbox::{Depth, Inbox, KeyEvents, Unfinished};
 use pushonce::key::{Consumer, Key};
 use pushonce::store::{Filter, Listing, Page, StoreError};
 use tokio::sync::{Mutex, OnceCell};
 
+use crate::BoxError;
 use crate::store::{StoreArgs, retry};
 
 /// How many keys a command works on at once.
@@ -24,6 +26,14 @@ pub(crate) enum Reach {
     /// For a command that also takes a key without a record. Its cost must not grow with the inbox.
     FirstPage,
     WholeInbox,
+}
+
+/// Works on several items at once, and returns their results in order.
+pub(crate) async fn for_each<T, U>(
+    items: impl IntoIterator<Item = T>,
+    work: impl AsyncFn(T) -> Result<U, BoxError>,
+) -> Result<Vec<U>, BoxError> {
+    stream::iter(items).map(|item| Box::pin(work(item))).buffered(CONCURRENT_KEYS).try_collect().await
 }
 
 pub(crate) fn sample_size(args: &StoreArgs) -> usize {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pushonce::Store;
 use pushonce::inbox::{EventRow, Inbox};
 use pushonce::key::Key;
@@ -17,7 +16,7 @@ use crate::near_miss::find_near_miss;
 use crate::output::{escape, refuse};
 use crate::scan::{Scan, parse_key};
 use crate::store::retry;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
+use crate::survey::{Reach, Survey, for_each};
 use crate::{BoxError, Output};
 
 pub(crate) const ABOUT: &str =
@@ -97,8 +96,7 @@ impl Target {
         {
             return Err(format!("`{first}` is a consumer: write each key as {first}:KEY").into());
         }
-        let targets = stream::iter(texts).map(|text| Box::pin(Self::resolve(survey, text, reach)));
-        targets.buffered(CONCURRENT_KEYS).try_collect().await
+        for_each(texts, async |text| Self::resolve(survey, text, reach).await).await
     }
 
     /// What `CONSUMER:ID` stands for if the consumer's keys are not its events' ids.

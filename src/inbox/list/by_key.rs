@@ -1,12 +1,12 @@
 //! Looks up one event, or the events of a key.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
-use futures_util::future::try_join_all;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::future::{try_join, try_join_all};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::failures::check_if_stale;
-use super::sources;
+use super::sources::{self, CONCURRENT_READS};
 use crate::document::{read_key, time};
 use crate::inbox::state::assess::assess;
 use crate::inbox::storage::backlog::Backlogs;
@@ -18,6 +18,8 @@ use crate::inbox::{EventRow, EventStatus, Finding, Inbox, Source, StoredRequest}
 use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::Key;
 use pushonce_core::store::{StoreError, Stored};
+
+type RequestsByKey = HashMap<Key, Vec<StoredRequest>>;
 
 /// Where to look for a key's events. `Named` reads only the requests whose ids are in the key's record. It misses events
 /// that never claimed the key, and older events from before the key was reused for new work.
@@ -103,27 +105,32 @@ impl Inbox {
     /// Like [`requests_of`](Self::requests_of), but usually faster, because it reads only the requests that each key's
     /// record lists. It may therefore miss events that never claimed their key. If a key lists no open request, this falls
     /// back to `requests_of`, unless that key's only work has succeeded.
-    pub async fn current_requests_of(&self, keys: &[Key]) -> Result<Vec<StoredRequest>, StoreError> {
-        let (store, mut found) = (&self.store, Vec::new());
-        for key in keys {
-            let (ids, stored) = (Restarts::ids(store, key).await?, read_key(store, key).await?);
-            let named = self.named_in(key, stored.as_ref(), ids).await?;
-            if !named.iter().any(|request| request.is_open())
-                && !stored.is_some_and(|key| key.has_only_succeeded())
-            {
-                return self.requests_of(keys).await;
-            }
-            found.extend(named);
+    pub async fn current_requests_of(&self, keys: &[Key]) -> Result<RequestsByKey, StoreError> {
+        let read = async |key: Key| {
+            let (ids, stored) =
+                try_join(Restarts::ids(&self.store, &key), read_key(&self.store, &key)).await?;
+            let named = self.named_in(&key, stored.as_ref(), ids).await?;
+            let is_known = named.iter().any(|request| request.is_open())
+                || stored.is_some_and(|key| key.has_only_succeeded());
+            Ok::<_, StoreError>(is_known.then_some(named))
+        };
+        let named: Vec<_> =
+            stream::iter(keys.to_vec()).map(read).buffered(CONCURRENT_READS).try_collect().await?;
+        match named.into_iter().collect::<Option<Vec<_>>>() {
+            Some(found) => self.with_letters(keys, found.into_iter().flatten().collect()).await,
+            None => self.requests_of(keys).await,
         }
-        self.with_letters(keys, found).await
     }
 
     /// Returns the open requests of these keys in order of arrival, without their payloads. This reads every stored request.
-    pub async fn requests_of(&self, keys: &[Key]) -> Result<Vec<StoredRequest>, StoreError> {
+    pub async fn requests_of(&self, keys: &[Key]) -> Result<RequestsByKey, StoreError> {
         let (mut pages, mut found) = (sources::requests(&self.store).boxed(), Vec::new());
+        let wanted = HashSet::<_>::from_iter(keys);
         while let Some(page) = pages.try_next().await? {
             found.extend(
-                page.requests.into_iter().filter(|it| it.named_key().is_some_and(|key| keys.contains(&key))),
+                page.requests
+                    .into_iter()
+                    .filter(|it| it.named_key().is_some_and(|key| wanted.contains(&key))),
             );
         }
         self.with_letters(keys, found).await
@@ -133,12 +140,22 @@ impl Inbox {
         &self,
         keys: &[Key],
         mut found: Vec<RequestRecord>,
-    ) -> Result<Vec<StoredRequest>, StoreError> {
-        for key in keys {
-            found.extend(records::letter_of_key(&self.store, key).await?);
+    ) -> Result<RequestsByKey, StoreError> {
+        for some in keys.chunks(CONCURRENT_READS) {
+            found.extend(
+                try_join_all(some.iter().map(|key| records::letter_of_key(&self.store, key)))
+                    .await?
+                    .into_iter()
+                    .flatten(),
+            );
         }
-        found.retain(|found| found.is_open() && found.named_key().is_some_and(|key| keys.contains(&key)));
-        Ok(in_order(found).into_iter().map(|found| found.request.without_data()).collect())
+        let mut by_key = RequestsByKey::from_iter(keys.iter().map(|key| (key.clone(), Vec::new())));
+        for found in in_order(found).into_iter().filter(|found| found.is_open()) {
+            if let Some(own) = found.named_key().and_then(|key| by_key.get_mut(&key)) {
+                own.push(found.request.without_data());
+            }
+        }
+        Ok(by_key)
     }
 
     /// Reads the requests whose ids are in `ids` or in the key's record `stored`, and returns the ones that belong to `key`.

@@ -128,7 +128,7 @@ async fn a_signal_outlasts_a_long_sleep_before_its_wait() {
         sleep(14 * DAY).await;
         shop.world.memory.purge_expired(usize::MAX).await.unwrap();
         let id = shop.inbox.waiting().await.unwrap().pop().and_then(|waiting| waiting.id);
-        let id = id.unwrap_or(shop.inbox.requests_of(&[key("m")]).await.unwrap().remove(0).id);
+        let id = id.unwrap_or(shop.inbox.requests_of(&[key("m")]).await.unwrap()[&key("m")][0].id.clone());
         shop.inbox.replay(id).send(app.clone()).await.unwrap();
     }
     assert!(timer.skip().await.iter().any(|answer| answer.outcome == Some(Outcome::Ran)));
@@ -483,7 +483,11 @@ async fn a_signal_to_a_discarded_event_is_late_unless_its_sender_retries() {
     shop.pay("retried", "v").await;
     assert_eq!([push(&app, "retried").await.status, push(&app, "acked").await.status], [500, 202]);
     for (text, expected) in [("acked", Signalled::Late), ("retried", Signalled::Sent)] {
-        let _ = shop.inbox.discard(&shop.inbox.requests_of(&[key(text)]).await.unwrap()[0].id).await.unwrap();
+        let _ = shop
+            .inbox
+            .discard(&shop.inbox.requests_of(&[key(text)]).await.unwrap()[&key(text)][0].id)
+            .await
+            .unwrap();
         assert_eq!(shop.inbox.signal(&key(text), "other", &()).await.unwrap(), expected, "{text}");
     }
 }
@@ -496,7 +500,11 @@ async fn a_signal_counts_for_a_deferred_event_that_follows_a_discarded_one() {
     let send = async |id| message(&app, &json!({ "messageId": id, "attributes": { "user": "ada" } })).await;
     send("1").await;
     timer.advance(SECOND).await;
-    let _ = shop.inbox.discard(&shop.inbox.requests_of(&[key("ada")]).await.unwrap()[0].id).await.unwrap();
+    let _ = shop
+        .inbox
+        .discard(&shop.inbox.requests_of(&[key("ada")]).await.unwrap()[&key("ada")][0].id)
+        .await
+        .unwrap();
     assert_eq!(send("2").await.result(), WAITING);
     assert_eq!(shop.pay("ada", "v").await, Signalled::Sent);
 }

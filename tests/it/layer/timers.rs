@@ -293,7 +293,7 @@ async fn no_client_can_wake_a_request() {
     let app = started(trial.app(trial.world.layer().deferred(), HOUR));
     push(&app, "m").await;
     sleep(SECOND).await;
-    let request = trial.world.inbox().requests_of(&[key("m")]).await.unwrap().remove(0);
+    let request = trial.world.inbox().requests_of(&[key("m")]).await.unwrap()[&key("m")][0].clone();
     let timer = timers(&trial.world).await[0].text().rsplit(':').next().unwrap().to_owned();
     let known = format!("wake.{}.{}.{timer}", request.id, request.received_at.timestamp_micros());
     for token in [format!("{known}."), format!("{known}.guess"), "wake.".to_owned()] {

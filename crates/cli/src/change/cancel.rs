@@ -14,7 +14,7 @@ use super::{Change, HELP, Outcome, Selection, count, print_all};
 use crate::actions::{Action, Case, quote};
 use crate::key_text::{display, first_recorded, full_readings};
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey, for_each};
 use crate::target::{Target, reject_lookalike};
 use crate::{BoxError, Output};
 
@@ -117,15 +117,14 @@ impl Cancel {
         if !self.selection.filter.is_empty() {
             return Err(super::FILTERS_NEED_ALL.into());
         }
-        let mut targets = Vec::new();
-        for text in &self.selection.targets {
+        for_each(&self.selection.targets, async |text| {
             let key = first_recorded(store, full_readings(text))
                 .await?
                 .ok_or("with --force, write each key as CONSUMER:KEY")?;
             reject_lookalike(store, &key, text).await?;
-            targets.push(Target::Key(key));
-        }
-        Ok(targets)
+            Ok(Target::Key(key))
+        })
+        .await
     }
 }
 

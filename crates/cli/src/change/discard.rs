@@ -1,5 +1,7 @@
 //! `pushonce discard`.
 
+use std::collections::HashMap;
+
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
@@ -9,7 +11,7 @@ use super::task::OpenTask;
 use super::{Change, HELP, Outcome, Selection, print_all};
 use crate::actions::{Action, Case};
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey, for_each};
 use crate::target::{NO_REQUEST, Target};
 use crate::{BoxError, Output};
 
@@ -40,7 +42,7 @@ impl Discard {
             Ok(targets) => into_events(&store, targets).await?,
             Err(nothing) => return Ok(nothing),
         };
-        let changes = stream::iter(events).map(async |event| match event {
+        let changes = stream::iter(events.into_iter().flatten()).map(async |event| match event {
             Ok(event) => Box::pin(discard(&store, &event, self.dry_run)).await,
             Err(refusal) => Ok(refusal),
         });
@@ -48,43 +50,38 @@ impl Discard {
     }
 }
 
-/// A key stands for its open events, or else for whatever gives it its status.
+/// Returns the events of each target. A key stands for its open events, or else for whatever gives it its status.
 pub(crate) async fn into_events(
     store: &Store,
     targets: Vec<Target>,
-) -> Result<Vec<Result<EventRow, Change>>, BoxError> {
-    let (inbox, mut events) = (Inbox::new(store), Vec::new());
+) -> Result<Vec<Vec<Result<EventRow, Change>>>, BoxError> {
+    let inbox = Inbox::new(store);
     let keys: Vec<_> = targets
         .iter()
         .filter(|target| matches!(target, Target::Key(_)))
         .filter_map(Target::key)
         .cloned()
         .collect();
-    let requests = if keys.is_empty() { Vec::new() } else { inbox.requests_of(&keys).await? };
-    for target in targets {
+    let requests = if keys.is_empty() { HashMap::new() } else { inbox.requests_of(&keys).await? };
+    let events_of = async |target| {
         let key = match target {
             Target::Key(key) => key,
-            Target::Event(event) => {
-                events.push(Ok(*event));
-                continue;
-            }
-            Target::Unknown(text, why) => {
-                events.push(Err(Change::refusal((text, why))));
-                continue;
-            }
+            Target::Event(event) => return Ok(vec![Ok(*event)]),
+            Target::Unknown(text, why) => return Ok(vec![Err(Change::refusal((text, why)))]),
         };
-        let before = events.len();
-        for request in requests.iter().filter(|request| request.named_key().as_ref() == Some(&key)) {
+        let mut events = Vec::new();
+        for request in requests.get(&key).into_iter().flatten() {
             events.extend(inbox.event(&request.id).await?.map(Ok));
         }
-        if events.len() == before {
+        if events.is_empty() {
             let found = inbox.events_of(&key, Depth::Named).await?;
             let unknown =
                 || Change::of_key(&key, &found).with(Outcome::Refused, "the store has nothing about it.");
             events.push(found.row().cloned().ok_or_else(unknown));
         }
-    }
-    Ok(events)
+        Ok(events)
+    };
+    for_each(targets, events_of).await
 }
 
 async fn discard(store: &Store, event: &EventRow, is_dry_run: bool) -> Result<Change, BoxError> {

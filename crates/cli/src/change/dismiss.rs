@@ -7,7 +7,7 @@ use pushonce::inbox::{Finding, Inbox, KeyEvents};
 use super::{Change, FILTERS_NEED_ALL, HELP, Outcome, print_all};
 use crate::filter::Filter;
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey, for_each};
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
 
@@ -47,8 +47,8 @@ impl Dismiss {
             return Err(FILTERS_NEED_ALL.into());
         }
         let survey = Survey::new(&self.store, &store);
-        for text in &self.targets {
-            match Self::findings_of(&survey, text).await? {
+        for found in for_each(&self.targets, async |text| Self::findings_of(&survey, text).await).await? {
+            match found {
                 Ok(own) => findings.extend(own),
                 Err(refusal) => refusals.push(refusal),
             }

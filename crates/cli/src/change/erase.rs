@@ -95,7 +95,7 @@ async fn predict_all(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<C
     let requests = Inbox::new(store).requests_of(keys).await?;
     let predict_one = |mut before: Before| {
         before.change.deleted_requests =
-            requests.iter().filter(|request| request.named_key() == before.case.key).count();
+            before.case.key.as_ref().and_then(|key| requests.get(key)).map_or(0, Vec::len);
         let found = match before.case.found.unwrap_or(Cancelled::NotBegun) {
             Cancelled::NotBegun if before.change.deleted_requests > 0 => Cancelled::Unfinished,
             Cancelled::NotBegun if before.case.record.is_some() => Cancelled::AlreadyDone,

@@ -11,7 +11,7 @@ use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case, StepChange};
 use crate::key_text::{entity_named, find_name};
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey, for_each};
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
@@ -57,15 +57,12 @@ const ENTITY_RESET: &str = "It has no version, so even an old event runs. Send t
 impl Reset {
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
-        let mut keys = Vec::new();
-        if self.options.entity {
-            for text in &self.targets {
-                keys.push(Ok(entity_named(&store, text).await?));
-            }
+        let keys = if self.options.entity {
+            for_each(&self.targets, async |text| entity_named(&store, text).await.map(Ok)).await?
         } else {
             let survey = Survey::new(&self.store, &store);
-            keys = into_keys(Target::resolve_all(&survey, &self.targets, Reach::WholeInbox).await?);
-        }
+            into_keys(Target::resolve_all(&survey, &self.targets, Reach::WholeInbox).await?)
+        };
         let changes = stream::iter(keys).map(async |key| match key {
             Ok(key) => Box::pin(self.options.reset(&store, &key, self.dry_run)).await,
             Err(unknown) => Ok(Change::refusal(unknown)),

@@ -23,7 +23,7 @@ use crate::output::{escape, unless_closed};
 use crate::pubsub::{EMULATOR_HOST, PubSub, parse_name, parse_topic, short_name, trim_name};
 use crate::queue::Queued;
 use crate::store::{StoreArgs, retry};
-use crate::survey::{self, Survey};
+use crate::survey::{self, Survey, for_each};
 use crate::target::{Target, is_request_id};
 use crate::{BoxError, Output};
 
@@ -177,14 +177,27 @@ async fn select_all(store: &Store, subscription: &str) -> Result<Selection, BoxE
 }
 
 async fn select_named(args: &StoreArgs, store: &Store, texts: &[String]) -> Result<Selection, BoxError> {
-    let mut selection = Selection::default();
-    for text in texts {
-        let id = Box::pin(find_id(args, store, text)).await?;
+    let (survey, inbox) = (Survey::new(args, store), Inbox::new(store));
+    let resolve = async |text: &String| match is_request_id(text) {
+        true => Ok(Target::Unknown(text.clone(), String::new())),
+        false => Target::resolve(&survey, text, survey::Reach::WholeInbox).await,
+    };
+    let events = into_events(store, for_each(texts, resolve).await?).await?;
+    let letters = for_each(texts.iter().zip(events), async |(text, events)| {
+        let id = match &events.into_iter().flatten().filter_map(|event| event.id).collect::<Vec<_>>()[..] {
+            [] => text.clone(),
+            [id] => id.clone(),
+            ids => {
+                return Err(
+                    format!("{text:?} has several dead letters, so name one: {}", ids.join(", ")).into()
+                );
+            }
+        };
         // The redrive reads it again, and reports any error as that dead letter's.
-        let entry = Inbox::new(store).show(&id).await.ok().flatten();
-        selection.letters.push(entry.map_or_else(|| Queued::unknown(id), |entry| Queued::of(&entry)));
-    }
-    Ok(selection)
+        let entry = inbox.show(&id).await.ok().flatten();
+        Ok(entry.map_or_else(|| Queued::unknown(id), |entry| Queued::of(&entry)))
+    });
+    Ok(Selection { letters: letters.await?, ..Selection::default() })
 }
 
 fn describe_nothing(subscription: &str, others: &BTreeSet<String>) -> String {
@@ -199,23 +212,6 @@ fn describe_nothing(subscription: &str, others: &BTreeSet<String>) -> String {
 }
 
 /// The id of the one dead letter that this text stands for. Any other text is returned, and refused as an unknown id.
-async fn find_id(args: &StoreArgs, store: &Store, text: &str) -> Result<String, BoxError> {
-    if is_request_id(text) {
-        return Ok(text.to_owned());
-    }
-    let events = into_events(
-        store,
-        vec![Target::resolve(&Survey::new(args, store), text, survey::Reach::WholeInbox).await?],
-    )
-    .await?;
-    match &events.into_iter().flatten().filter_map(|event| event.id).collect::<Vec<_>>()[..] {
-        [] => Ok(text.to_owned()),
-        [id] => Ok(id.clone()),
-        ids => Err(format!("{text:?} has several dead letters, so name one: {}", ids.join(", ")).into()),
-    }
-}
-
-/// Whether the dead letter is from this subscription: `projects/p/subscriptions/s`, or `s`.
 pub(crate) fn is_from_subscription(entry: &StoredRequest, name: &str) -> bool {
     let full = entry.subscription.as_deref().unwrap_or_default();
     [full, short_name(full)].contains(&trim_name(name))

@@ -20,7 +20,7 @@ use crate::queue::{Queue, Queued};
 use crate::{BoxError, progress};
 
 /// With about four writes for each dead letter, this keeps a run near the rate at which Datastore may start.
-const MAX_IN_FLIGHT: usize = 16;
+const MAX_IN_FLIGHT: usize = 64;
 
 /// How a dead letter counts in the totals.
 #[derive(Clone, Copy, PartialEq)]

@@ -11,7 +11,7 @@ use super::Replay;
 use crate::event_row::is_replayed_in_bulk;
 use crate::filter::Filter;
 use crate::queue::Queued;
-use crate::survey::{Reach, Survey};
+use crate::survey::{Reach, Survey, for_each};
 use crate::{BoxError, target};
 
 /// A key that names this many of its events may have more.
@@ -61,33 +61,23 @@ pub(super) fn ids_that_share_a_key(targets: &[Target]) -> HashSet<String> {
 
 /// Replaces the events of each key by the one that arrived last, whose success closes the others.
 pub(super) async fn prefer_newest(inbox: &Inbox, targets: Vec<Target>) -> Result<Vec<Target>, BoxError> {
-    let (mut chosen, mut decided) = (Vec::new(), HashSet::new());
     // An event from before the key's current work is not closed by that success, so it keeps its own replay.
     let is_current = |event: &EventRow| event.is_open && (!event.needs_from_start || event.can_correct);
-    for target in targets {
+    let choose = async |target: Target| {
         let may_yield = !target.is_chosen && inbox.event(&target.id).await?.as_ref().is_some_and(is_current);
-        match target.key.clone().filter(|_| may_yield) {
-            Some(key) if decided.contains(&key) => {}
-            Some(key) => {
-                let mut events = inbox.events_of(&key, Depth::Named).await?.events;
-                if events.len() >= MAX_NAMED {
-                    events = inbox.events_of(&key, Depth::All).await?.events;
-                }
-                // The retry of a corrected event arrives after its correction, but is older.
-                let is_standing = |event: &EventRow| !event.is_corrected;
-                let newest =
-                    events.into_iter().filter(is_current).max_by_key(is_standing).and_then(|event| event.id);
-                chosen.push(Target {
-                    id: newest.unwrap_or_else(|| target.id.clone()),
-                    is_chosen: true,
-                    ..target
-                });
-                decided.insert(key);
-            }
-            None => chosen.push(target),
+        let Some(key) = target.key.clone().filter(|_| may_yield) else { return Ok((None, target)) };
+        let mut events = inbox.events_of(&key, Depth::Named).await?.events;
+        if events.len() >= MAX_NAMED {
+            events = inbox.events_of(&key, Depth::All).await?.events;
         }
-    }
-    Ok(chosen)
+        // The retry of a corrected event arrives after its correction, but is older.
+        let is_standing = |event: &EventRow| !event.is_corrected;
+        let newest = events.into_iter().filter(is_current).max_by_key(is_standing).and_then(|event| event.id);
+        Ok((Some(key), Target { id: newest.unwrap_or_else(|| target.id.clone()), is_chosen: true, ..target }))
+    };
+    let (mut chosen, mut decided) = (for_each(targets, choose).await?, HashSet::new());
+    chosen.retain_mut(|(key, _)| key.take().is_none_or(|key| decided.insert(key)));
+    Ok(chosen.into_iter().map(|(_, target)| target).collect())
 }
 
 impl Target {
@@ -181,8 +171,7 @@ impl Replay {
                     });
                 }
                 target::Target::Key(key) => {
-                    let own = requests.iter().filter(|request| request.named_key().as_ref() == Some(&key));
-                    let mut own: Vec<_> = own.map(Target::of).collect();
+                    let mut own: Vec<_> = requests.get(&key).into_iter().flatten().map(Target::of).collect();
                     if own.is_empty() {
                         own.push(Target { id: Marker::of_key(&key).id, key: Some(key), ..Target::default() });
                     }

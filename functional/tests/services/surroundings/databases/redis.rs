@@ -42,7 +42,7 @@ async fn an_operator_makes_room_in_a_full_redis() {
     let before = used();
     let () = server.ask(&["CONFIG", "SET", "maxmemory", "1"]);
 
-    for request in inbox.requests_of(&[key("large"), key("small")]).await.unwrap() {
+    for request in inbox.requests_of(&[key("large"), key("small")]).await.unwrap().into_values().flatten() {
         drop(inbox.discard(&request.id).await.unwrap());
     }
     assert_eq!(inbox.cancel(&key("cancelled")).await.unwrap(), Cancelled::Unfinished);
