@@ -1,6 +1,8 @@
 # The benchmarks. The Makefile includes this file, and `make benchmarks` lists it.
 
-.PHONY: compare compare-clients compare-steps bench bench-redrive overload pass-through recover week
+.PHONY: compare compare-clients compare-steps bench bench-scale bench-incident bench-redrive overload pass-through recover week
+
+SCALE := functional/with-servers --only=datastore-emulator,pubsub-emulator functional/benches/scale/run
 
 # Takes a quarter of an hour when everything is built. The servers sync to the disk of TMPDIR. PUSHONCE_SCALE=0.01 only
 # checks that it runs, and 2 doubles the turns. PARTS="latency features throughput postgres" selects parts.
@@ -16,7 +18,7 @@ target/compare/venv/.made: functional/benches/compare/peer/requirements.txt
 	touch $@
 
 # Takes three minutes when everything is built.
-compare-clients: ## runs the Python and Node.js clients beside DBOS and in a function, and writes their tables
+compare-clients: ## runs the Python and Node.js clients beside DBOS and Restate, and in a function, and writes their tables
 	$(CARGO) build --release --package pushonce-cli
 	$(SCRATCH) functional/with-servers functional/benches/clients/run target/release/pushonce
 
@@ -29,6 +31,17 @@ compare-steps: ## runs steps, sleeps and signals beside DBOS, and writes the ben
 # The servers' data is in /dev/shm if possible, because the time of a disk would hide all other times.
 bench: ## runs the benchmarks, with the servers
 	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers $(CARGO) bench --package functional --no-fail-fast
+
+# Takes a quarter of an hour when everything is built. ONLY='SQLite layer' selects rows by a regular expression.
+bench-scale: ## runs each feature through each interface at two sizes, fails if one grows too fast, and writes docs/benchmarks.md
+	$(CARGO) build --release --package pushonce-cli
+	$(CARGO) build --release --package functional --example scale
+	$(SCRATCH) $(SCALE) target/release/pushonce target/release/examples/scale $(if $(ONLY),--only '$(ONLY)')
+
+# The CLIs are development builds, as for the next target.
+bench-incident: ## runs `failures`, `reset`, `cancel` and `erase` beside the last release's, and fails below a target
+	$(CARGO) build --workspace --all-features --bins --examples
+	$(SCRATCH) $(SCALE) target/debug/pushonce target/debug/examples/scale --baseline $$(functional/compat/build-release 4531b16)/target/debug/pushonce
 
 # Both CLIs are development builds, because that is how the release is built for the tests of compatibility.
 bench-redrive: ## runs `replay --all` beside the last release's `redrive --all`, and fails below a target

@@ -47,6 +47,8 @@ struct Counts {
     /// Each operation, with the name of its entity. The name of a query is empty.
     operations: Vec<(Billed, String)>,
     traffic: Traffic,
+    /// How often the traffic has been taken. A call that outlasts that belongs to no chain.
+    period: usize,
     delay: Duration,
 }
 
@@ -77,8 +79,10 @@ impl DatastoreMeter {
 
     /// Returns the traffic since the last call, and forgets its operations.
     pub fn take_traffic(&self) -> Traffic {
-        self.take();
-        std::mem::take(&mut self.bill.lock().unwrap().traffic)
+        let mut counts = self.bill.lock().unwrap();
+        counts.operations.clear();
+        counts.period += 1;
+        std::mem::take(&mut counts.traffic)
     }
 
     pub fn set_delay(&self, delay: Duration) {
@@ -112,12 +116,12 @@ async fn forward(
     let (body, path) = (body.collect().await?.to_bytes(), head.uri.path().to_owned());
     // A message follows one byte for compression and four for its length.
     let operations = operations(path.rsplit('/').next().unwrap_or_default(), body.slice(5..))?;
-    let (delay, earlier_trips) = {
+    let (delay, period, earlier_trips) = {
         let mut counts = bill.lock().unwrap();
         counts.operations.extend(operations);
         counts.traffic.calls += 1;
         counts.traffic.bytes += body.len();
-        (counts.delay, counts.traffic.round_trips)
+        (counts.delay, counts.period, counts.traffic.round_trips)
     };
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
@@ -128,7 +132,9 @@ async fn forward(
     let (trailers, message) = (body.trailers().cloned(), body.to_bytes());
     let mut counts = bill.lock().unwrap();
     counts.traffic.bytes += message.len();
-    counts.traffic.round_trips = counts.traffic.round_trips.max(earlier_trips + 1);
+    if counts.period == period {
+        counts.traffic.round_trips = counts.traffic.round_trips.max(earlier_trips + 1);
+    }
     if path.ends_with("/RunQuery") && !message.is_empty() {
         let batch = pb::RunQueryResponse::decode(message.slice(5..))?.batch.unwrap_or_default();
         let entities = batch.entity_results.into_iter().filter_map(|result| result.entity);

@@ -1,4 +1,4 @@
-"""The throughput of a three-step order beside DBOS, in each framework."""
+"""The throughput of a three-step order beside DBOS and Restate, in each framework."""
 
 import asyncio
 import os
@@ -11,29 +11,32 @@ from uuid import uuid4
 
 from load import push_orders
 from project import Project, list_descendants, read_output, serve, summarize
+from restate_server import PATH, serve_restate
 
 ROUNDS = 7
 TURN_SECONDS = 1
 MIN_RATIOS = {"FastAPI": {1: 1.7, 16: 3.5}, "Flask": {1: 1.6, 16: 3.0}, "Express": {1: 1.7, 16: 2.6}}
 """By the number of orders in flight: the measured ratios, less a margin for noise."""
-ROUTES = '[[route]]\npath = "/orders"\nconsumer = "orders"\nkey = "/id"\nstrict = true\n'
+MIN_RESTATE_RATIO = 2
+ROUTES = '[[route]]\npath = "/orders"\nconsumer = "orders"\nkey = "/id"\n'
 
 
 @dataclass
 class Contender:
     port: int
-    pid: int
+    pids: list[int]
+    path: str
     rates: list[float] = field(default_factory=list)
     cpu_ms: list[float] = field(default_factory=list)
 
     def read_cpu_seconds(self) -> float:
-        pids = self.pid, *list_descendants(self.pid)
+        pids = [found for pid in self.pids for found in (pid, *list_descendants(pid))]
         stats = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
         return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
 
     def take_turn(self, in_flight: int) -> None:
         before = self.read_cpu_seconds()
-        count, seconds = asyncio.run(push_orders(self.port, in_flight, TURN_SECONDS))
+        count, seconds = asyncio.run(push_orders(self.port, self.path, in_flight, TURN_SECONDS))
         self.rates.append(count / seconds)
         self.cpu_ms.append(1000 * (self.read_cpu_seconds() - before) / count)
 
@@ -61,7 +64,7 @@ def create_database() -> Iterator[str]:
 
 def measure(project: Project, table: list[str]) -> Iterator[str]:
     """Fills the table, and yields the missed bounds."""
-    table += ["| | in flight | orders/s | DBOS | ratio | CPU for an order | DBOS |", "|---" * 7 + "|"]
+    table += ["| | in flight | orders/s | DBOS | ratio | Restate | ratio | CPU for an order | DBOS |", "|---" * 9 + "|"]
     for framework, commands in list_commands(project).items():
         with ExitStack() as stack:
             servers = []
@@ -69,7 +72,10 @@ def measure(project: Project, table: list[str]) -> Iterator[str]:
                 url = stack.enter_context(create_database())
                 proxy = [str(project.binary), "run", "--"] if command is commands[0] else []
                 variables = {"DATABASE": url, "PUSHONCE_STORE": url, "PUSHONCE_ROUTES": ROUTES}
-                servers.append(stack.enter_context(serve(project, [*proxy, "sh", "-c", f"exec {command}"], variables)))
+                port, pid = stack.enter_context(serve(project, [*proxy, "sh", "-c", f"exec {command}"], variables))
+                servers.append((port, [pid], "/orders"))
+            if framework != "Express":
+                servers.append((*stack.enter_context(serve_restate(project)), PATH))
             # Opens the connections, and lets Node.js compile.
             for server in servers * 4:
                 Contender(*server).take_turn(16)
@@ -79,10 +85,12 @@ def measure(project: Project, table: list[str]) -> Iterator[str]:
                     for contender in order:
                         contender.take_turn(in_flight)
                     order.append(order.pop(0))
-                best = max(others, key=lambda other: median(other.rates))
-                ratios = [own / other for own, other in zip(ours.rates, best.rates, strict=True)]
-                rates = " | ".join(f"{median(it.rates):.0f}" for it in (ours, best))
-                cpu = " | ".join(f"{median(it.cpu_ms):.1f} ms" for it in (ours, best))
-                table.append(f"| {framework} | {in_flight} | {rates} | {summarize(ratios, 2)} | {cpu} |")
-                if median(ratios) < bound:
-                    yield f"{framework} with {in_flight} in flight reaches less than {bound} times DBOS"
+                on_dbos, on_restate = ([it for it in others if (it.path == PATH) == wanted] for wanted in (False, True))
+                best, cells = max(on_dbos, key=lambda other: median(other.rates)), [f"{median(ours.rates):.0f}"]
+                for name, peer, least in [("DBOS", best, bound), *(("Restate", it, MIN_RESTATE_RATIO) for it in on_restate)]:
+                    ratios = [own / other for own, other in zip(ours.rates, peer.rates, strict=True)]
+                    cells += [f"{median(peer.rates):.0f}", summarize(ratios, 2)]
+                    if median(ratios) < least:
+                        yield f"{framework} with {in_flight} in flight reaches less than {least} times {name}"
+                cells += [""] * (5 - len(cells)) + [f"{median(it.cpu_ms):.1f} ms" for it in (ours, best)]
+                table.append(f"| {framework} | {in_flight} | {' | '.join(cells)} |")

@@ -55,11 +55,15 @@ def install(folder: Path, binary: Path) -> Project:
     return Project(app, binary, str(install_pinned("bench-python", HERE / "requirements.txt") / "bin/python"), node)
 
 
+def pick_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return int(free.getsockname()[1])
+
+
 @contextmanager
 def serve(project: Project, command: list[str], variables: dict[str, str]) -> Iterator[tuple[int, int]]:
     """Yields the port and the process id."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = pick_port()
     env, log = {**project.variables, **variables, "PORT": str(port)}, project.folder / f"{port}.log"
     with log.open("w") as file, subprocess.Popen(command, cwd=project.folder, env=env, stdout=file, stderr=file) as process:
         try:

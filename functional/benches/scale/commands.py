@@ -86,6 +86,7 @@ def measure(tools: Tools, store: str, scale: int, is_wanted: Callable[[str], boo
     yield command("`failures`", "failures", f"(?m)^{events} +(failing|dead)", 2)
     yield command("`failures --scan`", "failures --scan", f"(?m)^{events} +(failing|dead)", 2)
     yield command("`list`", "list --json", '"key":"(failing|dead|waiting)-', 3 * events)
+    ids = re.findall(r'"orders:dead-\d+","id":"([^"]+)', (rig.folder / "output").read_text())
     yield command("`show KEY`", "show orders:dead-1 --json", "(?m)^{.*orders:dead-1", 1)
     yield command("`show ID`", "show dead-1 --json", "(?m)^{.*orders:dead-1", 1)
     yield command("`tasks list`", "tasks list --json", '"task_id"', events)
@@ -95,7 +96,7 @@ def measure(tools: Tools, store: str, scale: int, is_wanted: Callable[[str], boo
         ("first page", "list --totals --limit=1000"),
         ("an event", "show --request -- orders:dead-1"),
         ("a search", "show -- dead-1\N{HORIZONTAL ELLIPSIS}"),
-        ("a replay's dialog", f"replay --dry-run -- {list_keys('orders:dead', events)}"),
+        ("a replay's dialog", f"replay --dry-run --bulk -- {' '.join(ids[: 10 * scale])}"),
     ]:
         yield Sample(name, events, "console", ask_console(rig, words))
     yield command("`signal`", "signal trials:waiting-0 other")
@@ -103,10 +104,12 @@ def measure(tools: Tools, store: str, scale: int, is_wanted: Callable[[str], boo
     yield command("`cancel`, {} keys", f"cancel {list_keys('trials:waiting', keys)}", "(?m)^trials:waiting-", keys, keys)
     yield command("`erase`, {} keys", f"erase {list_keys('trials:waiting', keys, 1)}", "(?m)^trials:waiting-", keys, keys)
     yield command("`dismiss --all`", "dismiss --all --json", '"orders:audited-', events)
-    yield command("`discard --all`", "discard --all --error SKU --json", '"discarded"', events)
+    yield command("`discard`, {} keys", f"discard {list_keys('orders:dead', keys)} --json", '"changed"', keys, keys)
+    yield command("`discard --all`", "discard --all --error SKU --json", '"changed"', events - keys)
     (rig.folder / "fixed").touch()
     with rig.serve():
-        yield command("`replay --all`", "replay --all --json", '"succeeded"', events)
+        yield command("`replay`, {} keys", f"replay {list_keys('orders:failing', keys)} --json", '"succeeded"', keys, keys)
+        yield command("`replay --all`", "replay --all --error template --json", '"succeeded"', events - keys)
         message = encode_event("pushed", padding=0).decode().replace(" ", "")
         yield command("`push --times {}`", f"push http://127.0.0.1:{rig.port}/orders {message} --times {keys}", size=keys)
     yield command("`receive`", f"receive {forward_dead_letters(rig, events)}", "(?m): stored", events)

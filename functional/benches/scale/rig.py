@@ -4,7 +4,6 @@ import ctypes
 import json
 import os
 import shutil
-import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -16,7 +15,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 from uuid import uuid4
 
-from project import Project, list_descendants, serve
+from project import Project, list_descendants, pick_port, serve
 
 ROUND_TRIP_MS = 20
 TOPIC = "projects/scale/topics/orders"
@@ -65,11 +64,6 @@ def read_cpu(pid: int) -> float:
 
 def read_peak(pid: int) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
-
-
-def pick_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return int(free.getsockname()[1])
 
 
 class Rig:
