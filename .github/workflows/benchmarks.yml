@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [bench, compare, compare-clients, compare-steps, instructions, overload, pass-through, recover, week]
+        target: [bench, bench-incident, bench-scale, compare, compare-clients, compare-steps, instructions, overload, pass-through, recover, week]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:

@@ -38,7 +38,7 @@ pub enum Billed {
 pub struct Traffic {
     calls: usize,
     /// The longest chain of calls in which each began after the previous one had ended.
-    round_trips: usize,
+    pub round_trips: usize,
     bytes: usize,
 }
 

@@ -14,7 +14,7 @@ use crate::BoxError;
 use crate::store::{StoreArgs, retry};
 
 /// How many keys a command works on at once.
-pub(crate) const CONCURRENT_KEYS: usize = 32;
+pub(crate) const CONCURRENT_KEYS: usize = 64;
 
 /// How many records are read without a scan. They are all of a small store.
 const SAMPLE_SIZE: usize = 1000;

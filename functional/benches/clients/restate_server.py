@@ -16,16 +16,17 @@ PATH = "/orders/{}/run"
 def serve_restate(project: Project) -> Iterator[tuple[int, list[int]]]:
     """Yields the port of its ingress, and the process ids."""
     [server] = project.folder.parent.glob("node_modules/@restatedev/restate-server-*/bin/restate-server")
-    hypercorn = f"exec {project.python} -m hypercorn --worker-class uvloop --bind 127.0.0.1:$PORT --config hypercorn.toml on_restate:app"
+    hypercorn = f"exec {project.python} -m hypercorn --bind 127.0.0.1:$PORT --config hypercorn.toml on_restate:app"
     admin, node = (f"127.0.0.1:{pick_port()}" for _ in range(2))
     variables = {"RESTATE_ADMIN__BIND_ADDRESS": admin, "RESTATE_DISABLE_TELEMETRY": "true", "RESTATE_LOG_FILTER": "warn"}
     with TemporaryDirectory() as data:
-        command = f"RESTATE_INGRESS__BIND_ADDRESS=127.0.0.1:$PORT exec {server} --listen-mode tcp --bind-address {node} --base-dir {data}"
+        options = f"--listen-mode tcp --bind-address {node} --base-dir {data}"
+        command = f"RESTATE_INGRESS__BIND_ADDRESS=127.0.0.1:$PORT exec {server} {options}"
         variables["RESTATE_ADVERTISED_ADDRESS"] = f"http://{node}"
         with serve(project, ["sh", "-c", hypercorn], {}) as app, serve(project, ["sh", "-c", command], variables) as ingress:
             deployment = json.dumps({"uri": f"http://127.0.0.1:{app[0]}"}).encode()
-            for url, body in (f"http://{admin}/deployments", deployment), (f"http://127.0.0.1:{ingress[0]}{PATH.format('first')}", b"{}"):
-                post_once_ready(url, body)
+            post_once_ready(f"http://{admin}/deployments", deployment)
+            post_once_ready(f"http://127.0.0.1:{ingress[0]}{PATH.format('first')}", b"{}")
             yield ingress[0], [app[1], ingress[1]]
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from commands import list_keys, run_command
 from rig import Rig, Tools
+
 from sender import push_each, send
 
 EVENTS = 10_000

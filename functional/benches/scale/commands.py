@@ -14,6 +14,7 @@ from urllib.request import Request, urlopen
 from project import list_descendants
 from report import Sample
 from rig import TOPIC, Rig, Tools, Usage, call_pubsub
+
 from sender import encode_event, push_each, send, submit_task
 
 EVENTS = 50
@@ -52,7 +53,9 @@ def ask_console(rig: Rig, words: str) -> Usage:
         finally:
             os.kill(list_descendants(pid)[0], signal.SIGTERM)
 
-    return rig.measure_program([rig.tools.project.binary, "console", "--write", "--emulator"], ask, (0, 128 + signal.SIGTERM))[0]
+    return rig.measure_program(
+        [rig.tools.project.binary, "console", "--write", "--emulator"], ask, (0, 128 + signal.SIGTERM)
+    )[0]
 
 
 def forward_dead_letters(rig: Rig, count: int) -> str:

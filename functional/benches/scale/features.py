@@ -6,6 +6,7 @@ from pathlib import Path
 
 from report import Sample
 from rig import Rig, Tools
+
 from sender import Request, encode_event, push, push_each, send, sign_for_github, submit_task
 
 INTERFACES = ("layer", "Node.js", "Python")
@@ -42,7 +43,9 @@ def signal(name: Callable[[int], str]) -> Callable[[int], list[Request]]:
 
 
 def call_api(count: int) -> list[Request]:
-    return [Request("/charges", encode_event("po"), {"x-account": "acme", "idempotency-key": str(it)}) for it in range(count)]
+    return [
+        Request("/charges", encode_event("po"), {"x-account": "acme", "idempotency-key": str(it)}) for it in range(count)
+    ]
 
 
 FEATURES = [
@@ -63,9 +66,17 @@ FEATURES = [
     Feature("{} sleeping events", 30, many("/trials", "sleeps"), 202),
     Feature("{} deferred events", 30, many("/jobs"), 202),
     Feature("{} signals and wakes", 20, signal("po-{}/paid".format), 200, lambda it: 2 * it, many("/trials", "wait")),
-    Feature("{} signals to one key", 10, signal("po-0/part-{}".format), earlier=lambda _: many("/trials", "wait")(1), in_flight=100),
+    Feature(
+        "{} signals to one key",
+        10,
+        signal("po-0/part-{}".format),
+        earlier=lambda _: many("/trials", "wait")(1),
+        in_flight=100,
+    ),
     Feature("{} published events", 30, many("/orders", "publish")),
-    Feature("{} submitted tasks", 30, lambda it: list(map(submit_task, range(it))), 202, lambda _: 0, interfaces=INTERFACES[:2]),
+    Feature(
+        "{} submitted tasks", 30, lambda it: list(map(submit_task, range(it))), 202, lambda _: 0, interfaces=INTERFACES[:2]
+    ),
     Feature("{} transactions", 30, many("/orders", "commit"), interfaces=("layer",)),
     Feature("{} messages that call `lock`", 50, many("/orders", "lock"), interfaces=("layer",)),
 ]

@@ -71,7 +71,9 @@ def format_for_manual(rows: list[Row]) -> str:
     interfaces, features, commands = ["layer", "proxy", "Node.js", "Python"], [], []
     for name, found in by_name.items():
         if layer := found.get("layer"):
-            features.append([name, *format_traffic(layer.large.usage)[:2], *(format_cpu(found.get(it)) for it in interfaces)])
+            features.append(
+                [name, *format_traffic(layer.large.usage)[:2], *(format_cpu(found.get(it)) for it in interfaces)]
+            )
         else:
             [(interface, row)] = found.items()
             label, usage = name if interface == "CLI" else f"console: {name}", row.large.usage

@@ -129,7 +129,7 @@ class Rig:
     def measure_program(
         self, command: Sequence[str | Path], drive: Callable[[int, Path], object] | None = None, codes: Sequence[int] = (0,)
     ) -> tuple[Usage, str]:
-        """Returns the usage and the output. `drive` gets the process id of `time` and the output's file, and is what is timed."""
+        """Returns the usage and the output. `drive` gets the process id of `time` and the output's file."""
         peak, output = self.folder / "peak", self.folder / "output"
         env = {**self.tools.project.variables, **self.variables, "PUSHONCE_SERVICE_URL": f"http://127.0.0.1:{self.port}"}
         self.tools.take_traffic(ROUND_TRIP_MS)

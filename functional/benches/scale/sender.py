@@ -36,7 +36,9 @@ def push_each(path: str, prefix: str, count: int, work: str = "nothing", size: i
 
 def sign_for_github(body: bytes) -> Request:
     signature = f"sha256={hmac.new(b'secret', body, 'sha256').hexdigest()}"
-    return Request("/github", body, {"x-github-event": "push", "x-github-delivery": str(uuid4()), "x-hub-signature-256": signature})
+    return Request(
+        "/github", body, {"x-github-event": "push", "x-github-delivery": str(uuid4()), "x-hub-signature-256": signature}
+    )
 
 
 def submit_task(number: int) -> Request:

@@ -185,3 +185,34 @@ async fn commands_about_one_key_read_a_bounded_number() {
     assert!(listed < 2 * waiting + 100, "{listed} reads for {waiting} events");
     report::test("datastore-emulator", "commands_about_one_key_read_a_bounded_number");
 }
+
+#[tokio::test]
+async fn commands_overlap_their_keys() {
+    let site = Site::datastore_emulator().await;
+    let meter = DatastoreMeter::start(&site.emulator().host).await;
+    let (app, ids) = (shop(site.store(), |layer| layer).await, (0..32).map(|it| format!("po-{it}")));
+    for id in ids.clone() {
+        assert_eq!(order(&id, "fail").send(&app).await.status, 500);
+    }
+    // Calls that begin together then end before their successors do, even on a busy machine.
+    meter.set_delay(Duration::from_millis(100));
+    for command in
+        ["replay", "replay --prefer-newest", "discard", "dismiss", "cancel --force", "reset", "erase"]
+    {
+        let mut cli = plain(&program("pushonce"));
+        cli.args(command.split(' '))
+            .args(["--emulator", "--dry-run"])
+            .args(ids.clone().map(|id| format!("orders:{id}")));
+        let output =
+            cli.envs(site.variables()).env("DATASTORE_EMULATOR_HOST", &meter.host).output().await.unwrap();
+        let (text, round_trips) =
+            (String::from_utf8(output.stdout).unwrap(), meter.take_traffic().round_trips);
+        assert_eq!(
+            text.lines().filter(|line| line.starts_with("orders:po-")).count(),
+            32,
+            "{command}: {text}"
+        );
+        assert!(round_trips < 64, "{command} makes {round_trips} round trips in a row for 32 keys");
+    }
+    report::test("datastore-emulator", "commands_overlap_their_keys");
+}

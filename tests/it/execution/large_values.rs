@@ -206,3 +206,24 @@ async fn no_step_begins_while_many_values_wait_for_the_store() {
     let (begun, _) = tokio::join!(stall, join_all((0..40).map(run)));
     assert_eq!((begun, runs.count()), (34, 40));
 }
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_concurrent_steps_keep_their_values() {
+    let (world, runs) = (World::paused(), Runs::default());
+    for _ in 0..2 {
+        let runs = runs.clone();
+        let work = move |lease: Lease| async move {
+            let step = async |number: usize| {
+                let work = async |_| {
+                    runs.add();
+                    Ok::<_, BoxError>(number)
+                };
+                lease.run_step(number.to_string(), work).await
+            };
+            assert_eq!(try_join_all((0..2200).map(step)).await?, Vec::from_iter(0..2200));
+            Err::<(), _>("later".into())
+        };
+        assert!(find::<StepError>(&world.lock("k").run_with(work).await.unwrap_err()).is_none());
+    }
+    assert_eq!(runs.count(), 2200);
+}
