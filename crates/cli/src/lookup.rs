@@ -20,6 +20,9 @@ const NO_RECORD: &str = "No record has this key or event id, and every record wa
     may still have run, because a key doesn't remember each of its events: search for that key. Only the log has an \
     event that was rejected without being stored, or whose record has expired.";
 
+const NOT_SEARCHED: &str =
+    " Payloads and errors are not searched, but `pushonce list --error TEXT` searches the errors.";
+
 const NEW_ID: &str =
     " If Pub/Sub has given up on this message, its dead letter has a new id: look for it in `pushonce list`.";
 
@@ -60,7 +63,7 @@ impl Hits {
             () => unknown(&self.consumers),
         };
         let may_be_message_id = self.text.bytes().all(|byte| byte.is_ascii_digit());
-        let verdict = verdict + if may_be_message_id { NEW_ID } else { "" };
+        let verdict = verdict + if may_be_message_id { NEW_ID } else { NOT_SEARCHED };
         if self.similar.is_empty() { verdict } else { format!("{verdict} These keys only contain the text.") }
     }
 }

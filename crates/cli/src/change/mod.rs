@@ -27,6 +27,9 @@ use crate::{BoxError, Output};
 
 const FILTERS_NEED_ALL: &str = "filters need --all instead of targets";
 
+/// Among more lines, a refusal is easily overlooked.
+const MAX_WITHOUT_TOTAL: usize = 10;
+
 const HELP: &str = "\
 With --json it prints one object per line:
   outcome         changed, would-change, unchanged (it was so already), refused
@@ -193,14 +196,17 @@ async fn print_all(
     json: bool,
     changes: impl Stream<Item = Result<Change, BoxError>>,
 ) -> Result<Output, BoxError> {
-    let (mut changes, mut refused) = (Box::pin(changes), false);
+    let (mut changes, mut total, mut refused) = (Box::pin(changes), 0, 0);
     while let Some(change) = changes.try_next().await? {
-        refused |= change.is_refused();
+        (total, refused) = (total + 1, refused + usize::from(change.is_refused()));
         let text = if json { line(&change)? } else { change.text() };
         // Without a reader, the remaining targets are still changed.
         let _ = unless_closed(io::stdout().write_all(text.as_bytes()))?;
     }
-    Ok(Output { text: String::new(), refused })
+    if !json && refused > 0 && total > MAX_WITHOUT_TOTAL {
+        writeln!(io::stderr(), "{refused} of {total} were refused, or are left to do.")?;
+    }
+    Ok(Output { text: String::new(), refused: refused > 0 })
 }
 
 /// Each key once, in the order of the targets.

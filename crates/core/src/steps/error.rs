@@ -99,9 +99,10 @@ pub enum StepError {
         /// The step.
         name: String,
     },
-    /// The step did not run, because the key can't record another one. Split the work into several messages.
+    /// The step did not run, because the key can't record another one.
     #[error(
-        "the step `{name}` did not run: a key is limited to {MAX_STEPS} steps, and to {TOTAL_LIMIT} bytes of them"
+        "the step `{name}` did not run: a key is limited to {MAX_STEPS} steps, and to {TOTAL_LIMIT} bytes of them. Put several items into \
+         one step, return smaller values, or split the work into several messages"
     )]
     TooMany {
         /// The step.

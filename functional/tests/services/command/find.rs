@@ -51,7 +51,9 @@ fn last_in_storage(consumer: &str) -> Key {
 async fn a_quiet_consumers_key_is_found_and_a_miss_is_unknown_until_a_scan() {
     let asked = Asked::sqlite().await;
     asked.done("orders", "po-1").await;
-    asked.run(&["show", "evt_x"]).await.assert_out(1, "every record was read");
+    let unknown = asked.run(&["show", "evt_x"]).await;
+    unknown.assert_out(1, "every record was read");
+    unknown.assert_out(1, "Payloads and errors are not searched");
 
     let site = Site::sqlite().await;
     let (asked, key) = (Asked::of(&site), last_in_storage("payments"));

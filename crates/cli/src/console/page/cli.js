@@ -1,6 +1,7 @@
 // Runs subcommands of the CLI through `POST /run`.
 
 /** @import { Context } from './types.ts' */
+import { h } from './dom.js';
 import { messageOf, number } from './format.js';
 import { settings } from './settings.js';
 import { load } from './storage.js';
@@ -141,19 +142,22 @@ export async function change(args) {
 
 /**
  * Changes many targets in batches, because a command line is limited in size. `signal` stops it between two batches.
- * If fewer than `expected` changes were made, it returns how many, and why.
+ * It returns a notice of how many changes were made, and why if they are fewer than `expected`.
  * @param {'discard' | 'dismiss'} name @param {string[]} targets @param {number} expected @param {AbortSignal} signal
+ * @param {(text: string) => void} showProgress
  */
-export async function changeAll(name, targets, expected, signal) {
+export async function changeAll(name, targets, expected, signal, showProgress) {
   let [changed, why] = [0, 'The others had changed meanwhile.'];
   const onLine = (/** @type {string} */ line) => (changed += Number(JSON.parse(line).outcome === 'changed'));
   try {
     for (let sent = 0; sent < targets.length; sent += BATCH_SIZE) {
       if (signal.aborted) throw new Error('Closing the dialog has stopped it.');
+      showProgress(`${number(changed)} of ${number(expected)} ${name}ed…`);
       await runChecked([name, '--', ...targets.slice(sent, sent + BATCH_SIZE)], { onLine });
     }
   } catch (error) {
     why = messageOf(error);
   }
-  return changed < expected ? `Only ${number(changed)} of ${number(expected)} were ${name}ed. ${why}` : undefined;
+  if (changed < expected) return `Only ${number(changed)} of ${number(expected)} were ${name}ed. ${why}`;
+  return h('p', { class: 'note', role: 'status' }, `${number(changed)} ${name}ed.`);
 }

@@ -40,7 +40,7 @@ export function inform(title, ...children) {
  * @param {object} options
  * @param {string} options.title @param {Child[]} options.body @param {string} options.verb @param {string} options.style
  * @param {(fields: Fields) => string[]} [options.command]
- * @param {(fields: Fields, signal: AbortSignal) => unknown} options.submit
+ * @param {(fields: Fields, signal: AbortSignal, showProgress: (text: string) => void) => unknown} options.submit
  */
 export function confirm({ title, body, verb, style, command, submit }) {
   const [preview, problem, accept] = [h('div'), h('div'), h('button', { type: 'submit', class: style }, verb)];
@@ -59,7 +59,7 @@ export function confirm({ title, body, verb, style, command, submit }) {
     fill(problem);
     try {
       if (!command || isPreviewed()) {
-        await submit(fields(), closed.signal);
+        await submit(fields(), closed.signal, (text) => void fill(problem, h('p', { role: 'status' }, text)));
         return dialog.close();
       }
       const args = command(fields());

@@ -34,12 +34,13 @@ const COLUMNS = [
  */
 function dismissButton(name, findings) {
   const identify = (/** @type {Finding} */ finding) => JSON.stringify([keyArgument(finding), finding.detail]);
-  const submit = async (/** @type {unknown} */ _, /** @type {AbortSignal} */ signal) => {
+  /** @type {Parameters<typeof confirm>[0]['submit']} */
+  const submit = async (_, signal, showProgress) => {
     const [keys, shown] = [new Set(findings.map(keyArgument)), new Set(findings.map(identify))];
     for (const finding of (await readOpenAgain(signal)).totals.findings) {
       if (!shown.has(identify(finding))) keys.delete(keyArgument(finding));
     }
-    reload(await changeAll('dismiss', [...keys], findings.length, signal));
+    reload(await changeAll('dismiss', [...keys], findings.length, signal, showProgress));
   };
   const title = `Dismiss ${count(findings.length, 'finding')}?`;
   const warning = 'Check what has happened downstream first. A done event stays done, and a waiting event keeps waiting.';

@@ -12,8 +12,8 @@ const MAX_DATA_CHARS = 100_000;
 
 /** @type {Record<string, string>} */
 const WHY_MISSING = {
-  done: 'The event is done, so its payload is not kept. A stored one was deleted.',
-  cancelled: 'The event is cancelled, so its payload is not kept. A stored one was deleted.',
+  done: 'The event is done, so its payload is not kept.',
+  cancelled: 'The event is cancelled, so its payload is not kept.',
   discarded: 'Its payload is not kept after a success, a discard or a redrive.',
   stale: 'A newer event has replaced this one, so its payload is not kept.',
   running: 'Its payload is not stored. By default that happens only when an event fails or waits.',

@@ -74,11 +74,12 @@ function discardButton(rows) {
   const ask = () =>
     confirm({
       title: `Discard ${count(rows.length, 'event')}?`,
-      body: [],
+      body: [h('p', {}, 'Their stored requests are deleted for good, so they can no longer be replayed.')],
       verb: 'Discard',
       style: 'danger',
       command: () => ['discard', '--', ...idsOf(rows)],
-      submit: async (_, signal) => reload(await changeAll('discard', await readUnchangedIds(rows, signal), rows.length, signal)),
+      submit: async (_, signal, showProgress) =>
+        reload(await changeAll('discard', await readUnchangedIds(rows, signal), rows.length, signal, showProgress)),
     });
   return button(`Discard ${number(rows.length)}…`, ask);
 }

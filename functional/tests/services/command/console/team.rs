@@ -101,6 +101,7 @@ async fn a_reader_investigates_and_a_writer_replays_a_selection() {
     page.click_first("[aria-label='Select payments:evt_5']").await;
     page.click("Discard 2…").await;
     page.click("Discard").await;
+    page.expect("#notices", "2 discarded.").await;
     page.expect(".summary", "1 open event").await;
     page.click("discarded").await;
     page.expect(".summary", "2 discarded events").await;

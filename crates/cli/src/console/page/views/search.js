@@ -4,11 +4,14 @@
 import { readRows } from '../cli.js';
 import { h } from '../dom.js';
 import { formatTime } from '../format.js';
-import { eventHref } from '../router.js';
+import { eventHref, href } from '../router.js';
 import { scanButton } from '../scan.js';
 import { pagedTable } from '../table.js';
 import { emptyState, heading, mono } from '../widgets.js';
 import { EVENT_COLUMNS } from './events.js';
+
+const MATCHING = 'These events match the text or contain it.';
+const ONLY_SIMILAR = 'None of these events matches exactly. Their keys only contain the text.';
 
 /** @type {{ text: string, at: Date, found: EventPage[], verdict: string } | undefined} */
 let scanned;
@@ -48,9 +51,10 @@ export async function searchView(context) {
   const isUnknown = verdict.startsWith('Unknown.');
   const content = [
     heading({ title: h('span', {}, 'Search: ', mono(text)), actions: [scanAll] }),
-    found.length > 0 && h('p', { class: 'note' }, 'These events match the text or contain it.', isUnknown && ' A scan may find more.'),
+    found.length > 0 && h('p', { class: 'note' }, isExact ? MATCHING : ONLY_SIMILAR, isUnknown && ' A scan may find more.'),
     found.length > 0 && pagedTable(EVENT_COLUMNS, found, context.params),
     !found.length && emptyState(isUnknown ? 'Unknown without a scan' : 'No event has this key or id', verdict.replace(/^Unknown\. /, '')),
+    !isExact && h('p', {}, h('a', { href: href('events', { text }) }, 'Search the errors of open events')),
     scan && h('p', { class: 'soft small' }, `All keys were scanned at ${formatTime(scan.at)}.`),
   ];
   return { title: `Search: ${text}`, content };
