@@ -2,7 +2,8 @@
 
 .PHONY: compare compare-clients compare-steps bench bench-scale bench-incident bench-redrive overload pass-through recover week
 
-SCALE := functional/with-servers --only=datastore-emulator,pubsub-emulator functional/benches/scale/run
+# The long suite's emulator has the memory for these records.
+SCALE := PUSHONCE_TEST_LONG=1 functional/with-servers --only=datastore-emulator,pubsub-emulator functional/benches/scale/run
 
 # Takes a quarter of an hour when everything is built. The servers sync to the disk of TMPDIR. PUSHONCE_SCALE=0.01 only
 # checks that it runs, and 2 doubles the turns. PARTS="latency features throughput postgres" selects parts.

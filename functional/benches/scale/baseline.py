@@ -31,10 +31,11 @@ def measure(tools: Tools, baseline: Path) -> Iterator[str]:
             send(rig.port, push_each("/orders", prefix, count, "fail"), (500,))
             send(rig.port, push_each("/trials", prefix, count, "wait"), (202,))
 
-    # The last release reads the inbox for each key, which would take an hour at the full size.
+    # The last release reads the inbox for each key, which would take too long at the full size.
     fill("early", EVENTS // 20)
     for verb, prefix, first in ("reset", "orders:early", 0), ("cancel", "trials:early", 0), ("erase", "trials:early", 2):
         words = [f"{verb} {list_keys(prefix, KEYS, group)}" for group in (first, first + 1)]
         yield from compare(f"`{verb}`, {KEYS} keys", words, f"(?m)^{prefix}-", KEYS, 5)
     fill("late", EVENTS - EVENTS // 20)
-    yield from compare("`failures`", ["failures"] * 2, "no such template", 1, 3, 10)
+    # Each query of the emulator reads all of its entities, and that is most of either build's time.
+    yield from compare("`failures`", ["failures"] * 2, "no such template", 1, 1, 10)
