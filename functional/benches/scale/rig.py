@@ -96,7 +96,11 @@ class Rig:
             "Node.js": [*proxy, project.node, "scale.cjs"],
         }[self.interface]
         with serve(project, command, self.variables) as (self.port, self.pid):
-            yield
+            try:
+                yield
+            except Exception:
+                print(f"The end of the {self.interface} log:", (self.folder / f"{self.port}.log").read_text()[-3000:])
+                raise
 
     def count_done(self) -> int:
         return (self.folder / "done").stat().st_size

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use axum::response::{IntoResponse as _, Response};
 use http::HeaderValue;
 use http::header::LOCATION;
@@ -30,6 +30,8 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 const DOWN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Shorter than any server keeps an idle connection. Otherwise a message could be sent into one that is being closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Less than any server discards of an unread body before it gives up the connection.
+const MAX_DRAINED_BYTES: u64 = 32 * 1024;
 /// How long a healthy service may take to respond.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the result of a health check decides about wakes.
@@ -85,12 +87,14 @@ impl Upstream {
         *request.uri_mut() = self.uri(request.uri().path_and_query().cloned());
         *request.version_mut() = Version::HTTP_11;
         let connection = capture_connection(&mut request);
+        let is_large = request.body().size_hint().upper().is_none_or(|bytes| bytes > MAX_DRAINED_BYTES);
         let mut response = self.client.request(request).await.map_err(|error| Unanswered {
             why: format!("the service at {} did not respond: {}", self.authority(), chain(&error)),
             has_connected: !error.is_connect(),
         })?;
-        // After an exception uvicorn closes the connection unannounced, which would fail the next request.
-        if response.status().is_server_error()
+        // A server may close the connection unannounced, which would fail the next request: uvicorn after an exception, and
+        // gunicorn if the handler has left a large body unread, as our clients do.
+        if (is_large || response.status().is_server_error())
             && let Some(connection) = &*connection.connection_metadata()
         {
             connection.poison();

@@ -1,5 +1,6 @@
 //! What the service gets, and what the sender is answered.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -175,6 +176,26 @@ async fn a_connection_is_not_reused_after_a_server_error() {
     let (first, second) = (super::send(&proxy, get("/a")).await, super::send(&proxy, get("/b")).await);
     assert_eq!([first.status(), second.status()], [500; 2]);
     assert_ne!(first.body(), second.body());
+}
+
+#[tokio::test]
+async fn a_connection_is_not_reused_after_a_large_message() {
+    let listener = tokio::net::TcpListener::bind(client::local(0)).await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let peer = async |ConnectInfo(peer): ConnectInfo<SocketAddr>, _: Bytes| peer.to_string();
+    let app = axum::Router::new().fallback(peer).into_make_service_with_connect_info::<SocketAddr>();
+    tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
+    let proxy = start_proxy(&url, &[ORDERS]).await;
+    for (bytes, is_reused) in [(100_000, false), (10, true)] {
+        let mut peers = HashSet::new();
+        for number in 0..5 {
+            let push = Push::json(&json!({ "id": format!("{bytes}-{number}"), "note": "x".repeat(bytes) }));
+            let response = super::send(&proxy, push.path("/orders").request()).await;
+            assert_eq!(response.status(), 200);
+            peers.insert(response.into_body());
+        }
+        assert_eq!(peers.len() < 5, is_reused, "{bytes} bytes");
+    }
 }
 
 #[tokio::test]
