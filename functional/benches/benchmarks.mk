@@ -33,13 +33,13 @@ compare-steps: ## runs steps, sleeps and signals beside DBOS, and writes the ben
 bench: ## runs the benchmarks, with the servers
 	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers $(CARGO) bench --package functional --no-fail-fast
 
-# Takes a quarter of an hour when everything is built. ONLY='SQLite layer' selects rows by a regular expression.
+# Takes 23 minutes when everything is built. ONLY='SQLite layer' selects rows by a regular expression.
 bench-scale: ## runs each feature through each interface at two sizes, fails if one grows too fast, and writes docs/benchmarks.md
 	$(CARGO) build --release --package pushonce-cli
 	$(CARGO) build --release --package functional --example scale
 	$(SCRATCH) $(SCALE) target/release/pushonce target/release/examples/scale $(if $(ONLY),--only '$(ONLY)')
 
-# The CLIs are development builds, as for the next target.
+# Takes a quarter of an hour. The CLIs are development builds, as for the next target.
 bench-incident: ## runs `failures`, `reset`, `cancel` and `erase` beside the last release's, and fails below a target
 	$(CARGO) build --workspace --all-features --bins --examples
 	$(SCRATCH) $(SCALE) target/debug/pushonce target/debug/examples/scale --baseline $$(functional/compat/build-release 4531b16)/target/debug/pushonce

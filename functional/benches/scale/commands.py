@@ -6,13 +6,14 @@ import re
 import signal
 import time
 from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from datetime import datetime, timezone
+from functools import partial
 from pathlib import Path
 from urllib.request import Request, urlopen
 
 from project import list_descendants
-from report import Sample
+from report import Cases, Sample
 from rig import TOPIC, Rig, Tools, Usage, call_pubsub
 
 from sender import encode_event, push_each, send, submit_task
@@ -71,9 +72,11 @@ def forward_dead_letters(rig: Rig, count: int) -> str:
     return subscription
 
 
-def measure(tools: Tools, store: str, scale: int, is_wanted: Callable[[str], bool]) -> Iterator[Sample]:
-    if not is_wanted("CLI"):
-        return
+def list_cases(tools: Tools, store: str) -> Cases:
+    return [("CLI", partial(measure, tools, store))]
+
+
+def measure(tools: Tools, store: str, scale: int) -> Iterator[Sample]:
     rig, events, keys = Rig(tools, store, "layer"), EVENTS * scale, KEYS * scale
 
     def command(name: str, words: str, expected: str = "", count: int = 0, size: int = events) -> Sample:

@@ -2,9 +2,10 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
-from report import Sample
+from report import Cases, Sample
 from rig import Rig, Tools
 
 from sender import Request, encode_event, push, push_each, send, sign_for_github, submit_task
@@ -82,7 +83,8 @@ FEATURES = [
 ]
 
 
-def measure_feature(rig: Rig, feature: Feature, size: int) -> Iterator[Sample]:
+def measure_feature(tools: Tools, store: str, tried: str, feature: Feature, scale: int) -> Iterator[Sample]:
+    rig, size = Rig(tools, store, tried), feature.size * scale
     with rig.serve():
         # Opens connections, and lets Node.js compile.
         send(rig.port, push_each("/orders", "warm", 32, "steps"))
@@ -103,21 +105,23 @@ def measure_feature(rig: Rig, feature: Feature, size: int) -> Iterator[Sample]:
             yield Sample(feature.name, size, interface, usage)
 
 
-def measure(tools: Tools, store: str, scale: int, is_wanted: Callable[[str], bool]) -> Iterator[Sample]:
+def list_cases(tools: Tools, store: str) -> Cases:
     for feature in FEATURES:
         for interface in feature.interfaces:
-            if is_wanted(f"{interface} {feature.name}"):
-                yield from measure_feature(Rig(tools, store, interface), feature, feature.size * scale)
+            yield f"{interface} {feature.name}", partial(measure_feature, tools, store, interface, feature)
 
 
-def measure_rehearsals(tools: Tools, _store: str, scale: int, is_wanted: Callable[[str], bool]) -> Iterator[Sample]:
+def list_rehearsals(tools: Tools, store: str) -> Cases:
     programs: dict[str, list[str | Path]] = {
         "layer": [tools.app],
         "Node.js": [tools.project.node, "scale.cjs"],
         "Python": [tools.project.python, "scale.py"],
     }
+
+    def measure(name: str, mode: str, interface: str, scale: int) -> Iterator[Sample]:
+        usage, _ = Rig(tools, store, interface).measure_program([*programs[interface], mode, str(3 * scale)])
+        yield Sample(name, 3 * scale, interface, usage)
+
     for name, mode in ("`rehearse`, {} steps", "rehearse"), ("`rehearse_together`, {} sleeps", "together"):
-        for interface, program in programs.items():
-            if is_wanted(f"{interface} {name}"):
-                rig = Rig(tools, "memory", interface)
-                yield Sample(name, 3 * scale, interface, rig.measure_program([*program, mode, str(3 * scale)])[0])
+        for interface in programs:
+            yield f"{interface} {name}", partial(measure, name, mode, interface)

@@ -1,6 +1,6 @@
 """Pairs the samples of both sizes, and formats them."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -14,6 +14,10 @@ class Sample(NamedTuple):
     size: int
     interface: str
     usage: Usage
+
+
+Cases = Iterable[tuple[str, Callable[[int], Iterable[Sample]]]]
+"""Each has a name, and takes the multiple of its usual size."""
 
 
 @dataclass(frozen=True)
