@@ -36,7 +36,7 @@ class Row:
 
 
 def format_growth(growth: float) -> str:
-    return f"**\N{MULTIPLICATION SIGN}{growth:.0f}**" if growth > MAX_GROWTH else f"\N{MULTIPLICATION SIGN}{growth:.0f}"
+    return f"**\N{MULTIPLICATION SIGN}{growth:.1f}**" if growth > MAX_GROWTH else f"\N{MULTIPLICATION SIGN}{growth:.0f}"
 
 
 def format_traffic(usage: Usage) -> list[str]:
@@ -45,7 +45,7 @@ def format_traffic(usage: Usage) -> list[str]:
 
 
 def format_table(header: list[str], rows: Iterable[list[str]]) -> str:
-    return "\n".join(f"| {' | '.join(cells)} |".replace("|  |", "| |") for cells in [header, ["---"] * len(header), *rows])
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in [header, ["---"] * len(header), *rows])
 
 
 def format_all(rows: list[Row]) -> str:
