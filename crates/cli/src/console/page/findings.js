@@ -34,7 +34,7 @@ const COLUMNS = [
  */
 function dismissButton(name, findings) {
   const identify = (/** @type {Finding} */ finding) => JSON.stringify([keyArgument(finding), finding.detail]);
-  /** @type {Parameters<typeof confirm>[0]['submit']} */
+  /** @param {unknown} _ @param {AbortSignal} signal @param {(text: string) => void} showProgress */
   const submit = async (_, signal, showProgress) => {
     const [keys, shown] = [new Set(findings.map(keyArgument)), new Set(findings.map(identify))];
     for (const finding of (await readOpenAgain(signal)).totals.findings) {
