@@ -17,7 +17,7 @@ ROUNDS = 7
 TURN_SECONDS = 1
 MIN_RATIOS = {"FastAPI": {1: 1.7, 16: 3.5}, "Flask": {1: 1.6, 16: 3.0}, "Express": {1: 1.7, 16: 2.6}}
 """By the number of orders in flight: the measured ratios, less a margin for noise."""
-MIN_RESTATE_RATIO = 1.6
+MIN_RESTATE_RATIO = 2
 ROUTES = '[[route]]\npath = "/orders"\nconsumer = "orders"\nkey = "/id"\n'
 
 

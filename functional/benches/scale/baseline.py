@@ -37,5 +37,4 @@ def measure(tools: Tools, baseline: Path) -> Iterator[str]:
         words = [f"{verb} {list_keys(prefix, KEYS, group)}" for group in (first, first + 1)]
         yield from compare(f"`{verb}`, {KEYS} keys", words, f"(?m)^{prefix}-", KEYS, 5)
     fill("late", EVENTS - EVENTS // 20)
-    # Each query of the emulator reads all of its entities, and that is most of either build's time.
-    yield from compare("`failures`", ["failures"] * 2, "no such template", 1, 1, 10)
+    yield from compare("`failures`", ["failures"] * 2, "no such template", 1, 3, 10)
