@@ -45,6 +45,7 @@ class Relay:
 
     def __init__(self, port, fault):
         self.port, self.fault, self.connections, self.struck = port, fault, 0, 0
+        self.posts = []
         self.listener = socket.create_server(("127.0.0.1", 0), backlog=512)
         Thread(target=self.accept, daemon=True).start()
 
@@ -62,6 +63,8 @@ class Relay:
                 while request := read_message(requests):
                     if is_reused and self.strikes("before the request"):
                         return
+                    if request.startswith(b"POST"):
+                        self.posts.append(request.split()[1])
                     proxy.sendall(request)
                     response = read_message(responses)
                     if is_reused and request.startswith(b"PUT") and self.strikes("before the response"):
@@ -189,6 +192,49 @@ def test_a_burst_of_steps_runs_once_with_few_file_descriptors(url, client):
         with delivery(url, event_id) as (headers, _):
             status, output = run(PROJECT, "sh", "-c", 'ulimit -n 400 && exec "$@"', "sh", *command, headers)
         assert (status, output.split()) == (0, ["RAN"] * runs)
+
+
+def test_queued_results_are_recorded_after_a_sibling_has_failed(url):
+    program = """
+async def main():
+    step, running, all_run = pushonce.AsyncSteps(headers), [], asyncio.Event()
+    async def work(id):
+        print("RAN")
+        running.append(id)
+        if len(running) >= int(sys.argv[2]):
+            all_run.set()
+        await all_run.wait()
+    async def fail():
+        if int(sys.argv[2]):
+            await all_run.wait()
+            await asyncio.sleep(0)
+            raise TimeoutError
+    await asyncio.gather(fail(), *(step.do(f"mail/{it}", work) for it in range(500)))
+try:
+    asyncio.run(main())
+except TimeoutError:
+    print("FAILED")
+"""
+    event_id = str(uuid4())
+    for runs, printed in (500, ["RAN"] * 500 + ["FAILED"]), (0, []):
+        with delivery(url, event_id) as (headers, _):
+            status, output = run(PROJECT, "python", "-c", PYTHON + program, headers, str(runs))
+        assert (status, output.split()) == (0, printed)
+
+
+def test_a_sleep_follows_the_queued_steps_before_it(url):
+    program = """
+async def main():
+    step = pushonce.AsyncSteps(headers)
+    mails = [step.do(f"mail/{it}", lambda _: print("RAN")) for it in range(500)]
+    # A function's route refuses the sleep.
+    await asyncio.gather(*mails, step.sleep("trial", 3600), return_exceptions=True)
+asyncio.run(main())
+"""
+    with delivery(url, str(uuid4())) as (headers, relay):
+        status, output = run(PROJECT, "python", "-c", PYTHON + program, headers)
+    assert (status, output.split()) == (0, ["RAN"] * 500)
+    assert [post.endswith(b"/trial?sleep") for post in relay.posts[:501]] == [False] * 500 + [True]
 
 
 def test_a_batch_ends_if_gevent_patches_after_the_import(url):

@@ -17,6 +17,7 @@ from ._result import wait_for_awaitables
 from ._signal import Cancelled, Key, Signalled, cancel_in_run, signal_in_run
 from ._sqlalchemy import watch_sessions
 from ._transport import Exchange, Transport, find_transport, is_fake, run_async
+from ._turns import StepTask
 from ._wait import Time, Wait, retry_after, sleep, sleep_until, wait_for
 
 T = TypeVar("T")
@@ -187,7 +188,7 @@ class AsyncSteps:
             if not allow_transaction:
                 await reject_open_transaction_async(name)
         run_inner_steps = partial(self._calls.catch_up, name)
-        task = _StepTask(_run_step(self._transport, call, work, at_most_once, allow_transaction, run_inner_steps))
+        task = StepTask(_run_step(self._transport, call, work, at_most_once, allow_transaction, run_inner_steps))
         _OPEN_STEPS[task] = self
         task.add_done_callback(_OPEN_STEPS.pop)
         if is_fake(self._transport):
@@ -294,13 +295,6 @@ class AsyncSteps:
 
     async def _send(self, exchange: Exchange[T]) -> T:
         return await run_async(self._transport, exchange)
-
-
-class _StepTask(asyncio.Task[Any]):
-    def cancel(self, msg: Any = None) -> bool:
-        # Under WSGI each request has its own `asyncio.run`, which stops the loop, cancels the remaining tasks and
-        # waits for them. That would interrupt a side effect whose sibling has failed.
-        return self.get_loop().is_running() and super().cancel(msg)
 
 
 async def _run_step(

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Callable, Generator
 from functools import lru_cache, partial
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -12,7 +12,7 @@ from ._errors import NotGuarded, StepFailed, mark_as_fatal
 from ._http import Address, Reply, close_idle, send, send_async
 
 if TYPE_CHECKING:
-    from asyncio import Semaphore
+    from ._turns import Turns
 
 T = TypeVar("T")
 Request = tuple[str, str, str, bytes]
@@ -81,6 +81,7 @@ class Listener:
 
     def __init__(self, address: Address, path: str) -> None:
         self._address, self._path = address, path
+        self._turns: Turns | None = None
 
     def __call__(self, method: str, name: str, query: str, body: bytes) -> Reply:
         try:
@@ -89,10 +90,16 @@ class Listener:
             raise _build_unanswered(name) from error
 
     async def call_async(self, method: str, name: str, query: str, body: bytes) -> Reply:
+        if self._turns is None:
+            # Blocking handlers start faster without asyncio.
+            from . import _turns
+
+            self._turns = _turns.Turns()
+        turns = self._turns
+        take_turn = turns.wait if query in ("sleep", "wait") else turns.begin if method == "POST" else turns.end
         try:
             call = partial(send_async, self._address, method, self._write_target(name, query), body)
-            is_of_step = name and query not in ("sleep", "wait")
-            return await (_call_in_turn(call, is_begin=method == "POST") if is_of_step else call())
+            return await (take_turn(call) if name else call())
         except OSError as error:
             raise _build_unanswered(name) from error
 
@@ -101,28 +108,6 @@ class Listener:
 
     def _write_target(self, name: str, query: str) -> str:
         return f"{self._path}{name and '/' + _quote_name(name)}{query and '?'}{query}"
-
-
-async def _call_in_turn(call: Callable[[], Awaitable[Reply]], *, is_begin: bool) -> Reply:
-    """Limits the calls at once, so that a burst of steps doesn't use up the file descriptors."""
-    import asyncio
-
-    lane = _find_lane(asyncio.get_running_loop(), is_begin)
-
-    async def take_turn() -> Reply:
-        async with lane:
-            return await call()
-
-    # A result that has to wait is still sent if its task is cancelled.
-    return await (asyncio.shield(take_turn()) if lane.locked() and not is_begin else take_turn())
-
-
-@lru_cache(64)
-def _find_lane(_loop: object, _is_begin: bool) -> "Semaphore":
-    """A result never waits behind steps that have not begun, because until it is recorded a crash repeats its work."""
-    import asyncio
-
-    return asyncio.Semaphore(128)
 
 
 @lru_cache(256)
