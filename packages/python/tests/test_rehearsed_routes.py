@@ -56,7 +56,7 @@ def poll(step):
         ("", lambda step: step.signal("trials", 1, "paid", "x" * 33_000), "32768 bytes"),
         ("", lambda step: step.signal("trials", " ", "paid"), "signal: .*key"),
         ("", lambda step: step.signal("order", 1, "paid"), "no route has the consumer name `order`"),
-        ("max-failures = 1", lambda step: [step.do(f"page-{n}", lambda _: "x" * 1_000_000) for n in range(18)], "page-16"),
+        ("max-failures = 1", lambda step: [step.do(f"page-{n}", lambda _: "x" * 1_000_000) for n in range(18)], "page-17"),
         ("timers = true\nmax-failures = 3", poll, "limit of failed runs"),
         ("max-failures = 3", lambda _: {}["total"], "limit of failed runs: KeyError: 'total'"),
     ],
