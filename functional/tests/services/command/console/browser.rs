@@ -68,8 +68,10 @@ impl Page {
     /// Clicks the link or button with exactly this text, in the dialog if one is open.
     pub(super) async fn click(&self, text: &str) {
         // A dialog's buttons move when its dry run arrives, so a click before that could miss.
-        let is_ready = "[ancestor::dialog or not(//dialog)][not(//dialog//*[.='Checking…'])]";
-        let control = format!("//*[self::a or self::button][.='{text}']{is_ready}");
+        let is_ready = "[not(//dialog//*[.='Checking…'])]";
+        // While a view is read again, its buttons still describe the old rows.
+        let is_current = "[ancestor::dialog or not(//dialog or //main[@aria-busy='true'])]";
+        let control = format!("//*[self::a or self::button][.='{text}']{is_ready}{is_current}");
         self.act(Locator::XPath(&control), async |element| element.click().await).await;
     }
 

@@ -113,7 +113,7 @@ async fn a_bulk_action_skips_changed_events_and_can_be_stopped() {
     page.expect("dialog .note", "Dry run of the first 100").await;
     page.hold(&["discard", "--"]).await;
     page.click("Discard").await;
-    page.expect("[data-held]", "").await;
+    page.expect("[data-held] dialog [role=status]", "0 of 104 discarded…").await;
     page.click("Back").await;
     page.expect("body:not(:has(dialog))", "").await;
     page.eval("release()").await;
