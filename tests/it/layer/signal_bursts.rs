@@ -93,7 +93,7 @@ async fn a_cancelled_or_idle_sender_blocks_no_other() {
             sleep(2 * SECOND).await;
         };
         let ((), other) = tokio::join!(biased; stop_early, timeout(SECOND, signal(&world, "b", "1")));
-        assert!(matches!(other, Ok(Ok(Signalled::Sent | Signalled::AlreadySent))), "{other:?}");
+        assert!(matches!(other, Ok(Ok(Signalled::Sent))), "{other:?}");
         assert_eq!(signal(&world, "b", "2").await.unwrap(), Signalled::Late);
     }
 }

@@ -1,6 +1,7 @@
 //! Batches the signals that this process sends to one key, because separate writes would conflict with each other.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use tokio::sync::OnceCell;
@@ -11,6 +12,7 @@ use crate::chain::chain;
 use crate::key::Key;
 use crate::store::StoreError;
 use crate::sync::lock;
+use crate::task::{outlive_caller, run_in_task};
 
 /// A store's address, and the key of a mailbox in that store.
 type QueueId = (usize, Key);
@@ -27,8 +29,10 @@ struct Queue {
 #[derive(Default)]
 struct Batch {
     posts: Mutex<Vec<Post>>,
-    /// One sender writes for all. If that sender is cancelled, the next one takes over.
+    /// One sender's task writes for all. If its runtime ends, the next one takes over.
     results: OnceCell<Result<Vec<Posted>, StoreError>>,
+    /// Whether a sender has got `New`. A cancelled one must not, because it wakes no handler.
+    has_told_new: AtomicBool,
 }
 
 impl Queue {
@@ -59,6 +63,21 @@ pub(super) async fn post(mailbox: Mailbox, post: Post) -> Result<Posted, StoreEr
         posts.push(post);
         (open.clone(), posts.len() - 1)
     };
+    // In a task, because other senders would wait for a caller that is not polled. It outlives that caller, because a
+    // second write would find the first, and report new signals as repeated.
+    let write = run_in_task(write_once(mailbox, queue, batch.clone(), index));
+    Ok(match outlive_caller(|_| write).await? {
+        Posted::New if batch.has_told_new.swap(true, Ordering::Relaxed) => Posted::Batched,
+        posted => posted,
+    })
+}
+
+async fn write_once(
+    mailbox: Mailbox,
+    queue: Arc<Queue>,
+    batch: Arc<Batch>,
+    index: usize,
+) -> Result<Posted, StoreError> {
     let write = async || {
         let _turn = queue.turn.lock().await;
         {

@@ -10,7 +10,6 @@ use crate::execution::DEFAULT_TTL;
 use crate::history::KeyHistory;
 use crate::store::record::State;
 use crate::store::{StoreError, Stored};
-use crate::task::run_in_task;
 use crate::time::duration_micros;
 
 /// A signal on its way to the mailbox, under its stored name.
@@ -26,8 +25,7 @@ impl Mailbox {
     /// `is_closed` says that the key's events are replaced or discarded, so that a new signal is late.
     pub async fn post(&self, name: &str, value: &RawValue, is_closed: bool) -> Result<Posted, StoreError> {
         let post = Post { name: slot_name(name), value: value.to_owned(), is_closed, now_us: self.now_us() };
-        // In a task, because other senders would wait for a caller that is not polled.
-        run_in_task(batch::post(self.clone(), post)).await
+        batch::post(self.clone(), post).await
     }
 
     pub(super) async fn post_all(&self, posts: &[Post]) -> Result<Vec<Posted>, StoreError> {
@@ -48,8 +46,6 @@ impl Mailbox {
                     }
                     results.push(posted);
                 }
-                let new = results.iter_mut().filter(|posted| **posted == Posted::New);
-                new.skip(1).for_each(|posted| *posted = Posted::Batched);
                 Ok((ttl.map(|ttl| (slots, ttl)), Some(results)))
             });
             if let Some(posted) = posted.await? {
