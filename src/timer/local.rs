@@ -167,10 +167,10 @@ impl Lane {
                     }
                 }
             }
-            let polled = Instant::now();
+            let (polled, polled_us) = (Instant::now(), micros(self.store.clock().wall()));
             sleep(random::jitter(interval)).await;
-            // A poll would read the whole backlog again, and nothing that it finds could run yet.
-            while self.slots.has_backlog() && polled.elapsed() < MAX_POLL_INTERVAL {
+            // A poll would read the whole backlog again, and the timers that have come since are behind it.
+            while self.slots.has_backlog(polled_us) && polled.elapsed() < MAX_POLL_INTERVAL {
                 sleep(POLL_INTERVAL).await;
             }
         }

@@ -8,6 +8,8 @@ use tokio::sync::oneshot;
 use super::lock;
 use crate::inbox::storage::timer::Place;
 
+const MIN_BACKLOG: usize = 64;
+
 #[derive(Debug)]
 pub(crate) struct Slots {
     default_limit: usize,
@@ -57,10 +59,11 @@ impl Slots {
         state.limit = Some(state.limit.map_or(limit, |earlier| earlier.min(limit)));
     }
 
-    /// Whether every slot is taken, and many more wakes wait for one.
-    pub(super) fn has_backlog(&self) -> bool {
+    /// Whether every slot is taken, and many more wakes that were due by this time wait for one.
+    pub(super) fn has_backlog(&self, due_us: u64) -> bool {
         let state = lock(&self.state);
-        state.running >= state.limit.unwrap_or(self.default_limit) && state.waiting.len() >= 64
+        state.running >= state.limit.unwrap_or(self.default_limit)
+            && state.waiting.keys().nth(MIN_BACKLOG).is_some_and(|order| order.0 <= due_us)
     }
 
     pub(crate) fn try_acquire(self: &Arc<Self>, entity: Option<&String>) -> Option<Slot> {
@@ -134,12 +137,12 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_a_backlog_only_if_no_slot_is_free() {
+    fn a_long_line_is_a_backlog_only_if_it_is_old_and_no_slot_is_free() {
         let slots = Slots::new(2);
-        let _line: Vec<_> = (0..100).map(|_| slots.acquire(place(0, Some("a")))).collect();
-        assert!(!slots.has_backlog());
+        let _line: Vec<_> = (0..100).map(|_| slots.acquire(place(5, Some("a")))).collect();
+        assert!(!slots.has_backlog(5));
         let _last = slots.acquire(place(0, None));
-        assert!(slots.has_backlog());
+        assert!(slots.has_backlog(5) && !slots.has_backlog(4));
     }
 
     #[test]
