@@ -15,7 +15,7 @@ use pushonce_core::key::spaces::Space;
 use pushonce_core::store::{Filter, Found, Pages, Store, StoreError};
 use pushonce_core::task;
 
-/// The most records in a page. The store ends a page earlier if it reaches 4 MiB.
+/// The most records in a page. The store or its server ends a page of large records earlier.
 pub(in crate::inbox) const PAGE_SIZE: usize = 500;
 /// After so many entries or pages, a search for one key stops.
 const SEARCH_LIMIT: usize = 300;

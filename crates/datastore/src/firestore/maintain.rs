@@ -63,7 +63,8 @@ impl Firestore {
         let (mut names, mut next) = self.scan(after, limit, true).await?;
         names.retain(|(named, _)| !fields::is_skipped(filter, document::id(named)));
         let (mut found, mut rest, mut bytes) = (Vec::new(), &names[..], 0);
-        while let Some(round) = take_round(&mut rest, |_| false, found.len(), bytes) {
+        let is_chunk = |(named, _): &(_, _)| fields::is_skipped(&Filter::default(), document::id(named));
+        while let Some(round) = take_round(&mut rest, is_chunk, found.len(), bytes) {
             let groups = round.chunks(LISTED_AT_ONCE);
             let reads =
                 groups.map(|group| self.get_all(group.iter().map(|(named, _)| named.name.clone()).collect()));
