@@ -19,8 +19,9 @@ use crate::{BoxError, Output};
 
 /// Removes the attempts, steps, results and requests of keys
 ///
-/// Each key stays, so that a late copy is still a duplicate, and an unfinished one is cancelled. It reads every record of
-/// the store, so name all keys at once. It is safe to repeat.
+/// Each key stays, so that a late copy is still a duplicate, and an unfinished one is cancelled. A message id covers each
+/// subscription's run under that consumer. It reads every record of the store, so name all keys at once. It is safe to
+/// repeat.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Erase {

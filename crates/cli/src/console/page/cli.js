@@ -135,7 +135,10 @@ export async function readRows(args, { signal, warn, onScanned }) {
 export async function change(args) {
   const { output, code, errors } = await runChecked(args);
   if (code === 0) return;
-  const { error, outcome, detail } = (output && JSON.parse(output)) || {};
+  // An erasure reports each subscription's run of its message.
+  const reports = output.split(/^(?=\{)/m).map((text) => (text && JSON.parse(text)) || {});
+  if (reports.length > 1) throw new Error(reports.map(({ display, detail }) => `${display}: ${detail}`).join('\n'));
+  const [{ error, outcome, detail }] = reports;
   if (outcome === 'changed') throw new Error(detail);
   throw new Error(`Nothing was changed: ${detail ?? error ?? (errors || 'it has changed in the meantime')}`);
 }

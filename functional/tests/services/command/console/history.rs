@@ -54,8 +54,10 @@ async fn a_search_and_an_orders_page_tell_what_has_happened() {
     page.search("po-77").await;
     page.expect(".row-link", "mail:acme/po-77").await;
     assert_eq!(page.texts(".row-link").await, ["orders:po-77", "mail:acme/po-77"]);
+    page.expect(".note", "These events match the text").await;
     page.search("o-7").await;
     page.expect("h1", "Search: o-7").await;
+    page.expect(".note", "None of these events matches exactly").await;
     assert_eq!((page.texts(".row-link").await.len(), page.texts(".empty").await.len()), (2, 0));
 
     page.click("mail:acme/po-77").await;
@@ -86,4 +88,39 @@ async fn a_search_and_an_orders_page_tell_what_has_happened() {
     page.expect(".timeline h3", "Erased").await;
     assert_eq!(page.eval("document.querySelector('.timeline .good time').dateTime").await, succeeded_at);
     page.finish("console tells an order's history").await;
+}
+
+#[tokio::test]
+async fn an_erasure_reports_each_subscriptions_run() {
+    let (asked, (begun, mut has_begun)) = (Asked::sqlite().await, tokio::sync::watch::channel(false));
+    let hang = async move || {
+        begun.send_replace(true);
+        std::future::pending::<pushonce::Result>().await
+    };
+    let fail = async || -> pushonce::Result { Err(Failure::new("declined")) };
+    let app = Router::new().route("/a", post(fail)).route("/b", post(hang));
+    let app = app.layer(IdempotentLayer::without_env("c", &asked.store));
+    let push = |route: &str| {
+        let push = Push::json(&json!({})).id("m-1").path(format!("/{route}"));
+        push.subscription(format!("projects/p/subscriptions/{route}"))
+    };
+    assert_eq!(push("a").send(&app).await.status, 500);
+    asked.await_failures(1).await;
+    let erase = async {
+        has_begun.wait_for(|has_begun| *has_begun).await.unwrap();
+        let console = Console::start(&asked.variables, &["--write"]).await;
+        let page = Page::open(&console).await;
+        page.click("Events").await;
+        page.click("c:m-1").await;
+        page.click("Erase key…").await;
+        page.click("Erase key").await;
+        page.expect("dialog [role=alert]", "c:m-1: erased and cancelled (it was failing)").await;
+        page.expect("dialog [role=alert]", "erased and cancelled (it was running)").await;
+        page.finish("console reports each erased run").await;
+    };
+    let running = async {
+        push("b").send(&app).await;
+        std::future::pending().await
+    };
+    tokio::select! { () = erase => {}, () = running => {} }
 }
