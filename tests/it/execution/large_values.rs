@@ -76,6 +76,7 @@ async fn a_full_key_refuses_steps_before_their_work() {
                     Ok((run, _)) => assert_eq!(run, number),
                     Err(error) => {
                         assert!(number > 16 && matches!(error, StepError::TooMany { .. }), "{error:?}");
+                        assert!(error.to_string().contains("return smaller values"), "{error}");
                     }
                 }
             }

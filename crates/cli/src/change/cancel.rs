@@ -10,7 +10,7 @@ use pushonce::inbox::{Depth, EventRow, EventStatus, Inbox, KeyEvents};
 use pushonce::key::Key;
 
 use super::task::OpenTask;
-use super::{Change, HELP, Outcome, Selection, count, print_all};
+use super::{Change, HELP, Outcome, Selection, count, overlap, print_all};
 use crate::actions::{Action, Case, quote};
 use crate::key_text::{display, first_recorded, full_readings};
 use crate::store::StoreArgs;
@@ -80,14 +80,14 @@ impl Cancel {
                 (_, Ok(key)) => keys.entry(key).or_default().extend(event),
             }
         }
-        let changes = stream::iter(keys).map(async |(key, selected)| {
+        let changes = keys.into_iter().map(async |(key, selected)| {
             let before = match selected.is_empty() && !self.force {
                 true => Box::pin(survey.events_of(&key)).await?,
                 false => Box::pin(Inbox::new(&store).events_of(&key, Depth::Named)).await?,
             };
             Box::pin(cancel(&store, &key, (before, selected), self.dry_run)).await
         });
-        print_all(self.store.json, stream::iter(refusals).chain(changes.buffered(CONCURRENT_KEYS))).await
+        print_all(self.store.json, stream::iter(refusals).chain(overlap(changes))).await
     }
 
     /// A key without an event needs --force or a yes in a terminal, because a typo would swallow a future event.

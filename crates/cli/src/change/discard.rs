@@ -3,15 +3,14 @@
 use std::collections::HashMap;
 
 use clap::Args;
-use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
 use pushonce::inbox::{Depth, DiscardError, Discarded, EventRow, Inbox};
 
 use super::task::OpenTask;
-use super::{Change, HELP, Outcome, Selection, print_all};
+use super::{Change, HELP, Outcome, Selection, overlap, print_all};
 use crate::actions::{Action, Case};
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey, for_each};
+use crate::survey::{Reach, Survey, for_each};
 use crate::target::{NO_REQUEST, Target};
 use crate::{BoxError, Output};
 
@@ -42,11 +41,11 @@ impl Discard {
             Ok(targets) => into_events(&store, targets).await?,
             Err(nothing) => return Ok(nothing),
         };
-        let changes = stream::iter(events.into_iter().flatten()).map(async |event| match event {
+        let changes = events.into_iter().flatten().map(async |event| match event {
             Ok(event) => Box::pin(discard(&store, &event, self.dry_run)).await,
             Err(refusal) => Ok(refusal),
         });
-        print_all(self.store.json, changes.buffered(CONCURRENT_KEYS)).await
+        print_all(self.store.json, overlap(changes)).await
     }
 }
 

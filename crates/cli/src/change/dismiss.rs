@@ -4,10 +4,10 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use pushonce::inbox::{Finding, Inbox, KeyEvents};
 
-use super::{Change, FILTERS_NEED_ALL, HELP, Outcome, print_all};
+use super::{Change, FILTERS_NEED_ALL, HELP, Outcome, overlap, print_all};
 use crate::filter::Filter;
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey, for_each};
+use crate::survey::{Reach, Survey, for_each};
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
 
@@ -53,8 +53,7 @@ impl Dismiss {
                 Err(refusal) => refusals.push(refusal),
             }
         }
-        let changes =
-            stream::iter(findings).map(|finding| self.dismiss(&inbox, finding)).buffered(CONCURRENT_KEYS);
+        let changes = overlap(findings.into_iter().map(|finding| self.dismiss(&inbox, finding)));
         print_all(self.store.json, stream::iter(refusals).map(Ok).chain(changes)).await
     }
 

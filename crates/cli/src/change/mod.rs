@@ -8,9 +8,11 @@ pub(crate) mod reset;
 mod task;
 
 use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use futures_util::{Stream, TryStreamExt as _};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use pushonce::inbox::{EventRow, EventStatus, Inbox, KeyEvents};
 use pushonce::key::Key;
 use serde::Serialize;
@@ -21,7 +23,7 @@ use crate::filter::Filter;
 use crate::key_text::display;
 use crate::output::{escape, line, unless_closed};
 use crate::store::StoreArgs;
-use crate::survey::{Reach, Survey, sample_size};
+use crate::survey::{CONCURRENT_KEYS, Reach, Survey, sample_size};
 use crate::target::{self, Target, refuse_unknown_consumer};
 use crate::{BoxError, Output};
 
@@ -191,17 +193,34 @@ impl Change {
     }
 }
 
-/// Prints each change when it is made, so that an error doesn't hide those before it.
+/// Makes several changes at once. After an error it begins no more, and those that have begun still end.
+fn overlap(
+    changes: impl IntoIterator<Item: Future<Output = Result<Change, BoxError>>>,
+) -> impl Stream<Item = Result<Change, BoxError>> {
+    let has_failed = Arc::new(AtomicBool::new(false));
+    let must_stop = has_failed.clone();
+    let changes = changes.into_iter().take_while(move |_| !must_stop.load(Ordering::Relaxed));
+    stream::iter(changes)
+        .buffered(CONCURRENT_KEYS)
+        .inspect_err(move |_| has_failed.store(true, Ordering::Relaxed))
+}
+
+/// Prints each change when it is made, so that an error hides none. It returns the first error.
 async fn print_all(
     json: bool,
     changes: impl Stream<Item = Result<Change, BoxError>>,
 ) -> Result<Output, BoxError> {
     let (mut changes, mut total, mut refused) = (Box::pin(changes), 0, 0);
-    while let Some(change) = changes.try_next().await? {
+    let mut failure = None;
+    while let Some(change) = changes.next().await {
+        let Ok(change) = change.map_err(|error| failure.get_or_insert(error)) else { continue };
         (total, refused) = (total + 1, refused + usize::from(change.is_refused()));
         let text = if json { line(&change)? } else { change.text() };
         // Without a reader, the remaining targets are still changed.
         let _ = unless_closed(io::stdout().write_all(text.as_bytes()))?;
+    }
+    if let Some(error) = failure {
+        return Err(error);
     }
     if !json && refused > 0 && total > MAX_WITHOUT_TOTAL {
         writeln!(io::stderr(), "{refused} of {total} were refused, or are left to do.")?;

@@ -1,17 +1,16 @@
 //! `pushonce reset`.
 
 use clap::Args;
-use futures_util::{StreamExt as _, stream};
 use pushonce::Store;
 use pushonce::inbox::{Depth, Inbox};
 use pushonce::key::Key;
 use pushonce::store::{self, Force, Status};
 
-use super::{Change, HELP, into_keys, print_all};
+use super::{Change, HELP, into_keys, overlap, print_all};
 use crate::actions::{Action, Case, StepChange};
 use crate::key_text::{entity_named, find_name};
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey, for_each};
+use crate::survey::{Reach, Survey, for_each};
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
@@ -63,11 +62,11 @@ impl Reset {
             let survey = Survey::new(&self.store, &store);
             into_keys(Target::resolve_all(&survey, &self.targets, Reach::WholeInbox).await?)
         };
-        let changes = stream::iter(keys).map(async |key| match key {
+        let changes = keys.into_iter().map(async |key| match key {
             Ok(key) => Box::pin(self.options.reset(&store, &key, self.dry_run)).await,
             Err(unknown) => Ok(Change::refusal(unknown)),
         });
-        print_all(self.store.json, changes.buffered(CONCURRENT_KEYS)).await
+        print_all(self.store.json, overlap(changes)).await
     }
 }
 

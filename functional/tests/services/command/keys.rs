@@ -96,6 +96,28 @@ async fn a_reset_names_the_steps_that_it_keeps() {
 }
 
 #[tokio::test]
+async fn an_error_hides_no_change_of_another_key() {
+    let asked = Asked::sqlite().await;
+    asked.done("orders", "po-0").await;
+    let keys: Vec<_> = (0..200).map(|number| format!("po-{number}")).collect();
+    for key in &keys[1..] {
+        let charges = lock(("orders", key), &asked.store).run_with(|lease| async move {
+            lease.run_step("charge", async |_| Ok::<_, std::io::Error>(7)).await?;
+            Err::<(), _>("the mail server is down".into())
+        });
+        charges.await.unwrap_err();
+    }
+    let options = ["reset", "--json", "--step", "charge"];
+    let arguments: Vec<_> = options.into_iter().chain(keys.iter().map(String::as_str)).collect();
+    let printed = asked.run(&arguments).await;
+    printed.assert_err(2, "no recorded step `charge`");
+    let reported = printed.json_lines().len();
+    assert!((1..199).contains(&reported), "{reported}");
+    assert_eq!(asked.key(&keys[reported]).await["steps"], json!([]));
+    assert_eq!(asked.key(&keys[reported + 1]).await["steps"][0]["name"], "charge");
+}
+
+#[tokio::test]
 async fn a_held_key_is_reset_only_by_force() {
     let asked = Asked::sqlite().await;
     asked.held("orders", "po-1", HOUR).await;
@@ -111,6 +133,16 @@ async fn a_held_key_is_reset_only_by_force() {
     let (code, printed) = asked.json(&["reset", "orders:po-1", "--force"]).await;
     assert_eq!((code, &printed["outcome"]), (0, &json!("changed")));
     assert_eq!(asked.key("orders:po-1").await["status"], "released");
+}
+
+#[tokio::test]
+async fn a_refusal_among_many_keys_is_totalled() {
+    let asked = Asked::sqlite().await;
+    asked.many(11).await;
+    asked.held("orders", "po-0", HOUR).await;
+    let keys: Vec<_> = (0..12).map(|number| format!("orders:po-{number}")).collect();
+    let arguments: Vec<_> = ["reset"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+    asked.run(&arguments).await.assert_err(1, "1 of 12 were refused");
 }
 
 #[tokio::test]
