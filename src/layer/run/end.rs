@@ -24,7 +24,7 @@ pub(in crate::layer) enum RunEnd {
     Stale,
     /// The event should be a dead letter, but storing or publishing it has failed.
     NotGivenUp,
-    /// The event must wait. The verdict is a success if its timer was created, and an error if that has failed.
+    /// The event must wait. The verdict is a success if its timer was created, and an error if its sender must retry.
     Parked(Verdict, BoxError),
     /// The run has stopped between two steps, and has published a message that continues the work.
     Continued,

@@ -1,6 +1,6 @@
 //! Runs the handler while the event holds its lease, and deals with a failure or a sleep.
 
-use http::Request;
+use http::{Request, StatusCode};
 
 use super::attempt::diagnose;
 use super::context::Run;
@@ -17,7 +17,7 @@ use crate::layer::request::marker::{mark_failure, report_remarks, store_after_cr
 use pushonce_core::__private::{Acquired, FOREIGN_STEPS, HELD_BACK, Point, Remark, UnfinishedStep};
 use pushonce_core::execution::{RunResult, unguarded};
 use pushonce_core::lease::{Continued, History, Lease};
-use pushonce_core::outcome::Outcome;
+use pushonce_core::outcome::{Outcome, Verdict};
 use pushonce_core::store::BoxError;
 use pushonce_core::task::box_in_place;
 
@@ -60,6 +60,12 @@ pub(in crate::layer) async fn run<B: Send + 'static>(
             && run.writer.record().is_none()
         {
             Box::pin(store_after_crash(run.writer, event, lease)).await;
+            // Another run may have taken the key during a slow write.
+            if !lease.holder().is_fresh() {
+                let verdict = Verdict::new(Outcome::Unavailable, StatusCode::SERVICE_UNAVAILABLE);
+                let why = "the handler did not run, because storing its request took most of the lease";
+                return Err(notes.stop((RunEnd::Parked(verdict, why.into()), Continued.into())));
+            }
         }
         let reason = run.writer.open_record().and_then(|own| own.meta.error.as_ref().or(own.reason.as_ref()));
         if event.overrides.is_named && reason.is_some_and(|reason| reason.contains(HELD_BACK)) {

@@ -8,12 +8,13 @@ use pushonce::inbox::EventStatus;
 use pushonce::store::{AttemptOutcome, Force};
 use pushonce::{Ack, Lease, Outcome};
 use pushonce_core::__private::StepEnd;
+use pushonce_testing::chaos::{Fault, On};
 use pushonce_testing::support::log::Log;
 use pushonce_testing::{ManualTimer, Push};
 use tracing::Level;
 
-use crate::fixture::members;
 use crate::fixture::{DAY, Diary, Gate, HOUR, World, app, assert_outcome, key, key_status, push, two_steps};
+use crate::fixture::{Runs, members, secs};
 
 async fn succeed(_: String) -> Result<String, &'static str> {
     Ok("a secret".to_owned())
@@ -154,4 +155,19 @@ async fn a_crashed_run_names_its_last_step() {
     push(&app(post(two_steps), world.other_instance().layer().keep_requests()), "m").await;
     let crash = world.record(key("m")).await.unwrap().attempts().remove(0);
     assert_eq!((crash.outcome, crash.after_step.as_deref()), (AttemptOutcome::Crashed, Some("charge")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_after_a_crash_does_not_begin_once_its_lease_has_run_low() {
+    let (world, runs) = (World::paused(), Runs::default());
+    let crashed = pushonce::lock(key("m"), &world.store).lease(secs(4)).time_limit(secs(1));
+    crashed.run(std::future::pending::<Result<(), _>>()).await.unwrap_err();
+    tokio::time::sleep(secs(60)).await;
+
+    let app = app(runs.answering(&[200]), world.layer().lease(secs(4)));
+    world.chaos.always(On::Renew, Fault::Fail);
+    world.chaos.next(On::Complete, Fault::Stall(secs(3)));
+    assert_eq!((push(&app, "m").await.result(), runs.count()), ((503, "unavailable"), 0));
+    world.chaos.heal();
+    assert_eq!((push(&app, "m").await.result(), runs.count()), ((200, "ran"), 1));
 }

@@ -235,6 +235,12 @@ impl Holder {
         self.entity.as_ref().map_or(own, |entity| own.min(entity.span.left()))
     }
 
+    /// Whether enough of each lease is left to begin work, as in [`Claim::is_fresh`].
+    pub fn is_fresh(&self) -> bool {
+        let mut spans = [&self.own].into_iter().chain(self.entity.as_ref().map(|entity| &entity.span));
+        !self.is_lost.load(Ordering::Acquire) && spans.all(|span| span.left() > span.length / 2)
+    }
+
     /// Whether more than a third of the entity's lease is left.
     pub(super) fn is_entity_fresh(&self) -> bool {
         !self.is_lost.load(Ordering::Acquire)
