@@ -491,7 +491,9 @@ impl Book {
             if !is_same || delivery.is_replay() == process.is_wake {
                 self.violate(Invariant::Faithful, event, "is replayed with another payload");
             }
-            if is_done && !process.from_start {
+            let Account { was_skipped, ref last_key, .. } = self.accounts[event];
+            let is_apart = was_skipped && restarted_at.is_some() && key != *last_key;
+            if is_done && !process.from_start && !self.excused.note(Excuse::SkippedCopy, is_apart) {
                 self.violate(Invariant::NotRepeated, event, "is replayed although it is done");
             }
         }
@@ -554,14 +556,19 @@ impl Book {
             keys.into_iter().any(|key| account.keys.contains(key))
         });
         let is_within_ttl = is_shared.count() == 1 && self.now() + SLACK < at + self.route.ttl;
-        let Account { was_stored, was_discarded, last_stored, .. } = self.accounts[run.event];
+        let Account { was_stored, was_discarded, was_skipped, last_stored, restarted_at, .. } =
+            self.accounts[run.event];
         let is_own = has_effect || run.key.as_ref() == Some(&key);
         if self.excused.note(Excuse::InheritedSteps, !is_own) {
             self.accounts[run.event].resumable.clear();
         }
         let is_retained = at + SLACK > last_stored && self.now() + SLACK < last_stored + RETENTION;
         let is_still_stored = was_stored && !was_discarded && is_retained && is_own;
-        if !process.is_replay && (is_within_ttl || is_still_stored) {
+        let is_apart = was_skipped && restarted_at.is_some() && run.key.as_ref() != Some(&key);
+        if !process.is_replay
+            && (is_within_ttl || is_still_stored)
+            && !self.excused.note(Excuse::SkippedCopy, is_apart)
+        {
             self.violate(Invariant::NotRepeated, run.event, &format!("repeats its step `{step}` in a retry"));
         }
     }
