@@ -46,12 +46,7 @@ MISTAKES = [
     ("a misspelt variable in a call", EXAMPLE, "  path ", "  pathh ", plan, "Unsupported argument"),
     ("a needed variable is missing in a call", EXAMPLE, line("image   ="), "", plan, "Missing required argument"),
     # The sizing.
-    *(
-        (f"a wrong sizing: {setting}", EXAMPLE, line("startup_probe_path"), f"  sizing = {{ {setting} }}\n", plan, said)
-        for setting, said in (
-            ("retention_seconds = 7808", "retention_seconds is 7808: expected more than 7808"),
-        )
-    ),
+    ("a retention that the fewest attempts outlast", EXAMPLE, line("startup_probe_path"), "  sizing = { retention_seconds = 600 }\n", plan, "retention_seconds is 600: expected more than"),
     *(
         (name, SIZING, what, instead, sizing, "every_case_of_the_table.*fail")
         for name, what, instead in (

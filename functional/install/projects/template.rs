@@ -84,7 +84,7 @@ async fn the_readme_tests_and_runs_the_service() {
 async fn the_readme_deploys_on_each_store() {
     for (store, driver, planned) in [
         ("datastore", "pushonce-datastore", "datastore://my-project/shop-keys"),
-        ("firestore", "pushonce-datastore", "firestore://my-project/(default)"),
+        ("firestore", "pushonce-datastore", "firestore://my-project/keys"),
         ("postgres", "sqlx-postgres", "roles/cloudsql.client"),
         ("mysql", "sqlx-mysql", "my-project:europe-west1:my-instance"),
         ("redis", "pushonce-redis", "projects/my-project/secrets/store-url"),
