@@ -120,7 +120,7 @@ async fn an_erasure_reports_each_subscriptions_run() {
     };
     let running = async {
         push("b").send(&app).await;
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     tokio::select! { () = erase => {}, () = running => {} }
 }
