@@ -105,6 +105,8 @@ pub(super) struct Account {
     pub(super) was_discarded: bool,
     /// Whether it was acked because another event had used its key.
     pub(super) was_skipped: bool,
+    /// Whether a copy had its id but other bytes, which Pub/Sub's own copies never have.
+    pub(super) was_reformatted: bool,
     /// How often Pub/Sub has forwarded it. Each dead letter is a further copy, which needs a discard of its own.
     pub(super) forwards: usize,
     /// A copy of its payload stays until it expires: chunks whose write was cut short, or a dead letter without a link.
@@ -292,6 +294,7 @@ impl Book {
             discarded_at: None,
             was_discarded: false,
             was_skipped: false,
+            was_reformatted: false,
             forwards: 0,
             may_have_orphans: false,
             may_have_unchecked_copy: false,
