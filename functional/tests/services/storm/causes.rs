@@ -130,7 +130,10 @@ pub(crate) fn runs(lives: &[Life]) -> (BTreeMap<String, Vec<Run>>, Vec<String>) 
             continue;
         }
         let Some(run) = runs.get_mut(name) else {
-            faults.push(format!("an event before the start of its run: {name:?}, {said:?}"));
+            // A claim whose lease runs low before its handler begins is given back.
+            if !matches!(said, Said::Ended(outcome) if outcome == "unavailable") {
+                faults.push(format!("an event before the start of its run: {name:?}, {said:?}"));
+            }
             continue;
         };
         match said {
