@@ -118,7 +118,7 @@ async fn a_claim_right_after_a_release_wins_within_seconds() {
 
 #[tokio::test]
 async fn a_rate_limited_write_has_not_happened() {
-    let fake = FakeGcs::start().await;
+    let fake = FakeGcs::with_pace(Duration::from_secs(3600)).await;
     let version = written(store(&fake).swap(&key("k"), None, &record(1)).await.unwrap());
     // Another instance, which doesn't know of that write.
     let store = store(&fake);
