@@ -82,9 +82,8 @@ impl World {
             // Another's rejection may have made it look like a dead letter, until a concurrent run took the key.
             let is_acked = found.as_ref().is_some_and(|found| found.source != Source::Unfinished);
             // An event that other work has skipped stays a duplicate, which runs once its key is free.
-            // A failed `--from-start` replaces that reason.
-            let is_skipped = (account.was_skipped && account.restarted_at.is_some())
-                || found.and_then(|found| found.reason).is_some_and(|why| why.contains("has used its key"));
+            let is_skipped =
+                found.and_then(|found| found.reason).is_some_and(|why| why.contains("has used its key"));
             // After a new key rule an event may have two requests, and each needs its own decision.
             let is_last = requests.iter().all(|request| request.event != row.event);
             if is_acked
@@ -132,13 +131,9 @@ impl World {
             let has_stored_twin =
                 copies().any(|other| requests.iter().any(|request| request.event == other.event.number));
             // It stays acked behind that dead letter after an operator has discarded that, or that has succeeded.
-            let others = || copies().filter(|other| other.event.number != event);
-            let has_done_twin = others().any(|other| other.succeeded_at > book.accounts[event].owed.last().copied())
-                // A skipped event's tombstone also acks the copies that come after its `--from-start` has succeeded.
-                || copies().any(|other| {
-                    book.accounts[event].was_skipped && other.restarted_at.is_some() && other.succeeded_at.is_some()
-                });
-            let has_settled_twin = has_done_twin || others().any(|other| other.was_discarded);
+            let has_settled_twin = copies().filter(|other| other.event.number != event).any(|other| {
+                other.was_discarded || other.succeeded_at > book.accounts[event].owed.last().copied()
+            });
             let is_shared = twins().count() > 1;
             let current = book.route.key(&book.accounts[event].event);
             let has_lost_steps = (book.accounts[event].resumable.values())
@@ -171,7 +166,7 @@ impl World {
                 || expired.iter().any(|request| request.event == event);
             let (is_discarded, may_have_orphans) = (account.discarded_at.is_some(), account.may_have_orphans);
             let is_forwarded = account.forwards > 0;
-            if is_open && !has_stored_twin && was_stored && !has_done_twin {
+            if is_open && !has_stored_twin && was_stored {
                 book.violate(Invariant::Untouched, event, "has lost its stored request");
             } else if is_open && !has_stored_twin && !book.excused.note(Excuse::SettledTwin, has_settled_twin)
             {

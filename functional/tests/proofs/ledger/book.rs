@@ -105,8 +105,6 @@ pub(super) struct Account {
     pub(super) was_discarded: bool,
     /// Whether it was acked because another event had used its key.
     pub(super) was_skipped: bool,
-    /// Whether a copy had its id but other bytes, which Pub/Sub's own copies never have.
-    pub(super) was_reformatted: bool,
     /// How often Pub/Sub has forwarded it. Each dead letter is a further copy, which needs a discard of its own.
     pub(super) forwards: usize,
     /// A copy of its payload stays until it expires: chunks whose write was cut short, or a dead letter without a link.
@@ -294,7 +292,6 @@ impl Book {
             discarded_at: None,
             was_discarded: false,
             was_skipped: false,
-            was_reformatted: false,
             forwards: 0,
             may_have_orphans: false,
             may_have_unchecked_copy: false,
@@ -494,9 +491,7 @@ impl Book {
             if !is_same || delivery.is_replay() == process.is_wake {
                 self.violate(Invariant::Faithful, event, "is replayed with another payload");
             }
-            let Account { was_skipped, ref last_key, .. } = self.accounts[event];
-            let is_apart = was_skipped && restarted_at.is_some() && key != *last_key;
-            if is_done && !process.from_start && !self.excused.note(Excuse::SkippedCopy, is_apart) {
+            if is_done && !process.from_start {
                 self.violate(Invariant::NotRepeated, event, "is replayed although it is done");
             }
         }
@@ -559,19 +554,14 @@ impl Book {
             keys.into_iter().any(|key| account.keys.contains(key))
         });
         let is_within_ttl = is_shared.count() == 1 && self.now() + SLACK < at + self.route.ttl;
-        let Account { was_stored, was_discarded, was_skipped, last_stored, restarted_at, .. } =
-            self.accounts[run.event];
+        let Account { was_stored, was_discarded, last_stored, .. } = self.accounts[run.event];
         let is_own = has_effect || run.key.as_ref() == Some(&key);
         if self.excused.note(Excuse::InheritedSteps, !is_own) {
             self.accounts[run.event].resumable.clear();
         }
         let is_retained = at + SLACK > last_stored && self.now() + SLACK < last_stored + RETENTION;
         let is_still_stored = was_stored && !was_discarded && is_retained && is_own;
-        let is_apart = was_skipped && restarted_at.is_some() && run.key.as_ref() != Some(&key);
-        if !process.is_replay
-            && (is_within_ttl || is_still_stored)
-            && !self.excused.note(Excuse::SkippedCopy, is_apart)
-        {
+        if !process.is_replay && (is_within_ttl || is_still_stored) {
             self.violate(Invariant::NotRepeated, run.event, &format!("repeats its step `{step}` in a retry"));
         }
     }

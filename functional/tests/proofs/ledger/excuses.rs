@@ -41,8 +41,6 @@ excuses! {
     UncheckedCopy: "src/inbox/README.md", "doesn't stop the late copy of a dead letter if two tenants' events have the same id";
     /// An event that other work has skipped can still run after its discard.
     Skipped: "src/inbox/README.md", "after its discard, a copy still runs once the key is free";
-    /// A copy that finds its key free doesn't look for the steps of its skipped event's `--from-start`, nor the other way round.
-    SkippedCopy: "src/inbox/README.md", "shares no steps with its `--from-start`";
     /// Chunks that a crash has left, and a request that no listing can match with its success, stay until they expire.
     PayloadStays: "src/inbox/README.md", "they stay until they expire";
     /// A signal's value stays if its key is reset, or its event discarded, just as the run succeeds.

@@ -9,7 +9,7 @@ use pushonce::key::IntoKey as _;
 use pushonce::store::{Backend as _, Filter, Page};
 
 use super::audit::RawRequest;
-use super::book::{Account, Book, Invariant, SLACK};
+use super::book::{Book, Invariant, SLACK};
 use super::excuses::Excuse;
 use super::world::World;
 
@@ -77,15 +77,7 @@ impl Book {
         status: EventStatus,
         is_only: bool,
     ) -> bool {
-        let Account { was_skipped, event: ref own, .. } = self.accounts[event];
-        let is_done_twin = |other: &Account| {
-            other.event.number != event && other.event.payload == own.payload && other.succeeded_at.is_some()
-        };
         match status {
-            // With `shared_consumer`, the same data under the same key is the same work on any path.
-            Done if was_skipped && self.route.shares_consumer && self.accounts.iter().any(is_done_twin) => {
-                true
-            }
             Done | Cancelled => {
                 !(is_only && self.is_open(event)) && self.allows_closed(event, request.key.as_ref(), status)
             }

@@ -229,9 +229,7 @@ impl World {
             account.owed.retain(|arrival| *arrival >= process.started);
         }
         account.was_skipped |= outcome == "conflict" && status == 204;
-        account.was_reformatted |= attempt == Attempt::Reformatted;
-        // Pub/Sub doesn't deliver what it has forwarded, so this copy counts as a twin, and the dead letter stays.
-        account.may_have_orphans |= account.forwards > 0 || (fault.is_some() && event.is_large);
+        account.may_have_orphans |= fault.is_some() && event.is_large;
         let is_discarded = account.discarded_at.is_some_and(|at| at < process.started);
         // Without kept requests, a copy neither renews a dead letter nor overrides a discard.
         // Under a shared id, a copy that gets a timer finds its discard only in its wake.

@@ -80,6 +80,5 @@ async fn delivered(world: &Arc<World>, message: &Message) -> bool {
     let route = world.schedule.route;
     let key: Key = (consumer(route), message.key.as_str()).into_key().unwrap();
     world.inner().ledger.answered(route, &key, delivery, status, &outcome);
-    // A conflict waits in the inbox for an operator, and no retry ends it.
-    matches!(status, 200 | 204) || outcome == "conflict"
+    matches!(status, 200 | 204)
 }

@@ -27,10 +27,6 @@ impl Ledger {
             "in-progress" => (Seen::InProgress, status >= 300),
             "failed" => (Seen::Failed, status >= 300),
             "unavailable" => (Seen::Unavailable, status >= 300),
-            // Other work has taken the key since this message's request was stored, so it is left to an operator.
-            "conflict" => {
-                (Seen::Failed, status >= 300 && self.won.keys().filter(|(won, _)| won == key).count() > 1)
-            }
             _ => (Seen::Failed, false),
         };
         self.totals.add(seen);
