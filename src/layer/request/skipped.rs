@@ -15,7 +15,7 @@ use crate::layer::read::per_route::without_route;
 use crate::layer::rejection::Rejection;
 use pushonce_core::__private::OtherWork;
 use pushonce_core::key::spaces::Space;
-use pushonce_core::store::StoreError;
+use pushonce_core::store::{StoreError, Stored};
 
 const OTHER_PATH: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
     `.keys_per_route()` to their layer (`keys-per-route` in the proxy), and use `pushonce replay --from-start ID`. Or give each route a consumer name of its own, \
@@ -141,6 +141,14 @@ impl RequestWriter {
             Some(key) => Ok(read_key(&self.config.store, &key).await?.is_some_and(|key| key.is_in_use())),
             None => Ok(false),
         }
+    }
+
+    /// Where a copy of the event is listed, if the work that has had this free key may have skipped it.
+    pub(super) fn earlier_skipped_id(&self, event: &Event, key: &Stored) -> Option<String> {
+        let own = &self.identity;
+        let may_be_skipped =
+            own.content.is_some() && !own.is_default_key && own.has_content_of(&key.record) != Some(true);
+        (may_be_skipped && own.conflict_with(key).is_none()).then(|| self.skipped_id(event, OtherWork::Event))
     }
 
     /// All copies of an event get one id, so that an operator can't run it twice.

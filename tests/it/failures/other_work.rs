@@ -237,6 +237,34 @@ async fn another_event_is_listed_once_and_runs_with_ids_of_its_own() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_finds_the_key_free_repeats_nothing_of_its_restart() {
+    let cases = [(false, false), (false, true), (true, false), (true, true)];
+    for (options, (resets, is_failing)) in
+        KINDS.into_iter().flat_map(|options| cases.map(|case| (options, case)))
+    {
+        let (world, shop) = (World::paused(), Shop::default());
+        let (app, bolt) = (shop.app(options(world.layer().key("/id"))), order("2", "bolt"));
+        assert_eq!(statuses(&app, [&order("1", "acme"), &bolt]).await, [200, 204]);
+        shop.take();
+        sleep(6 * DAY).await;
+        let replay = world.inbox().replay(world.failure().await.request.unwrap().id);
+        shop.set_broken(0, is_failing);
+        replay.clone().from_start().send(app.clone()).await.unwrap();
+        shop.set_broken(0, false);
+        match resets {
+            true => drop(world.inbox().reset(&key("1001"), Force::No).await.unwrap()),
+            false => sleep(2 * DAY).await,
+        }
+        assert_eq!(statuses(&app, [&bolt, &order("3", "bolt")]).await, [204; 2]);
+        assert_eq!(world.listed().await, usize::from(is_failing));
+        replay.send(app.clone()).await.unwrap();
+        assert_eq!((shop.take().as_str(), world.listed().await), ("a charge bolt, a ship bolt", 0));
+        shop.ids.take();
+        assert_eq!(order("4", "cove").send(&app).await.status, 200);
+    }
+}
+
 #[tokio::test]
 async fn a_correction_resumes_only_on_request_and_closes_its_original() {
     for options in KINDS {
