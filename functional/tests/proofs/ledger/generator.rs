@@ -138,7 +138,8 @@ impl Generator {
             return action;
         }
         let (rng, events, sender) = (&mut self.rng, book.accounts.len(), book.route.sender);
-        let is_reformatted = rng.chance(0.33);
+        // Pub/Sub delivers the bytes that it forwards.
+        let is_reformatted = rng.chance(0.33) && !book.route.has_topic;
         match (rng.below(20), request, key) {
             (0..5, Some(request), _) => {
                 let is_now = book.route.timers.is_some() && rng.chance(0.3);

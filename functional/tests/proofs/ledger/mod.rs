@@ -1,9 +1,9 @@
 //! The ledger test: runs the real layer and the operator's functions through random histories on a simulated clock, and
 //! checks after each action that every event is accounted for. `book.rs` has the invariants.
 //!
-//! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run. A history that has found a bug
-//! goes into `regressions.jsonl`, as the line that its failure prints, with a name that says what it guards. `excuses.rs`
-//! lists what the ledger accepts although an invariant forbids it.
+//! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run, of each kind or from that seed. A
+//! history that has found a bug goes into `regressions.jsonl`, as the line that its failure prints, with a name that says
+//! what it guards. `excuses.rs` lists what the ledger accepts although an invariant forbids it.
 
 mod audit;
 mod book;
@@ -178,7 +178,7 @@ const KINDS: [(Kind, &[&str]); 5] = [
 #[test]
 fn every_event_is_accounted_for() {
     if let Some(seed) = number("PUSHONCE_SEED") {
-        let played = [play(seed, None)];
+        let played = play_all(seed..seed + number("PUSHONCE_HISTORIES").unwrap_or(1));
         assert_sound(&played);
         println!("{}", serde_json::to_string(&played[0].history).unwrap());
         return drop(count_excuses(&played));
