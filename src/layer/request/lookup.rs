@@ -4,7 +4,6 @@ use futures_util::future::try_join_all;
 
 use super::{RequestWriter, identity};
 use crate::inbox::storage::marker::Marker;
-use crate::inbox::storage::progress::Binding;
 use crate::inbox::storage::records::{self, RequestRecord, id_of_key};
 use crate::inbox::storage::request::StoredRequest;
 use crate::layer::read::key::Event;
@@ -42,11 +41,7 @@ impl RequestWriter {
         let older = self.bytewise_ids(event).into_iter().filter(|id| may_be_bytewise || is_named(id));
         let ids = identity::ids(arrived).into_iter().chain(older).map(|id| (Space::Requests, id));
         let letter = event.key().map(id_of_key).filter(is_named).map(|id| (Space::Letters, id));
-        let skipped = key.and_then(|key| self.earlier_skipped_id(event, key));
-        let places = ids.chain(letter).chain(skipped.clone().map(|id| (Space::Requests, id)));
-        let mut others = self.read_same_event(arrived, places.collect()).await?;
-        // Unless an operator has restarted a skipped event, its copy takes the free key.
-        others.retain(|found| Some(&found.id) != skipped.as_ref() || found.binding() == Binding::Restart);
+        let others = self.read_same_event(arrived, ids.chain(letter).collect()).await?;
 
         let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
             Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),

@@ -15,6 +15,7 @@ use crate::layer::read::per_route::without_route;
 use crate::layer::rejection::Rejection;
 use pushonce_core::__private::OtherWork;
 use pushonce_core::key::spaces::Space;
+use pushonce_core::lease::Status;
 use pushonce_core::store::{StoreError, Stored};
 
 const OTHER_PATH: &str = "acked without a run, because a request to another path has used its key. If both must run, add \
@@ -143,12 +144,27 @@ impl RequestWriter {
         }
     }
 
-    /// Where a copy of the event is listed, if the work that has had this free key may have skipped it.
-    pub(super) fn earlier_skipped_id(&self, event: &Event, key: &Stored) -> Option<String> {
+    /// Whether the event was skipped under this key, which is free again, and an operator has since restarted it. A run under
+    /// this key would repeat the steps of that restart.
+    pub(in crate::layer) async fn has_left_key(
+        &self,
+        event: &Event,
+        key: &Stored,
+    ) -> Result<bool, StoreError> {
         let own = &self.identity;
-        let may_be_skipped =
-            own.content.is_some() && !own.is_default_key && own.has_content_of(&key.record) != Some(true);
-        (may_be_skipped && own.conflict_with(key).is_none()).then(|| self.skipped_id(event, OtherWork::Event))
+        let is_own =
+            own.content.is_none() || own.is_default_key || own.has_content_of(&key.record) == Some(true);
+        if self.is_restored || is_own || !Status::of(key).is_free() {
+            return Ok(false);
+        }
+        let skipped =
+            records::read(&self.config.store, Space::Requests, &self.skipped_id(event, OtherWork::Event))
+                .await?;
+        Ok(match skipped.filter(|skipped| skipped.binding() == Binding::Restart) {
+            Some(done) if done.is_done() => done.read_work_key().await?.is_some_and(|own| own.is_in_use()),
+            Some(skipped) => skipped.is_open() || self.discard_stands(&skipped, event).await?,
+            None => false,
+        })
     }
 
     /// All copies of an event get one id, so that an operator can't run it twice.

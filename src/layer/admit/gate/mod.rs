@@ -180,15 +180,6 @@ impl<'a> Gate<'a> {
         }
         if !self.writer.is_restored() {
             load::history(self.writer, self.event, &self.arrival(false), &key, found).await?;
-            // Under this key, the copy would repeat the steps of its skipped event's `--from-start`.
-            if self
-                .writer
-                .open_record()
-                .is_some_and(|own| own.is_skipped && own.binding() == Binding::Restart)
-                && !load::has_stored_key(self.writer, self.event)
-            {
-                return Err(Acked::Listed.into());
-            }
         }
         self.is_done_by_other_path = key.record.is_done_by_other_route(self.writer.route());
         found.keys = Keys::Bound(Some(key));

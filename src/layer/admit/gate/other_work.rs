@@ -37,9 +37,12 @@ impl Gate<'_> {
             self.separate_key = Some(own);
             return Err(retry().into());
         }
+        let other = match identity.conflict_with(&stored) {
+            None => self.writer.has_left_key(self.event, &stored).await?.then_some(OtherWork::Event),
+            other => other,
+        };
         // An operator has decided about a replay.
-        let Some(other) = identity.conflict_with(&stored).filter(|_| !self.event.delivery.is_stored_replay())
-        else {
+        let Some(other) = other.filter(|_| !self.event.delivery.is_stored_replay()) else {
             return Ok(stored);
         };
         if !self.writer.is_restored() {
