@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::half_done;
+use super::naming::name_in_used_key;
 use crate::document::{self, Document as _};
 use crate::inbox::state::assess::discard_is_final;
 use crate::inbox::storage::finding;
@@ -106,6 +107,11 @@ pub(super) async fn discard_as(
     // A run that crashed after its success has left its signals, which no listing looks for once the request is closed.
     if let Some(done) = found.work_key().filter(|_| key.as_ref().is_some_and(Stored::has_succeeded)) {
         Mailbox::of(store, &done)?.sweep().await?;
+    }
+    // A late copy looks for a discard only if its key names a request.
+    let names_none = key.as_ref().is_some_and(|key| !key.record.may_have_requests());
+    if let Some(key) = found.work_key().filter(|_| names_none && found.is_given_up()) {
+        name_in_used_key(&Entry { store: store.clone(), key }, id).await?;
     }
     let discarded = found.at.amend(First::Unread, |current, stamp| {
         let Some((stored, request)) = StoredRequest::find(current)?.filter(|(stored, request)| {

@@ -32,7 +32,8 @@ pub(crate) async fn name_in_idle_key(
     name_in_key(key, letter_id, is_idle).await
 }
 
-/// The same for an event that is skipped because other work has its key. `show` searches no requests for a done key.
+/// The same for an event that is discarded, or skipped because other work has its key. `show` searches no requests for a
+/// done key.
 pub(crate) async fn name_in_used_key(key: &Entry, request_id: &str) -> Result<(), StoreError> {
     let is_idle = |stored: &Stored| {
         !matches!(Status::of(stored), Status::Held { .. })
