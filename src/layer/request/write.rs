@@ -12,6 +12,7 @@ use crate::inbox::storage::records;
 use crate::inbox::storage::request::{Source, StoredRequest};
 use crate::inbox::storage::upsert::{Merge, renew, upsert};
 use crate::inbox::storage::wait::Wait;
+use crate::layer::config::Config;
 use crate::layer::read::key::Event;
 use pushonce_core::__private::heartbeat_period;
 use pushonce_core::key::Key;
@@ -243,7 +244,12 @@ impl RequestWriter {
             change(&mut fresh);
             let upserted = upsert(at, fresh, |mut found| match is_own(&found) {
                 true if found.is_open() => {
+                    let lacked_key = found.lacks_key();
                     change(&mut found);
+                    // It was stored under a rule that gave it no key, and has now run under today's.
+                    if let Some(key) = event.key().filter(|_| lacked_key && found.has_run()) {
+                        name_key(&mut found, key, &self.config);
+                    }
                     Merge::Update(found)
                 }
                 true => closed(found),
@@ -263,14 +269,9 @@ impl RequestWriter {
     }
 
     pub(in crate::layer) async fn rebind(&mut self, key: &Key, binding: Binding) -> Result<(), StoreError> {
-        let rule = self.config.rule_tag();
+        let config = self.config.clone();
         self.update_open(&|stored| {
-            // A longer key may not fit in the record. Leave it out, and the next run will derive it again.
-            if key.text().len() <= MAX_FIELD_BYTES && stored.key.as_deref() != Some(key.text()) {
-                (stored.key, stored.meta.key_tag) =
-                    (Some(key.text().to_owned()), Some(identity::key_tag(key)));
-                stored.meta.rule.clone_from(&rule);
-            }
+            name_key(stored, key, &config);
             stored.bind(binding);
         })
         .await?;
@@ -310,6 +311,14 @@ impl RequestWriter {
                     .await;
             }
         }
+    }
+}
+
+/// A long key may not fit in the record. It is left out, and the next run derives it again.
+fn name_key(stored: &mut StoredRequest, key: &Key, config: &Config) {
+    if key.text().len() <= MAX_FIELD_BYTES && stored.key.as_deref() != Some(key.text()) {
+        (stored.key, stored.meta.key_tag) = (Some(key.text().to_owned()), Some(identity::key_tag(key)));
+        stored.meta.rule = config.rule_tag();
     }
 }
 
