@@ -89,7 +89,15 @@ fn wait_behind_current(arrival: &Arrival, request: &StoredRequest, parked: Parke
 impl Candidate {
     /// Like `rerun`, but a missing record means `Fresh`, because the event may never have used this key.
     fn rerun_of(&self, request: &StoredRequest) -> Rerun {
-        self.record.as_ref().map_or(Rerun::Fresh, |record| rerun(Some(record), request))
+        match &self.record {
+            None => Rerun::Fresh,
+            // Unless this key is a message id too, a twin's success under it is this event's as well.
+            Some(record) if request.may_be_twins_success(record) => rerun(
+                Some(record),
+                &StoredRequest { key: Some(self.key.text().to_owned()), ..request.clone() },
+            ),
+            Some(record) => rerun(Some(record), request),
+        }
     }
 
     pub(in crate::layer::admit) fn has_steps(&self) -> bool {
