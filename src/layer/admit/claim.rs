@@ -26,10 +26,10 @@ pub(super) fn first_options(
 ) -> ClaimOptions {
     let delivery = &event.delivery;
     let trace = Trace::of(headers).or_else(|| Trace::of_publisher(delivery));
-    let retain = match delivery.subscription() {
-        _ if config.keeps_requests => Retain::OnClaim,
-        Some(_) => Retain::UntilDone,
-        None => Retain::OnRejection,
+    let retain = match () {
+        () if config.keeps_requests => Retain::OnClaim,
+        () if config.stores_dead_letters() || delivery.subscription().is_some() => Retain::UntilDone,
+        () => Retain::OnRejection,
     };
     ClaimOptions {
         is_admitted: event.is_admitted,

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use axum::routing::post;
 use pushonce::inbox::{Inbox, RedriveError};
 use pushonce::publish::Publisher;
+use pushonce::sender::header as id_header;
 use pushonce::{Ack, Delivery, Failure, Lease};
 use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
 use super::Shop;
-use crate::fixture::{DAY, Runs, World, app, message, push, with_data};
+use crate::fixture::{DAY, Runs, World, app, http, message, push, send, with_data};
 
 const TOPIC: &str = "projects/p/topics/orders";
 const ORDER: &str = r#"{"id":"po-1"}"#;
@@ -49,6 +50,24 @@ async fn a_late_replay_resumes_even_after_a_large_step() {
         // The key outlives any request that a duplicate can store.
         pass(40).await;
         assert_eq!(world.record(("orders", "m")).await, None);
+    }
+}
+
+#[tokio::test]
+async fn a_webhook_resumes_long_after_its_handler_has_panicked() {
+    for bytes in [1, 200_000] {
+        let ((world, pass), charges) = (ageing_world(), Runs::default());
+        let counter = charges.clone();
+        let handler = async move |lease: Lease, delivery: Delivery| -> pushonce::Result {
+            lease.run_step("charge", async |_| Ok::<_, String>((counter.add(), "x".repeat(bytes)))).await?;
+            assert!(delivery.is_replay(), "a bug");
+            Ok(Ack)
+        };
+        let app = app(post(handler), world.layer().sender(id_header("x-id")));
+        assert_eq!(send(&app, http("POST /", &[("x-id", "m")], ORDER)).await.status, 500);
+        pass(29).await;
+        assert_eq!(world.replay(&app).await.result(), (200, "ran"));
+        assert_eq!(charges.count(), 1);
     }
 }
 

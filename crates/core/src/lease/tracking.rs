@@ -38,7 +38,7 @@ pub struct Tracking {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retain {
     OnRejection,
-    /// From its claim until its success, because Pub/Sub may forward the message to a dead-letter topic, even after a crash.
+    /// From its claim until its success, because the event may be stored or forwarded after a panic, a timeout or a crash.
     UntilDone,
     OnClaim,
 }

@@ -80,10 +80,10 @@ impl Claim {
     /// How long the chunks of the run must be kept.
     pub(super) fn chunk_retention(&self) -> Duration {
         // If this run fails, its record is kept as long as a dead letter, so the chunks must be too.
-        let may_be_forwarded =
+        let is_retained =
             self.attempt.as_ref().is_some_and(|attempt| attempt.tracking.retain == Retain::UntilDone);
         let least =
-            if may_be_forwarded { (2 * RETENTION).saturating_add(self.time_limit) } else { Duration::ZERO };
+            if is_retained { (2 * RETENTION).saturating_add(self.time_limit) } else { Duration::ZERO };
         retention(&self.record, self.time_limit).max(least)
     }
 
