@@ -331,10 +331,12 @@ impl StoredRequest {
 
     /// Makes a redelivered event use the key named in its `tombstone`, so that it resumes after the steps saved there.
     pub(crate) fn resuming(mut self, tombstone: &Self) -> Self {
+        // A copy that has run after the TTL of a done event is new work, and has its steps under its own key.
+        let has_run = self.has_run();
         let (own, earlier) = (&mut self.meta, &tombstone.meta);
         if (earlier.key_tag != own.key_tag || tombstone.binding() == Binding::Restart)
             && !tombstone.is_open()
-            && (!tombstone.is_done() || tombstone.needs_redirect())
+            && (!tombstone.is_done() || (tombstone.needs_redirect() && !has_run))
             && tombstone.key.is_some()
         {
             let Metadata { key_tag, rule, key_inputs, flags, .. } = earlier.clone();
