@@ -14,6 +14,7 @@ use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
 use crate::delivery::unwrapped::utf8;
 use crate::delivery::wrapped::{self, instant};
+use crate::form::media_type;
 
 /// The event type of Eventarc's Pub/Sub trigger. The data of such an event is Pub/Sub's envelope.
 const PUBLISHED: &str = "google.cloud.pubsub.topic.v1.messagePublished";
@@ -185,8 +186,7 @@ fn structured(body: &Bytes) -> Result<(CloudEvent, Message), Refused> {
 impl CloudEvent {
     /// Whether `data` is JSON. If not, a string in it is the text of another media type.
     fn carries_json(&self) -> bool {
-        let media = self.attribute("datacontenttype").unwrap_or("application/json");
-        let essence = media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-        essence.ends_with("/json") || essence.ends_with("+json")
+        let media = media_type(self.attribute("datacontenttype").unwrap_or("application/json"));
+        media.ends_with("/json") || media.ends_with("+json")
     }
 }

@@ -9,6 +9,7 @@ use crate::delivery::attributes::Attributes;
 use crate::delivery::error::Refused;
 use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
+use crate::form::unambiguous;
 
 const MESSAGE_ID: &str = "x-goog-pubsub-message-id";
 const SUBSCRIPTION: &str = "x-goog-pubsub-subscription-name";
@@ -81,10 +82,8 @@ pub(crate) fn is_unwrapped(headers: &HeaderMap) -> bool {
 pub(crate) fn attributes(headers: &HeaderMap) -> Result<Attributes, Refused> {
     let mut attributes = Attributes::default();
     for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
-        let mut values = headers.get_all(name).iter();
-        let Some(value) = values.next() else { continue };
         // If there are two values one may be a proxy's, so the attribute is hidden.
-        if values.all(|other| other == value) {
+        if let Some(value) = unambiguous(headers.get_all(name)) {
             attributes.insert(name.as_str(), utf8(name, value)?.to_owned())?;
         }
     }

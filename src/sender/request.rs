@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::NotAccepted;
 use crate::delivery::{Field, pointer};
+use crate::form::unambiguous;
 use crate::setting::{clean, spellings};
 use pushonce_core::key::join;
 
@@ -67,10 +68,9 @@ impl<'a> Request<'a> {
     /// The value of a header. `None` if it is absent or blank, if it is not UTF-8, or if there are two different
     /// values.
     pub fn header(&self, name: &str) -> Option<&'a str> {
-        let mut values = self.head.headers.get_all(name).iter();
-        let value = values.next()?;
+        let value = unambiguous(self.head.headers.get_all(name))?;
         let text = std::str::from_utf8(value.as_bytes()).ok()?.trim();
-        (!text.is_empty() && values.all(|other| other == value)).then_some(text)
+        (!text.is_empty()).then_some(text)
     }
 
     /// The values of several headers as one id. `None` if one of them is missing.
