@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
@@ -81,21 +80,6 @@ pub(crate) fn text<'a>(field: &'static str, value: &'a RawValue) -> Result<Cow<'
         None => serde_json::from_str(value.get())
             .map(Cow::Owned)
             .map_err(|_| Refused::Field { field, expected: "a string" }),
-    }
-}
-
-/// A string whose field has two spellings. If both are there, they must be equal.
-pub(crate) fn either(
-    field: &'static str,
-    spellings: [Option<&RawValue>; 2],
-) -> Result<Option<Arc<str>>, Refused> {
-    match spellings.map(known) {
-        [Some(one), Some(other)] if one.get() != other.get() => {
-            let (one, other) = (text(field, one)?, text(field, other)?);
-            if one == other { Ok(Some(one.into())) } else { Err(Refused::twice(field)) }
-        }
-        [Some(one), _] | [None, Some(one)] => text(field, one).map(|text| Some(text.into())),
-        [None, None] => Ok(None),
     }
 }
 

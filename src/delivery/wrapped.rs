@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::delivery::attributes::Attributes;
 use crate::delivery::error::Refused;
-use crate::delivery::json::{Object, either, known, object, present, quoted};
+use crate::delivery::json::{Object, known, object, present, quoted, text};
 use crate::delivery::message::Message;
 use crate::delivery::payload::Payload;
 
@@ -47,7 +47,7 @@ struct Inner<'a, D> {
 trait Text: Sized {
     /// The inside of the string, or `None` for another kind of value.
     fn slice(self, body: &Bytes) -> Option<Bytes>;
-    /// As [`either`].
+    /// A string whose field has two spellings. If both are there, they must be equal.
     fn either(field: &'static str, spellings: [Option<Self>; 2]) -> Result<Option<Arc<str>>, Refused>;
 }
 
@@ -57,7 +57,14 @@ impl Text for &RawValue {
     }
 
     fn either(field: &'static str, spellings: [Option<Self>; 2]) -> Result<Option<Arc<str>>, Refused> {
-        either(field, spellings)
+        match spellings.map(known) {
+            [Some(one), Some(other)] if one.get() != other.get() => {
+                let (one, other) = (text(field, one)?, text(field, other)?);
+                if one == other { Ok(Some(one.into())) } else { Err(Refused::twice(field)) }
+            }
+            [Some(one), _] | [None, Some(one)] => text(field, one).map(|text| Some(text.into())),
+            [None, None] => Ok(None),
+        }
     }
 }
 

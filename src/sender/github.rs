@@ -49,9 +49,9 @@ impl Sender for GitHub {
             }
             _ => request.body.clone(),
         };
-        Ok(request
-            .add_attributes(Delivery::new(request.header("x-github-delivery"), body), &ATTRIBUTES)
-            .into())
+        let event = Delivery::new(request.header("x-github-delivery"), body);
+        let attributes = ATTRIBUTES.into_iter().filter_map(|name| Some((name, request.header(name)?)));
+        Ok(attributes.fold(event, |event, (name, value)| event.with_attribute(name, value)).into())
     }
 
     fn retry_policy(&self) -> RetryPolicy {

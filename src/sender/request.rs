@@ -53,13 +53,6 @@ impl<'a> Request<'a> {
         self.credentials.lock().unwrap_or_else(PoisonError::into_inner).secret = Some(tag);
     }
 
-    /// The event with these headers as attributes.
-    #[cfg(feature = "webhooks")]
-    pub(super) fn add_attributes(&self, event: crate::Delivery, names: &[&str]) -> crate::Delivery {
-        let values = names.iter().filter_map(|name| Some((name, self.header(name)?)));
-        values.fold(event, |event, (name, value)| event.with_attribute(name, value))
-    }
-
     pub(crate) fn into_credentials(self) -> Option<Credentials> {
         Some(self.credentials.into_inner().unwrap_or_else(PoisonError::into_inner))
             .filter(|found| !found.fields.is_empty() || found.secret.is_some())
