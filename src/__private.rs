@@ -11,7 +11,7 @@ pub use crate::pubsub::dead_letter;
 pub use crate::push_auth::PushAuth;
 pub use crate::sender::{cloud_scheduler::IsForced, key_header, profile::Profile, signing::Signing};
 #[cfg(feature = "serve")]
-pub use crate::serve::front::{Front, respond_to_probe, serve_front, serve_steps};
+pub use crate::serve::{front::Front, front::serve_front, front::serve_steps, probes::respond_to_probe};
 pub use crate::{body, canonical, document, problem, setting};
 
 pub mod timer {

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
-use http::Uri;
 
-use super::{Serve, probes, serve};
+use super::{Serve, serve};
 use crate::timer::wake::Target;
 use pushonce_core::store::BoxFuture;
 
@@ -35,9 +34,4 @@ pub(super) fn target_of(front: Arc<dyn Front>) -> Target {
         let front = front.clone();
         Box::pin(async move { front.handle(request, Ipv4Addr::LOCALHOST.into()).await })
     })
-}
-
-/// Adds the startup probe and the metrics to the response to a GET.
-pub async fn respond_to_probe(uri: &Uri, routed: Response) -> Response {
-    probes::respond(uri, routed).await
 }

@@ -2,10 +2,9 @@
 
 mod client_timeout;
 pub(crate) mod front;
-mod probes;
+pub(crate) mod probes;
 mod waiting;
 
-use std::future::{Future, IntoFuture};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::{Pin, pin};
@@ -246,7 +245,7 @@ fn connect(
                 None => router.call(request).await,
             };
             let response = match (routed, asked) {
-                (Ok(routed), Some(uri)) => Ok(Box::pin(probes::respond(&uri, routed)).await),
+                (Ok(routed), Some(uri)) => Ok(Box::pin(probes::respond_to_probe(&uri, routed)).await),
                 (routed, _) => routed,
             };
             connection.waits();

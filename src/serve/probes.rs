@@ -11,7 +11,7 @@ use pushonce_core::__private::startup;
 const STARTUP_WAIT: Duration = Duration::from_millis(500);
 
 /// The response to a GET, given that of the app's router.
-pub(super) async fn respond(uri: &Uri, routed: Response) -> Response {
+pub async fn respond_to_probe(uri: &Uri, routed: Response) -> Response {
     // Google doesn't say whether a probe's path can have a query, or whether its `?` is escaped.
     let (path, query) = uri.path().split_once("%3F").unwrap_or((uri.path(), uri.query().unwrap_or_default()));
     let (path, query) = if path == "/healthz/startup" { ("/healthz", "startup") } else { (path, query) };

@@ -9,7 +9,7 @@ use super::{Listed, Task, TaskId, TaskState, Why, task_record};
 use crate::document::{self, Document as _};
 use pushonce::layer::{End, Follow, Wanted};
 use pushonce_core::key::spaces::Space;
-use pushonce_core::lease::{Amend, Entry, First, Stamp};
+use pushonce_core::lease::{Amend, First, Stamp};
 use pushonce_core::store::{BoxError, BoxFuture, Page, Store, StoreError, Stored};
 
 /// The tasks in a store.
@@ -58,7 +58,7 @@ impl Tasks {
     /// # Errors
     /// [`StoreError`]. Try again.
     pub async fn get(&self, id: TaskId) -> Result<Option<Task>, StoreError> {
-        document::load(&self.task(id)?).await
+        document::load(&task_record::entry(&self.store, id)?).await
     }
 
     /// Returns one page of tasks in any state.
@@ -81,14 +81,10 @@ impl Tasks {
         })
     }
 
-    fn task(&self, id: TaskId) -> Result<Entry, StoreError> {
-        task_record::entry(&self.store, id)
-    }
-
     /// Updates the task's record, then its key's record. The second is checked even if the first needs no
     /// change, because an earlier call may have failed between the two.
     async fn apply(&self, id: TaskId, to: Transition) -> Result<Option<Task>, StoreError> {
-        let entry = self.task(id)?;
+        let entry = task_record::entry(&self.store, id)?;
         let updated = entry.amend(First::Unread, |current, stamp| {
             let Some((stored, task)) = Task::find(current)? else { return Ok(Amend::Leave(None)) };
             let Some((state, why)) = to.next_state(&task, stored.full_age()) else {
@@ -109,7 +105,7 @@ impl Tasks {
     }
 
     async fn is_wanted(&self, id: TaskId, data: &[u8]) -> Result<Wanted, StoreError> {
-        let entry = self.task(id)?;
+        let entry = task_record::entry(&self.store, id)?;
         let read = entry.amend(First::Unread, |current, _| {
             let Some((stored, task)) = Task::find(current)? else { return Ok(Amend::Leave(Wanted::Yes)) };
             Ok(Amend::Leave(match task.why {
