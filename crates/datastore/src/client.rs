@@ -9,10 +9,9 @@ use gcloud_sdk::google::datastore::v1::read_options::{ConsistencyType, ReadConsi
 use gcloud_sdk::google::datastore::v1::run_query_request::QueryType;
 use gcloud_sdk::tonic::{Code, Response};
 
-use super::connection::Connector;
 use super::error;
 use super::target::{Api, Call, DEFAULT_DATABASE, ErrorKind, Target};
-use super::{Space, pb};
+use super::{Datastore, pb};
 use pushonce_core::store::StoreError;
 
 /// The emulator returns a whole page in one message, and a page of stored requests exceeds gRPC's default of 4 MiB.
@@ -66,26 +65,18 @@ pub(super) enum Write {
     Delete { key: pb::Key, base: i64 },
 }
 
-pub(super) struct Client {
-    pub(super) connector: Connector,
-}
-
-impl Client {
+impl Datastore {
     /// Looks up one key, strongly consistent.
-    pub(super) async fn lookup(&self, space: &Space, key: pb::Key) -> Result<pb::LookupResponse, StoreError> {
-        self.lookup_some(space, vec![key]).await
+    pub(super) async fn lookup(&self, key: pb::Key) -> Result<pb::LookupResponse, StoreError> {
+        self.lookup_some(vec![key]).await
     }
 
     /// The same for several keys. The server may defer some of them, but it is an error if it defers all.
-    pub(super) async fn lookup_some(
-        &self,
-        space: &Space,
-        keys: Vec<pb::Key>,
-    ) -> Result<pb::LookupResponse, StoreError> {
+    pub(super) async fn lookup_some(&self, keys: Vec<pb::Key>) -> Result<pb::LookupResponse, StoreError> {
         let (strong, count) = (ConsistencyType::ReadConsistency(ReadConsistency::Strong.into()), keys.len());
         let request = pb::LookupRequest {
-            project_id: space.project.clone(),
-            database_id: space.database.clone(),
+            project_id: self.space.project.clone(),
+            database_id: self.space.database.clone(),
             read_options: Some(pb::ReadOptions { consistency_type: Some(strong) }),
             keys,
             ..pb::LookupRequest::default()
@@ -104,16 +95,12 @@ impl Client {
     }
 
     /// Runs one query, strongly consistent.
-    pub(super) async fn query(
-        &self,
-        space: &Space,
-        query: pb::Query,
-    ) -> Result<pb::QueryResultBatch, StoreError> {
+    pub(super) async fn query(&self, query: pb::Query) -> Result<pb::QueryResultBatch, StoreError> {
         let strong = ConsistencyType::ReadConsistency(ReadConsistency::Strong.into());
         let request = pb::RunQueryRequest {
-            project_id: space.project.clone(),
-            database_id: space.database.clone(),
-            partition_id: Some(space.partition()),
+            project_id: self.space.project.clone(),
+            database_id: self.space.database.clone(),
+            partition_id: Some(self.space.partition()),
             read_options: Some(pb::ReadOptions { consistency_type: Some(strong) }),
             query_type: Some(QueryType::Query(query)),
             ..pb::RunQueryRequest::default()
@@ -132,52 +119,30 @@ impl Client {
 
     /// Commits one mutation outside any transaction. Returns `None` if its condition is false; nothing was written
     /// then.
-    pub(super) async fn commit(
-        &self,
-        space: &Space,
-        write: Write,
-    ) -> Result<Option<pb::MutationResult>, StoreError> {
+    pub(super) async fn write(&self, write: Write) -> Result<Option<pb::MutationResult>, StoreError> {
         let (call, mutation) = match write {
             Write::Insert(entity) => (Call::Insert, mutation(Operation::Insert(entity))),
             Write::Update { entity, base } => (Call::Update, on_version(base, Operation::Update(entity))),
             Write::Delete { key, base } => (Call::Delete, on_version(base, Operation::Delete(key))),
         };
         let request = pb::CommitRequest {
-            project_id: space.project.clone(),
-            database_id: space.database.clone(),
+            project_id: self.space.project.clone(),
+            database_id: self.space.database.clone(),
             mode: Mode::NonTransactional.into(),
             mutations: vec![mutation],
             ..pb::CommitRequest::default()
         };
-        let Some(results) = self.send_commit(space, call, request).await? else { return Ok(None) };
+        let Some(results) = self.send_commit(call, request).await? else { return Ok(None) };
         let result = results.into_iter().next().unwrap_or_default();
         // With FAIL a conflict is an error, but a server that reports it here has written nothing either.
         Ok((!result.conflict_detected).then_some(result))
     }
 
-    /// Commits the handler's own transaction. Returns a result for each mutation.
-    pub(super) async fn commit_transaction(
-        &self,
-        space: &Space,
-        request: pb::CommitRequest,
-    ) -> Result<Vec<pb::MutationResult>, StoreError> {
-        let lost =
-            || StoreError::unavailable("another run has the key, or an entity of the commit has changed");
-        let results = self.send_commit(space, Call::Update, request).await?.ok_or_else(lost)?;
-        if results.last().is_some_and(|record| record.conflict_detected) {
-            return Err(StoreError::unanswered(
-                "another run has the key, but the server didn't fail the commit",
-            ));
-        }
-        Ok(results)
-    }
-
     /// Sends a commit whose last mutation is the record's. Returns `None` if its condition is false.
     ///
     /// Google doesn't document the status of a false condition, so a read decides before an error counts as permanent.
-    async fn send_commit(
+    pub(super) async fn send_commit(
         &self,
-        space: &Space,
         call: Call,
         request: pb::CommitRequest,
     ) -> Result<Option<Vec<pb::MutationResult>>, StoreError> {
@@ -192,7 +157,7 @@ impl Client {
         let Some((key, expected)) = condition.filter(|_| error::is_unexpected(&error)) else {
             return Err(error);
         };
-        match Box::pin(self.lookup(space, key)).await {
+        match Box::pin(self.lookup(key)).await {
             Ok(current) if current.found.first().map(|found| found.version) != expected => Ok(None),
             Err(unread) if unread.is_transient() => Err(unread),
             _ => Err(error),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::client::{API, Client};
+use super::client::API;
 use super::connection::{Connector, Server};
 use super::names;
 use super::target::{DEFAULT_DATABASE, Target};
@@ -72,8 +72,8 @@ impl DatastoreBuilder {
         let (project, database) = (target.project.clone(), target.database.clone());
         // The API wants an empty name for the default database.
         let database = if database == DEFAULT_DATABASE { String::new() } else { database };
-        let client = Client { connector: Connector::new(server, target, request_timeout) };
-        Ok(Datastore { space: Space { project, database, namespace, kind }, client, emulator_clock })
+        let connector = Connector::new(server, target, request_timeout);
+        Ok(Datastore { space: Space { project, database, namespace, kind }, connector, emulator_clock })
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn an_empty_emulator_address_means_google() {
-        let server = |host: &str| named("p1").emulator(host).build().unwrap().client.connector.server.clone();
+        let server = |host: &str| named("p1").emulator(host).build().unwrap().connector.server.clone();
         assert_eq!(server("localhost:1"), Server::Emulator("http://localhost:1".to_owned()));
         for unset in ["", "  "] {
             assert_eq!(server(unset), Server::Google(GOOGLE.to_owned()));

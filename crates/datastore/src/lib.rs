@@ -43,8 +43,9 @@ use gcloud_sdk::google::datastore::v1 as pb;
 use gcloud_sdk::prost_types::Timestamp;
 use gcloud_sdk::tonic::Code;
 
-use self::client::{Client, Write};
+use self::client::Write;
 pub use self::config::{DatastoreBuilder, InvalidDatastore};
+use self::connection::Connector;
 use self::entity::Space;
 pub use self::transaction::CommitExt;
 use pushonce_core::key::Key;
@@ -66,7 +67,7 @@ use pushonce_core::time::{Clock, micros};
 /// The first call connects, and all calls share the connection. It lives on the runtime of that call.
 pub struct Datastore {
     space: Space,
-    client: Client,
+    connector: Connector,
     // For an emulator that returns no times. `None` for Google Cloud.
     emulator_clock: Option<Arc<dyn Clock>>,
 }
@@ -99,7 +100,7 @@ impl Datastore {
 impl Backend for Datastore {
     fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
         Box::pin(async move {
-            let response = self.client.lookup(&self.space, self.space.key(entity::name(key))).await?;
+            let response = self.lookup(self.space.key(entity::name(key))).await?;
             let Some(mut found) = response.found.into_iter().next() else { return Ok(None) };
             let record = entity::record(key, &found.entity.take().unwrap_or_default())?;
             self.stored(record, &found, response.read_time.as_ref()).map(Some)
@@ -110,7 +111,7 @@ impl Backend for Datastore {
         Box::pin(async move {
             let by_name: HashMap<_, _> = keys.iter().map(|key| (entity::name(key), key)).collect();
             let wanted = by_name.keys().map(|name| self.space.key(name.clone())).collect();
-            let response = self.client.lookup_some(&self.space, wanted).await?;
+            let response = self.lookup_some(wanted).await?;
             let key_of = |it: &pb::EntityResult| by_name.get(&entity::own_name(it.entity.as_ref()?)).copied();
             let missing =
                 response.missing.iter().filter_map(|missing| Some((key_of(missing)?.clone(), None)));
@@ -135,7 +136,7 @@ impl Backend for Datastore {
                 None => Write::Insert(entity),
                 Some(version) => Write::Update { entity, base: entity::base(version)? },
             };
-            let Some(result) = self.client.commit(&self.space, write).await? else {
+            let Some(result) = self.write(write).await? else {
                 return Ok(Swap::Lost(Standing::Unknown));
             };
             // The write landed, but the next write needs its version, so the caller must read.
@@ -149,9 +150,9 @@ impl Backend for Datastore {
         Box::pin(async {
             // The name of a key has a `=` or a `#`. This one is random, so that starting instances don't contend.
             let key = self.space.key(format!("check-{}", random::id()));
-            self.client.lookup(&self.space, key.clone()).await?;
+            self.lookup(key.clone()).await?;
             let entity = pb::Entity { key: Some(key), ..pb::Entity::default() };
-            match self.client.commit(&self.space, Write::Update { entity, base: 1 }).await {
+            match self.write(Write::Update { entity, base: 1 }).await {
                 Err(error) if error::may_be_false_condition(&error) => Ok(()),
                 written => written.map(drop),
             }
@@ -169,7 +170,7 @@ impl Backend for Datastore {
     fn delete<'a>(&'a self, key: &'a Key, seen: &'a Version) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(async move {
             let write = Write::Delete { key: self.space.key(entity::name(key)), base: entity::base(seen)? };
-            Ok(self.client.commit(&self.space, write).await?.is_some())
+            Ok(self.write(write).await?.is_some())
         })
     }
 
@@ -195,7 +196,7 @@ impl Backend for Datastore {
 
 impl fmt::Debug for Datastore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { space, client, emulator_clock: _ } = self;
-        f.debug_struct("Datastore").field("space", space).field("server", &client.connector.server).finish()
+        let Self { space, connector, emulator_clock: _ } = self;
+        f.debug_struct("Datastore").field("space", space).field("server", &connector.server).finish()
     }
 }

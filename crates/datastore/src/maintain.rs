@@ -65,7 +65,7 @@ impl Datastore {
             limit: Some(i32::try_from(limit).unwrap_or(i32::MAX)),
             ..pb::Query::default()
         };
-        let mut batch = self.client.query(&self.space, query).await?;
+        let mut batch = self.query(query).await?;
         let next = std::mem::take(&mut batch.end_cursor);
         let more = match batch.more_results() {
             MoreResultsType::NotFinished => true,
@@ -169,7 +169,7 @@ impl Datastore {
     ) -> Result<(Vec<Found>, usize), StoreError> {
         let (mut named, mut bytes) = (Vec::new(), 0);
         while !keys.is_empty() {
-            let response = self.client.lookup_some(&self.space, keys).await?;
+            let response = self.lookup_some(keys).await?;
             for result in &response.found {
                 let Some(entity) = &result.entity else { continue };
                 bytes += entity::bytes(entity);
@@ -197,7 +197,7 @@ impl Datastore {
         };
         let mut found = Vec::new();
         loop {
-            let batch = self.client.query(&self.space, query.clone()).await?;
+            let batch = self.query(query.clone()).await?;
             let (all, read_time) = (Filter::default(), batch.read_time.as_ref());
             found.extend(
                 batch.entity_results.iter().filter_map(|result| self.listed(&all, result, read_time)),
@@ -224,7 +224,7 @@ impl Datastore {
                 (record.expires <= now).then_some(Write::Delete { key: entity.key?, base: result.version })
             });
             let deletions = stream::iter(expired.take(limit - purged))
-                .map(|deletion| self.client.commit(&self.space, deletion))
+                .map(|deletion| self.write(deletion))
                 .buffer_unordered(CONCURRENT_DELETES);
             // A deletion fails if the key was claimed again or is gone.
             purged += deletions.try_fold(0, async |sum, done| Ok(sum + usize::from(done.is_some()))).await?;

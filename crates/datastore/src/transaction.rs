@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::client::on_version;
+use super::target::Call;
 use super::{Datastore, entity, pb};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{CommitError, Lease, StepError, WorkError};
@@ -30,9 +31,15 @@ impl Completes<pb::CommitRequest> for Datastore {
 impl Commits<pb::CommitRequest> for Datastore {
     fn commit(&self, request: pb::CommitRequest) -> BoxFuture<'_, Result<Option<Version>, StoreError>> {
         Box::pin(async {
-            let results = self.client.commit_transaction(&self.space, request).await?;
+            let lost =
+                || StoreError::unavailable("another run has the key, or an entity of the commit has changed");
             // The record is the last mutation.
-            Ok(results.last().and_then(|result| entity::version(result.version)))
+            match self.send_commit(Call::Update, request).await?.ok_or_else(lost)?.pop() {
+                Some(record) if record.conflict_detected => Err(StoreError::unanswered(
+                    "another run has the key, but the server didn't fail the commit",
+                )),
+                record => Ok(record.and_then(|record| entity::version(record.version))),
+            }
         })
     }
 }
