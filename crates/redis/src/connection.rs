@@ -1,6 +1,5 @@
 //! The connection, which the first call opens, all calls share, and the next call replaces if it is lost.
 
-use std::future::Future;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

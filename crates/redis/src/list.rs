@@ -169,7 +169,7 @@ async fn scan_node(
     command: Cmd,
 ) -> RedisResult<(String, Vec<Vec<u8>>)> {
     let Connection::Cluster(cluster) = &mut connection else {
-        return command.query_async(&mut connection).await;
+        return connection.query(&command).await;
     };
     let (host, port) = node.rsplit_once(':').unwrap_or((&node, ""));
     let to =

@@ -70,9 +70,9 @@ pub(super) async fn run(
     puts: &[&Put],
 ) -> RedisResult<Vec<Reply>> {
     let no_script = ErrorKind::Server(ServerErrorKind::NoScript);
-    match command("EVALSHA", &DIGEST, names, puts).query_async(&mut connection).await {
+    match connection.query(&command("EVALSHA", &DIGEST, names, puts)).await {
         Err(error) if error.kind() == no_script => {
-            command("EVAL", CODE, names, puts).query_async(&mut connection).await
+            connection.query(&command("EVAL", CODE, names, puts)).await
         }
         response => response,
     }

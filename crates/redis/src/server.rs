@@ -11,7 +11,7 @@ const MIN_VERSION: u64 = 5;
 
 /// The `INFO` of the server, or of each primary of a cluster. `None` if the user may not run it.
 pub(super) async fn read_info(mut connection: Connection) -> RedisResult<Option<Vec<Value>>> {
-    match redis::cmd("INFO").query_async(&mut connection).await {
+    match connection.query(&redis::cmd("INFO")).await {
         Ok(Value::Map(nodes)) => Ok(Some(nodes.into_iter().map(|(_, info)| info).collect())),
         Ok(info) => Ok(Some(vec![info])),
         Err(error) if error.code() == Some("NOPERM") => Ok(None),

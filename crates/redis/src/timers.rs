@@ -140,9 +140,7 @@ impl Redis {
     }
 
     async fn query<T: redis::FromRedisValue>(&self, command: redis::Cmd) -> Result<T, StoreError> {
-        self.client
-            .call(Call::Read, |mut connection| async move { command.query_async(&mut connection).await })
-            .await
+        self.client.call(Call::Read, |mut connection| async move { connection.query(&command).await }).await
     }
 }
 
