@@ -3,7 +3,6 @@
 //! sqlx pings every connection that returns to its pool, which doubles the round trips. So sqlx only connects, and the
 //! idle connections stay here.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -63,7 +62,7 @@ pub(super) struct OwnPool<DB: Dialect> {
     /// One permit for each connection that is open or being opened.
     capacity: Arc<Semaphore>,
     /// The most recently used is last.
-    idle: Mutex<VecDeque<OwnConnection<DB>>>,
+    idle: Mutex<Vec<OwnConnection<DB>>>,
     released: Notify,
 }
 
@@ -116,7 +115,7 @@ impl<DB: Dialect> OwnPool<DB> {
         })
     }
 
-    fn idle(&self) -> MutexGuard<'_, VecDeque<OwnConnection<DB>>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<OwnConnection<DB>>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -139,7 +138,7 @@ impl<DB: Dialect> OwnPool<DB> {
     pub(super) fn release(&self, mut connection: OwnConnection<DB>) {
         let turn = connection.turn.take();
         connection.used = Instant::now();
-        self.idle().push_back(connection);
+        self.idle().push(connection);
         self.released.notify_waiters();
         drop(turn);
         // A waiter has the turn now, and must not be stuck with it behind a handler that blocks this thread.
@@ -155,12 +154,8 @@ impl<DB: Dialect> OwnPool<DB> {
 
     fn take_idle(&self) -> Option<OwnConnection<DB>> {
         let mut idle = self.idle();
-        while let Some(expired) =
-            idle.iter().position(OwnConnection::is_expired).and_then(|at| idle.remove(at))
-        {
-            expired.close();
-        }
-        idle.pop_back()
+        idle.extract_if(.., |connection| connection.is_expired()).for_each(OwnConnection::close);
+        idle.pop()
     }
 
     async fn wait_for_idle(self: &Arc<Self>) -> Result<OwnConnection<DB>, sqlx::Error> {
