@@ -56,7 +56,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::list::LAWS;
-use self::paced::Paced;
 use self::trial::Trial;
 pub use self::waivers::Waiver;
 use pushonce_core::key::Key;
@@ -201,7 +200,7 @@ impl Law {
             subject.waived(self, reason);
             return Ok(());
         }
-        let store = Paced::over(&*subject);
+        let store = paced::wrap_store(&*subject);
         self.check_on(&subject, store.clone()).await?;
         if self.group == Group::Lease {
             let chaos =

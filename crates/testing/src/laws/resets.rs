@@ -1,16 +1,18 @@
 //! Conformance tests of resets.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::client::{Client, expect, put};
 use super::lost::LOST;
 use super::trial::{LONG, Trial};
 use super::{Breach, must};
+use crate::support::faulty_store::FaultyStore;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Claim, Force, HolderWrite, Op, Reset};
 use pushonce_core::store::chaos::{Chaos, On};
 use pushonce_core::store::record::{Ended, Record, RunMode, State};
-use pushonce_core::store::{Backend, BoxFuture, Store, StoreError, Stored, Swap, Version};
+use pushonce_core::store::{Store, StoreError};
 
 /// Resets a key, and tries again while the store fails.
 async fn resets(t: &Trial, key: &Key, force: Force) -> Result<Reset, Breach> {
@@ -162,53 +164,28 @@ enum Taken {
 }
 
 /// A store on which another client claims the key during the first reset.
-#[derive(Debug)]
-struct Overtaking {
-    inner: Store,
-    successor: Client,
-    taken: Taken,
-    completes: bool,
-    over: AtomicBool,
-}
-
-impl Overtaking {
-    async fn take(&self) -> Result<(), StoreError> {
-        let failed = |breach: Breach| StoreError::Corrupt { what: breach.to_string() };
-        let mut claim = self.successor.wins().await.map_err(failed)?;
-        if self.completes {
-            let op = self.successor.completes();
-            expect(&mut claim, &op, HolderWrite::Recorded).await.map_err(failed)?;
+fn build_overtaking_store(t: &Trial, key: &Key, taken: Taken, completes: bool) -> Store {
+    let (successor, over) = (t.client(key), Arc::new(AtomicBool::new(false)));
+    let store = FaultyStore::over(t.store()).on_swap(move |write| async move {
+        if over.swap(true, Ordering::SeqCst) {
+            return write.send().await;
         }
-        Ok(())
-    }
+        if taken == Taken::Before {
+            take(&successor, completes).await?;
+        }
+        let result = write.send().await;
+        if taken == Taken::After {
+            take(&successor, completes).await?;
+            return Err(StoreError::unanswered("a lost response"));
+        }
+        result
+    });
+    store.build()
 }
 
-impl Backend for Overtaking {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.inner.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        Box::pin(async move {
-            if self.over.swap(true, Ordering::SeqCst) {
-                return self.inner.swap(key, seen, next).await;
-            }
-            if self.taken == Taken::Before {
-                self.take().await?;
-            }
-            let result = self.inner.swap(key, seen, next).await;
-            if self.taken == Taken::After {
-                self.take().await?;
-                return Err(StoreError::unanswered("a lost response"));
-            }
-            result
-        })
-    }
+async fn take(successor: &Client, completes: bool) -> Result<(), StoreError> {
+    let claim = if completes { successor.run_to_completion().await } else { successor.wins().await };
+    claim.map(drop).map_err(|breach| StoreError::Corrupt { what: breach.to_string() })
 }
 
 pub(super) async fn a_reset_never_affects_a_later_claim(t: &Trial) -> Result<(), Breach> {
@@ -220,14 +197,8 @@ pub(super) async fn a_reset_never_affects_a_later_claim(t: &Trial) -> Result<(),
         let key = t.key(&format!("k{at}"))?;
         t.client(&key).lease(t.short()).crashes().await?;
         t.wait_for_expiry(&key).await?;
-        let store = Overtaking {
-            inner: t.store().clone(),
-            successor: t.client(&key),
-            taken,
-            completes,
-            over: false.into(),
-        };
-        let result = Store::new(store).with_clock(t.store().clock().clone()).reset(&key, Force::Yes).await?;
+        let store = build_overtaking_store(t, &key, taken, completes);
+        let result = store.reset(&key, Force::Yes).await?;
         must!(result == Reset::Overtaken, "a reset overtaken {taken:?} its write returned {result:?}");
         if completes {
             t.client(&key).is_done().await?;

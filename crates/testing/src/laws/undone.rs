@@ -8,12 +8,13 @@ use std::time::{Duration, SystemTime};
 use super::client::{Client, expect};
 use super::trial::{LONG, Trial, progress};
 use super::{Breach, must};
+use crate::support::faulty_store::FaultyStore;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{HolderWrite, Op};
 use pushonce_core::store::chaos::{Chaos, Fault, On};
 use pushonce_core::store::record::{Ended, Progress, Record, RunMode, State};
-use pushonce_core::store::{Backend, BoxFuture, Store, StoreError, Stored, Swap, Version};
-use pushonce_core::time::Clock;
+use pushonce_core::store::{Store, StoreError};
+use pushonce_core::time::{Clock, duration_micros};
 
 /// Longer than a busy machine needs between a failed claim and its undo.
 const SCHEDULING_MARGIN: Duration = Duration::from_secs(1);
@@ -177,12 +178,23 @@ struct Suspended {
     inner: Store,
     times: AtomicU64,
     slept: AtomicU64,
-    each: Duration,
 }
 
 impl Suspended {
-    fn new(t: &Trial, times: u64, each: Duration) -> Arc<Self> {
-        Arc::new(Self { inner: t.store().clone(), times: times.into(), slept: 0.into(), each })
+    /// A client on such a machine, which sleeps for `each` during its first `times` writes.
+    fn client(t: &Trial, key: &Key, times: u64, each: Duration) -> Client {
+        let machine = Arc::new(Self { inner: t.store().clone(), times: times.into(), slept: 0.into() });
+        let clock = machine.clone();
+        let store = FaultyStore::over(t.store()).on_swap(move |write| async move {
+            let result = write.send().await;
+            let times = machine.times.load(Ordering::SeqCst);
+            if times > 0 {
+                machine.times.store(times - 1, Ordering::SeqCst);
+                machine.slept.fetch_add(duration_micros(each), Ordering::SeqCst);
+            }
+            result
+        });
+        t.client(key).store(store.build()).clock(clock)
     }
 }
 
@@ -196,33 +208,9 @@ impl Clock for Suspended {
     }
 }
 
-impl Backend for Suspended {
-    fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
-        self.inner.read(key)
-    }
-
-    fn swap<'a>(
-        &'a self,
-        key: &'a Key,
-        seen: Option<&'a Version>,
-        next: &'a Record,
-    ) -> BoxFuture<'a, Result<Swap, StoreError>> {
-        Box::pin(async move {
-            let result = self.inner.swap(key, seen, next).await;
-            let times = self.times.load(Ordering::SeqCst);
-            if times > 0 {
-                self.times.store(times - 1, Ordering::SeqCst);
-                self.slept.fetch_add(pushonce_core::time::duration_micros(self.each), Ordering::SeqCst);
-            }
-            result
-        })
-    }
-}
-
 pub(super) async fn a_claim_needs_half_its_lease_to_start(t: &Trial) -> Result<(), Breach> {
     for slept in [LONG / 2, LONG * 6 / 10] {
-        let once = Suspended::new(t, 1, slept);
-        let client = t.client(&t.key(&format!("once {slept:?}"))?).store(once.clone()).clock(once);
+        let client = Suspended::client(t, &t.key(&format!("once {slept:?}"))?, 1, slept);
         let mut claim = client.wins().await?;
         must!(claim.left() > LONG / 2, "a claim won with only {:?} of {LONG:?} left", claim.left());
         expect(&mut claim, &client.completes(), HolderWrite::Recorded).await?;
@@ -230,8 +218,7 @@ pub(super) async fn a_claim_needs_half_its_lease_to_start(t: &Trial) -> Result<(
 
     // Suspended at each renewal too, the claim must fail and release the key.
     let key = t.key("always")?;
-    let always = Suspended::new(t, 3, LONG * 6 / 10);
-    let client = t.client(&key).store(always.clone()).clock(always);
+    let client = Suspended::client(t, &key, 3, LONG * 6 / 10);
     let claim = client.try_claim().await;
     let failed = claim.as_ref().is_err_and(StoreError::is_transient);
     must!(failed, "a claim with less than half its lease left returned {claim:?}");
