@@ -1,11 +1,12 @@
 //! Clocks for tests. One is moved by hand, and one follows tokio's time.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
 use pushonce_core::time::Clock;
+use pushonce_rehearsal::lock;
 
 /// The first time that a test clock shows: 1 January 2026, UTC.
 const START_TIME: Duration = Duration::from_secs(1_767_225_600);
@@ -52,39 +53,35 @@ impl ManualClock {
 
     /// Moves the clock forward.
     pub fn advance(&self, by: Duration) {
-        let mut offsets = self.offsets();
+        let mut offsets = lock(&self.0);
         offsets.elapsed = offsets.elapsed.saturating_add(by);
     }
 
     /// Sets the wall clock ahead of the right time. The monotonic clock doesn't change. This replaces an
     /// earlier skew.
     pub fn ahead(&self, by: Duration) {
-        let mut offsets = self.offsets();
+        let mut offsets = lock(&self.0);
         (offsets.ahead, offsets.behind) = (by, Duration::ZERO);
     }
 
     /// Sets the wall clock behind the right time. The monotonic clock doesn't change. This replaces an
     /// earlier skew.
     pub fn behind(&self, by: Duration) {
-        let mut offsets = self.offsets();
+        let mut offsets = lock(&self.0);
         (offsets.ahead, offsets.behind) = (Duration::ZERO, by);
-    }
-
-    fn offsets(&self) -> MutexGuard<'_, Offsets> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Clock for ManualClock {
     fn wall(&self) -> SystemTime {
-        let offsets = self.offsets();
+        let offsets = lock(&self.0);
         let right = START_TIME.saturating_add(offsets.elapsed);
         let shown = right.saturating_add(offsets.ahead).saturating_sub(offsets.behind);
         UNIX_EPOCH.checked_add(shown).unwrap_or(UNIX_EPOCH)
     }
 
     fn monotonic(&self) -> Duration {
-        self.offsets().elapsed
+        lock(&self.0).elapsed
     }
 }
 

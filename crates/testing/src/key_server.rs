@@ -1,8 +1,7 @@
 //! A local key server that publishes keys like Google, signs tokens and fails on request.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::fail_test;
 use super::signing::{Claims, Signer};
 use pushonce_core::time::{Clock, system_clock};
+use pushonce_rehearsal::lock;
 
 /// What Cloud Run leaves of a signature that it strips.
 const REMOVED: &str = "SIGNATURE_REMOVED_BY_GOOGLE";
@@ -40,15 +40,9 @@ const REMOVED: &str = "SIGNATURE_REMOVED_BY_GOOGLE";
 #[derive(Debug, Clone)]
 pub struct KeyServer {
     at: SocketAddr,
-    shared: Arc<Shared>,
+    shared: Arc<Mutex<Behaviour>>,
     clock: Arc<dyn Clock>,
     _accepting: Arc<AbortOnDropHandle<()>>,
-}
-
-#[derive(Debug)]
-struct Shared {
-    fetches: AtomicUsize,
-    behaviour: Mutex<Behaviour>,
 }
 
 #[derive(Debug)]
@@ -60,6 +54,7 @@ struct Behaviour {
     body: Option<Bytes>,
     delay: Duration,
     down: bool,
+    fetches: usize,
 }
 
 impl KeyServer {
@@ -82,8 +77,9 @@ impl KeyServer {
             body: None,
             delay: Duration::ZERO,
             down: false,
+            fetches: 0,
         };
-        let shared = Arc::new(Shared { fetches: AtomicUsize::new(0), behaviour: Mutex::new(behaviour) });
+        let shared = Arc::new(Mutex::new(behaviour));
         #[expect(clippy::disallowed_methods, reason = "it writes nothing, and ends with its server")]
         let accepting = tokio::spawn(accept(listener, shared.clone()));
         Self { at, shared, clock: system_clock(), _accepting: Arc::new(AbortOnDropHandle::new(accepting)) }
@@ -146,7 +142,7 @@ impl KeyServer {
 
     /// How often the keys were requested, including failed requests.
     pub fn fetches(&self) -> usize {
-        self.shared.fetches.load(Ordering::SeqCst)
+        self.behaviour().fetches
     }
 
     /// Closes every connection without a response, until [`up`](Self::up).
@@ -187,7 +183,7 @@ impl KeyServer {
     }
 
     fn behaviour(&self) -> MutexGuard<'_, Behaviour> {
-        self.shared.behaviour()
+        lock(&self.shared)
     }
 }
 
@@ -197,31 +193,25 @@ impl Behaviour {
     }
 }
 
-impl Shared {
-    fn behaviour(&self) -> MutexGuard<'_, Behaviour> {
-        self.behaviour.lock().unwrap_or_else(PoisonError::into_inner)
+/// Returns `None` to close the connection without a response.
+async fn respond(shared: &Mutex<Behaviour>) -> Option<Response<Full<Bytes>>> {
+    let (delay, down) = {
+        let mut behaviour = lock(shared);
+        behaviour.fetches += 1;
+        (behaviour.delay, behaviour.down)
+    };
+    if down {
+        return None;
     }
-
-    /// Returns `None` to close the connection without a response.
-    async fn respond(&self) -> Option<Response<Full<Bytes>>> {
-        self.fetches.fetch_add(1, Ordering::SeqCst);
-        let (delay, down) = {
-            let behaviour = self.behaviour();
-            (behaviour.delay, behaviour.down)
-        };
-        if down {
-            return None;
-        }
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
-        }
-        let behaviour = self.behaviour();
-        let body = behaviour.body.clone().unwrap_or_else(|| behaviour.published().to_string().into());
-        let mut response = Response::new(Full::new(body));
-        *response.status_mut() = behaviour.status;
-        *response.headers_mut() = behaviour.headers.clone();
-        Some(response)
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
     }
+    let behaviour = lock(shared);
+    let body = behaviour.body.clone().unwrap_or_else(|| behaviour.published().to_string().into());
+    let mut response = Response::new(Full::new(body));
+    *response.status_mut() = behaviour.status;
+    *response.headers_mut() = behaviour.headers.clone();
+    Some(response)
 }
 
 async fn listen() -> std::io::Result<(TcpListener, SocketAddr)> {
@@ -230,7 +220,7 @@ async fn listen() -> std::io::Result<(TcpListener, SocketAddr)> {
     Ok((listener, at))
 }
 
-async fn accept(listener: TcpListener, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, shared: Arc<Mutex<Behaviour>>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else { continue };
         #[expect(clippy::disallowed_methods, reason = "it writes nothing, and ends with its connection")]
@@ -238,10 +228,10 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     }
 }
 
-async fn serve_connection(stream: TcpStream, shared: Arc<Shared>) {
+async fn serve_connection(stream: TcpStream, shared: Arc<Mutex<Behaviour>>) {
     let service = service_fn(|_: Request<Incoming>| async {
         // An error closes the connection without a response.
-        shared.respond().await.ok_or("down")
+        respond(&shared).await.ok_or("down")
     });
     let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
