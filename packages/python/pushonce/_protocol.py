@@ -7,7 +7,6 @@ from contextvars import ContextVar
 from typing import Any
 
 from ._decode import describe_mismatch
-from ._encode import Unserializable
 from ._errors import (
     OpenTransaction,
     PermanentFailure,
@@ -116,7 +115,7 @@ class StepCall:
             OUTER_STEP.reset(token)
         self._has_queued_tasks = len(tasks or ()) > queued
 
-    def judge(self, value: object) -> "bytes | Unserializable | StepFailed":
+    def judge(self, value: object) -> bytes | StepFailed:
         """Returns what to record. Raises an error of the work, if it has returned without having had its effect."""
         raise_if_not_done(self._name, value)
         if isinstance(value, dict) and "pushonce-dead-letter" in value:
@@ -129,18 +128,12 @@ class StepCall:
             return StepFailed(_BACKGROUND_TASK)
         return encode_typed(value)
 
-    def complete(self, value: "bytes | Unserializable | StepFailed") -> Exchange[None]:
+    def complete(self, value: bytes | StepFailed) -> Exchange[None]:
         """The work has happened, so even a refusal is recorded. Otherwise every delivery would repeat the work."""
         if isinstance(value, bytes):
             yield from self._send("PUT", "", value)
             self._stored = value
             return
-        if isinstance(value, Unserializable):
-            yield from self._send("PUT", "unserializable", truncate(str(value)).encode())
-            raise self._build_error(
-                f"the step has run and won't run again, but its value can't be stored: {value}. Return "
-                "only what later steps need, then use `pushonce reset --skip-step`"
-            )
         why = f"{value}. After the fix, `pushonce reset KEY --step {self._name}` lets the step run again"
         yield from self._send("PUT", "unserializable", truncate(why).encode())
         raise mark_as_fatal(type(value)(f"{self._name}: {why}"))
