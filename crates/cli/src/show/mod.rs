@@ -16,7 +16,7 @@ use futures_util::future::try_join_all;
 use pushonce::Store;
 use pushonce::inbox::{Depth, Inbox};
 
-use self::page::{Extras, Page};
+use self::page::{Extras, Page, Partial};
 use self::request::{is_stdout, write_data};
 use crate::event_row::{FIELDS, Printed};
 use crate::key_text::{entity_named, full_readings};
@@ -151,7 +151,10 @@ impl Show {
         }
         writeln!(io::stderr(), "{verdict}")?;
         Ok(Output {
-            text: rows.iter().map(|row| line(&page::Partial::of(row))).collect::<Result<_, _>>()?,
+            text: rows
+                .iter()
+                .map(|row| line(&Partial { row, is_partial: true }))
+                .collect::<Result<_, _>>()?,
             refused: true,
         })
     }

@@ -84,14 +84,8 @@ impl Serialize for Subject {
 #[derive(Serialize)]
 pub(super) struct Partial<'a> {
     #[serde(flatten)]
-    row: &'a Printed,
-    is_partial: bool,
-}
-
-impl<'a> Partial<'a> {
-    pub(super) fn of(row: &'a Printed) -> Self {
-        Self { row, is_partial: true }
-    }
+    pub(super) row: &'a Printed,
+    pub(super) is_partial: bool,
 }
 
 impl Page {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use pushonce::Store;
 use pushonce::inbox::{EventRow, EventStatus};
-use pushonce::key::{Consumer, Key};
+use pushonce::key::Key;
 use pushonce::store::record::{Ended, Progress, Receipt, RunMode, State};
-use pushonce::store::{Inspected, Record, Status, Step, StoreError, Stored, Version};
+use pushonce::store::{Inspected, Record, Status, Step, StoreError};
 use pushonce_core::__private::{WaitEnd, signal_name};
 use serde::Serialize;
 use serde_json::Value;
@@ -131,14 +131,44 @@ impl KeyReport {
         let is_in_batch = |step: &Step| {
             !has_values && step.deadline().is_none() && batches.iter().any(|own| own.batch.has(&step.name))
         };
+        let late_signals = SignalReport::late(store, key).await?;
+        let (status, left) = describe_status(found.status);
+        let record = &found.record;
         let report = Self {
+            event_status: None,
+            consumer: key.consumer().to_string(),
+            key: key.text().to_owned(),
+            display: display(key.consumer().as_str(), key.text()),
+            status,
+            left_seconds: left.map(|left| left.as_secs_f64()),
+            state: record.state,
+            mode: record.mode,
+            fence: record.fence,
+            runs: record.runs,
+            ended: record.ended,
+            age_seconds: found.age.as_secs_f64(),
+            lease_seconds: record.lease.as_secs_f64(),
+            ttl_seconds: record.ttl.as_secs_f64(),
+            receipt: record.receipt.as_ref().map(ReceiptReport::of),
+            written_at: time(record.written),
+            expires_at: time(record.expires),
+            data_bytes: record.data.len(),
             steps: steps
                 .iter()
                 .map(|step| StepReport { is_in_batch: is_in_batch(step), ..StepReport::of(step) })
                 .collect(),
-            late_signals: SignalReport::late(store, key).await?,
+            story: record.story().map(Into::into),
             batches,
-            ..Self::of(key.consumer().as_str(), key.text(), &found)
+            late_signals,
+            attempts: AttemptReport::all(&found),
+            version: record.newest_version(),
+            due_at: record.parked().and_then(|parked| time(parked.due_us)),
+            signal: None,
+            signals: Vec::new(),
+            is_cancelled: record.is_cancelled(),
+            is_erased: record.is_erased(),
+            is_freed: record.state == State::Released && record.holder.is_none(),
+            was_cancelled: Record { state: State::Done, ..record.clone() }.is_cancelled(),
         };
         Ok(Some(if has_values { report.with_values(&found, steps) } else { report }))
     }
@@ -163,52 +193,6 @@ impl KeyReport {
             signal: event.and_then(awaited_signal).map(str::to_owned),
             signals,
             ..self
-        }
-    }
-
-    pub(crate) fn of(consumer: &str, key: &str, found: &Inspected) -> Self {
-        let (status, left) = describe_status(found.status);
-        let record = &found.record;
-        let due_at = record.parked().and_then(|parked| time(parked.due_us));
-        let stored = Stored {
-            record: record.clone(),
-            version: Version::number(0),
-            age: found.age.saturating_sub(record.aged),
-        };
-        let named = Consumer::new(consumer).and_then(|consumer| Key::new(consumer, key));
-        let own = named.ok().and_then(|key| EventRow::of_key(&key, &stored));
-        Self {
-            event_status: own.as_ref().map(|own| own.status.name()),
-            consumer: consumer.to_owned(),
-            key: key.to_owned(),
-            display: display(consumer, key),
-            status,
-            left_seconds: left.map(|left| left.as_secs_f64()),
-            state: record.state,
-            mode: record.mode,
-            fence: record.fence,
-            runs: record.runs,
-            ended: record.ended,
-            age_seconds: found.age.as_secs_f64(),
-            lease_seconds: record.lease.as_secs_f64(),
-            ttl_seconds: record.ttl.as_secs_f64(),
-            receipt: record.receipt.as_ref().map(ReceiptReport::of),
-            written_at: time(record.written),
-            expires_at: time(record.expires),
-            data_bytes: record.data.len(),
-            steps: record.steps().unwrap_or_default().iter().map(StepReport::of).collect(),
-            story: record.story().map(Into::into),
-            batches: Vec::new(),
-            late_signals: Vec::new(),
-            attempts: AttemptReport::all(found),
-            version: record.newest_version(),
-            due_at,
-            signal: None,
-            signals: Vec::new(),
-            is_cancelled: record.is_cancelled(),
-            is_erased: record.is_erased(),
-            is_freed: record.state == State::Released && record.holder.is_none(),
-            was_cancelled: Record { state: State::Done, ..record.clone() }.is_cancelled(),
         }
     }
 
@@ -271,7 +255,7 @@ impl StepReport {
 
     fn description(&self) -> String {
         let at = format_time(self.at);
-        let state = match self.wait.clone().or_else(|| self.describe_wait(None, Some(EventStatus::Waiting))) {
+        let state = match self.wait.clone() {
             Some(wait) => wait,
             None if self.has_failed => {
                 format!("failed permanently at {at}, so a replay doesn't try it again")

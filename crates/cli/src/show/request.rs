@@ -1,6 +1,6 @@
 //! A stored request or a dead letter, and its data.
 
-use std::fs::File;
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
@@ -33,33 +33,21 @@ pub(crate) struct LetterReport {
 
 impl LetterReport {
     pub(crate) fn new(entry: StoredRequest, has_headers: bool) -> Self {
-        let data = entry.data.clone();
-        Self { data, ..if has_headers { Self::with_request(entry) } else { Self::of(entry) } }
-    }
-
-    pub(crate) fn of(entry: StoredRequest) -> Self {
-        let (whole, route) =
-            (entry.has_data(), entry.route().map(|(method, path)| format!("{method} {path}")));
-        let omitted = entry.omitted().to_vec();
-        Self {
-            data: None,
-            omitted,
-            entry: entry.without_payload(),
-            whole,
-            route,
-            headers: Vec::new(),
-            query: None,
-        }
-    }
-
-    fn with_request(entry: StoredRequest) -> Self {
         // Most senders write UTF-8.
         let decode = |value: &str| {
             let bytes = value.chars().filter_map(|byte| u8::try_from(byte).ok()).collect();
             String::from_utf8(bytes).unwrap_or_else(|_| value.to_owned())
         };
-        let headers = entry.headers().iter().map(|(name, value)| (name.clone(), decode(value))).collect();
-        Self { headers, query: entry.query().map(str::to_owned), ..Self::of(entry) }
+        let headers = entry.headers().iter().filter(|_| has_headers);
+        Self {
+            data: entry.data.clone(),
+            whole: entry.has_data(),
+            route: entry.route().map(|(method, path)| format!("{method} {path}")),
+            omitted: entry.omitted().to_vec(),
+            headers: headers.map(|(name, value)| (name.clone(), decode(value))).collect(),
+            query: entry.query().filter(|_| has_headers).map(str::to_owned),
+            entry: entry.without_payload(),
+        }
     }
 
     /// What people want to know of it.
@@ -101,7 +89,6 @@ pub(crate) fn write_data(data: Option<&[u8]>, to: &Path) -> Result<Option<Output
         let written = unless_closed(out.write_all(data).and_then(|()| out.flush()));
         return Ok(written.map(|_| Some(Output::default()))?);
     }
-    let named = |error: io::Error| format!("{}: {error}", to.display());
-    File::create(to).and_then(|mut file| file.write_all(data)).map_err(named)?;
+    fs::write(to, data).map_err(|error| format!("{}: {error}", to.display()))?;
     Ok(None)
 }
