@@ -63,7 +63,7 @@ impl Printed {
 
 /// The key as people read it, or else the id.
 pub(crate) fn name_of(event: &EventRow) -> String {
-    let key = event.key.as_ref().map(|key| display(key.consumer().as_str(), key.text()));
+    let key = event.key.as_ref().map(display);
     key.or_else(|| event.id.clone()).unwrap_or_default()
 }
 

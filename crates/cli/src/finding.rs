@@ -29,7 +29,7 @@ impl FindingRow {
         let row = |Finding { key, step, detail, found_at, .. }| Self {
             consumer: key.consumer().to_string(),
             key: key.text().to_owned(),
-            display: display(key.consumer().as_str(), key.text()),
+            display: display(&key),
             pattern: pattern(&detail, Some(&key)),
             step,
             detail,

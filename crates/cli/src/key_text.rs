@@ -11,7 +11,11 @@ use crate::output::escape;
 use crate::store::retry;
 
 /// `orders:acme | po-123` for the stored `orders:4.acme|6.po-123`.
-pub(crate) fn display(consumer: &str, text: &str) -> String {
+pub(crate) fn display(key: &Key) -> String {
+    display_text(key.consumer().as_str(), key.text())
+}
+
+pub(crate) fn display_text(consumer: &str, text: &str) -> String {
     let readable = display_parts(text).filter(|shown| parse_parts(shown) == text);
     escape(&format!("{consumer}:{}", readable.as_deref().unwrap_or(text)))
 }
@@ -126,7 +130,7 @@ mod tests {
             ("po\u{202e}1\n", "c:po\\u{202e}1\\n"),
             ("C:\\new", "c:C:\\new"),
         ] {
-            assert_eq!(display("c", text), shown);
+            assert_eq!(display_text("c", text), shown);
             assert!(full_readings(shown).iter().any(|key| key.text() == text), "{shown}");
         }
     }

@@ -178,7 +178,7 @@ impl Lookup<'_> {
 
     /// Whether the key has each word of the text.
     fn matches(&self, key: &Key) -> bool {
-        let shown = display(key.consumer().as_str(), key.text()).to_lowercase();
+        let shown = display(key).to_lowercase();
         let has = |word: &str| shown.contains(&word.to_lowercase()) || key.in_full().contains(&garble(word));
         self.text.trim().trim_end_matches('…').split_whitespace().all(has)
     }

@@ -8,7 +8,7 @@ use pushonce_core::key::{join, split};
 
 use crate::BoxError;
 use crate::actions::quote;
-use crate::key_text::display;
+use crate::key_text::{display, display_text};
 use crate::scan::parse_key;
 use crate::store::retry;
 use crate::survey::{Reach, Survey};
@@ -31,7 +31,7 @@ pub(crate) async fn find_near_miss(survey: &Survey<'_>, key: &Key) -> Result<Opt
     let mut known = unfinished.clone();
     known.extend(sample.found.iter().filter_map(|found| parse_key(&found.key)));
     // A done key of a large store is in neither list, so try the usual slips.
-    let typed = shown(key);
+    let typed = display(key);
     let text = typed.split_once(':').unwrap_or_default().1;
     for separator in ['|', ',', '/', ':', ' '] {
         let parts: Vec<_> = text
@@ -46,8 +46,12 @@ pub(crate) async fn find_near_miss(survey: &Survey<'_>, key: &Key) -> Result<Opt
     let start = typed.strip_suffix('…');
     let is_meant =
         |other: &String| start.map_or_else(|| is_respelling(other, &typed), |start| other.starts_with(start));
-    let mut meant: Vec<_> =
-        known.iter().filter(|other| other.consumer() == key.consumer()).map(shown).filter(is_meant).collect();
+    let mut meant: Vec<_> = known
+        .iter()
+        .filter(|other| other.consumer() == key.consumer())
+        .map(display)
+        .filter(is_meant)
+        .collect();
     meant.extend(known.iter().filter_map(|other| add_path(key, other)));
     meant.sort();
     meant.dedup();
@@ -75,11 +79,7 @@ fn add_path(key: &Key, other: &Key) -> Option<String> {
         _ => {}
     }
     let parts: Vec<_> = others[..1].iter().chain(&own).map(|part| (*part).to_owned()).collect();
-    (others.len() == parts.len()).then(|| display(key.consumer().as_str(), &join(&parts)))
-}
-
-fn shown(key: &Key) -> String {
-    display(key.consumer().as_str(), key.text())
+    (others.len() == parts.len()).then(|| display_text(key.consumer().as_str(), &join(&parts)))
 }
 
 /// A separator may be missing or replaced, but not moved: `1 | 23` and `12 | 3` belong to different tenants.

@@ -83,7 +83,7 @@ impl Signal {
             &Vec::from_iter(waits.chain(found.row().and_then(|event| event.step.clone()))),
         );
         let signalled = inbox.signal(&key, &signal, value).await?;
-        let (name, shown) = (escape(&signal), display(key.consumer().as_str(), key.text()));
+        let (name, shown) = (escape(&signal), display(&key));
         let text = match signalled {
             Signalled::AlreadySent => {
                 format!(

@@ -154,7 +154,7 @@ impl Target {
 
     fn exact_name(&self) -> String {
         match self {
-            Self::Key(key) => display(key.consumer().as_str(), key.text()),
+            Self::Key(key) => display(key),
             Self::Event(event) => {
                 event.id.as_ref().map_or_else(|| name_of(event), |id| format!("{id} ({})", name_of(event)))
             }
@@ -210,12 +210,11 @@ pub(crate) async fn refuse_unknown_consumer(
 
 /// Fails if two keys are displayed as this text, before a change that can't be undone.
 pub(crate) async fn reject_lookalike(store: &Store, key: &Key, typed: &str) -> Result<(), BoxError> {
-    let show = |key: &Key| display(key.consumer().as_str(), key.text());
-    let shown = show(key);
+    let shown = display(key);
     if !typed.trim().ends_with(shown.split_once(':').unwrap_or_default().1) {
         return Ok(());
     }
-    for other in full_readings(&shown).into_iter().filter(|other| other != key && show(other) == shown) {
+    for other in full_readings(&shown).into_iter().filter(|other| other != key && display(other) == shown) {
         if retry(async || store.read(&other).await).await?.is_some() {
             let (one, other) = (spell_out(key), spell_out(&other));
             return Err(format!("two keys are displayed like this: name one as '{one}' or '{other}'").into());

@@ -166,7 +166,7 @@ impl Case {
     }
 
     pub(super) fn command(&self, action: &Action) -> String {
-        let key = self.key.as_ref().map(|key| display(key.consumer().as_str(), key.text()));
+        let key = self.key.as_ref().map(display);
         let id = self.event.as_ref().and_then(|event| event.id.clone());
         let target = match action {
             Action::Redrive => id,

@@ -101,7 +101,7 @@ impl Cancel {
         if self.dry_run {
             return Ok(true);
         }
-        let name = display(key.consumer().as_str(), key.text());
+        let name = display(key);
         let missing = if found.is_cut { "run" } else { "event" };
         write!(
             io::stderr(),
@@ -191,7 +191,7 @@ async fn name_unfinished_runs(inbox: &Inbox, key: &Key) -> Result<String, BoxErr
     for run in inbox.other_runs(key).await? {
         let found = inbox.events_of(&run, Depth::Named).await?;
         if found.row().is_some_and(|event| event.status < EventStatus::Stale) {
-            let name = quote(&display(run.consumer().as_str(), run.text()));
+            let name = quote(&display(&run));
             sentences.push(format!(" Another route still runs this message: `pushonce cancel {name}`."));
         }
     }

@@ -80,10 +80,10 @@ async fn erase(store: &Store, keys: &[Key], forgets: bool) -> Result<Vec<(Erased
             change.detail +=
                 " This store or role can't delete, so the key's text stays until its empty record expires.";
         }
-        if let earlier @ [_, ..] = &earlier_keys(&erased)[..] {
+        if !erased.earlier_keys.is_empty() {
             change.detail += &format!(
                 " Its event is still stored under another key rule, so also erase {}.",
-                earlier.join(", ")
+                erased.earlier_keys.iter().map(display).collect::<Vec<_>>().join(", ")
             );
             change.is_partial = true;
         }
@@ -143,10 +143,6 @@ fn describe(before: Before, found: Cancelled, forgets: bool, is_dry_run: bool) -
     let planned = Case { found: Some(found), ..case }.plan(&Action::Erase { forgets });
     let rest = &planned.map(|effect| effect.consequence).unwrap_or_default();
     Change { is_partial: found == Cancelled::Running, ..change }.changed(is_dry_run, done, rest)
-}
-
-fn earlier_keys(erased: &Erased) -> Vec<String> {
-    erased.earlier_keys.iter().map(|key| display(key.consumer().as_str(), key.text())).collect()
 }
 
 async fn count_keyless(store: &Store) -> Result<usize, BoxError> {

@@ -143,7 +143,7 @@ impl Change {
             consumer: Some(key.consumer().to_string()),
             key: Some(key.text().to_owned()),
             previous_status: found.row().map(|event| event.status.name()),
-            ..Self::refusal((display(key.consumer().as_str(), key.text()), String::new()))
+            ..Self::refusal((display(key), String::new()))
         }
     }
 

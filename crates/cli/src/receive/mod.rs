@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::pull::{Puller, QUIET};
-use crate::key_text::display;
+use crate::key_text::display_text;
 use crate::output::{escape, line, refuse, unless_closed};
 use crate::pubsub::{EMULATOR_HOST, PubSub, describe_refusal, parse_subscription, short_name};
 use crate::store::StoreArgs;
@@ -245,7 +245,7 @@ impl Report {
             _ => "would be stored",
         };
         match self.consumer.as_deref().zip(self.key.as_deref()) {
-            Some((consumer, key)) => format!("{id}: {verb}, for the key {}\n", display(consumer, key)),
+            Some((consumer, key)) => format!("{id}: {verb}, for the key {}\n", display_text(consumer, key)),
             None => format!("{id}: {verb}\n"),
         }
     }

@@ -2,7 +2,6 @@
 
 use pushonce::__private::letters::{Hazard, Prediction};
 use pushonce::inbox::{RedriveError, Redriven, Republished};
-use pushonce::key::Key;
 use pushonce::publish::PublishError;
 use serde::Serialize;
 
@@ -34,13 +33,9 @@ pub(super) struct RedriveReport {
     pub(super) description: String,
 }
 
-fn show_key(key: &Key) -> String {
-    display(key.consumer().as_str(), key.text())
-}
-
 fn describe_hazard(hazard: &Hazard) -> String {
     match hazard {
-        Hazard::Done(key) | Hazard::Unmarked(key) => format!("{hazard} ({})", show_key(key)),
+        Hazard::Done(key) | Hazard::Unmarked(key) => format!("{hazard} ({})", display(key)),
         Hazard::Twin(id) => format!("{hazard} ({id})"),
         _ => hazard.to_string(),
     }
@@ -69,7 +64,7 @@ impl RedriveReport {
             _ if prediction.starts_over => {
                 ". The record of its steps is gone, so they will repeat".to_owned()
             }
-            (_, Some(key)) if is_dry => format!(", and resume under {}", show_key(key)),
+            (_, Some(key)) if is_dry => format!(", and resume under {}", display(key)),
             (_, None) if is_dry => ", and run for the first time".to_owned(),
             _ => String::new(),
         };
@@ -124,7 +119,7 @@ impl RedriveReport {
                 };
                 let description = match error {
                     RedriveError::Done { key, .. } => {
-                        format!("nothing to do: {} is already done", show_key(key))
+                        format!("nothing to do: {} is already done", display(key))
                     }
                     _ => text.clone(),
                 };

@@ -31,7 +31,7 @@ impl Report {
             id: id.to_owned(),
             consumer: key.map(|key| key.consumer().to_string()),
             key: key.map(|key| key.text().to_owned()),
-            display: key.map_or_else(|| id.to_owned(), |key| display(key.consumer().as_str(), key.text())),
+            display: key.map_or_else(|| id.to_owned(), display),
             outcome,
             detail,
             omitted: Vec::new(),

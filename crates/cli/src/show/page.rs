@@ -74,7 +74,7 @@ impl Serialize for Subject {
         map.serialize_entry("event_status", &None::<()>)?;
         map.serialize_entry("consumer", key.consumer().as_str())?;
         map.serialize_entry("key", key.text())?;
-        map.serialize_entry("display", &display(key.consumer().as_str(), key.text()))?;
+        map.serialize_entry("display", &display(key))?;
         map.serialize_entry("detail", NO_STATUS)?;
         map.end()
     }
@@ -162,7 +162,7 @@ impl Page {
     pub(crate) fn text(&self) -> String {
         let (name, event) = match &self.subject {
             Subject::Event(row) => (row.event.key.as_ref().map(|_| name_of(&row.event)), Some(&row.event)),
-            Subject::Key(key) => (Some(display(key.consumer().as_str(), key.text())), None),
+            Subject::Key(key) => (Some(display(key)), None),
         };
         let status =
             event.map_or_else(|| NO_STATUS.to_owned(), |event| format!("{}: {}", event.status, event.detail));

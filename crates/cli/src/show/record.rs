@@ -138,7 +138,7 @@ impl KeyReport {
             event_status: None,
             consumer: key.consumer().to_string(),
             key: key.text().to_owned(),
-            display: display(key.consumer().as_str(), key.text()),
+            display: display(key),
             status,
             left_seconds: left.map(|left| left.as_secs_f64()),
             state: record.state,
