@@ -29,7 +29,7 @@ const STORE_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The store and the output format.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct StoreArgs {
     /// The store's connection URL; by default that of the proxy in this folder, or its pushonce.db
     ///

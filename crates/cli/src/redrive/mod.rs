@@ -35,37 +35,11 @@ use crate::{BoxError, Output};
 ///
 /// --all also takes the dead letters that pushonce itself gave up on. It holds back a dead letter whose copy may repeat
 /// work, and later ones of its ordering key. Name such a dead letter by its id to redrive it anyway.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(after_long_help = REDRIVE_HELP)]
 pub(crate) struct Redrive {
     #[command(flatten)]
     store: StoreArgs,
-    #[command(flatten)]
-    options: Options,
-}
-
-const REDRIVE_HELP: &str = "\
-The pushonce routes of the topic's other subscriptions skip the copies. If they couldn't, as under a message transform,
-nothing is published. The check needs roles/pubsub.viewer on the topic and on its subscriptions.
-
-With --json it prints one object per line: id, detail, outcome (published, before, would-publish, refused, failed), and if
-known message_id, topic, at, consumer, key, task, bytes, error. A dry run adds repeats_steps if it may repeat finished steps.
-The other text goes to stderr.
-
-Exit codes: 0 success; 1 one was refused or held back; 2 an error.";
-
-impl Redrive {
-    pub(crate) fn is_read_only(&self) -> bool {
-        self.options.dry_run
-    }
-
-    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
-        Box::pin(self.options.run(&self.store, self.store.open()?)).await
-    }
-}
-
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Options {
     /// The ids of dead letters, or their keys
     #[arg(value_name = "ID", required_unless_present = "all")]
     ids: Vec<String>,
@@ -83,8 +57,18 @@ pub(crate) struct Options {
     from_start: bool,
     /// Only prints what would happen
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
 }
+
+const REDRIVE_HELP: &str = "\
+The pushonce routes of the topic's other subscriptions skip the copies. If they couldn't, as under a message transform,
+nothing is published. The check needs roles/pubsub.viewer on the topic and on its subscriptions.
+
+With --json it prints one object per line: id, detail, outcome (published, before, would-publish, refused, failed), and if
+known message_id, topic, at, consumer, key, task, bytes, error. A dry run adds repeats_steps if it may repeat finished steps.
+The other text goes to stderr.
+
+Exit codes: 0 success; 1 one was refused or held back; 2 an error.";
 
 /// The dead letters to redrive.
 #[derive(Default)]
@@ -96,8 +80,9 @@ struct Selection {
     unreadable: Option<StoreError>,
 }
 
-impl Options {
-    pub(crate) async fn run(&self, args: &StoreArgs, store: Store) -> Result<Output, BoxError> {
+impl Redrive {
+    pub(crate) async fn run(&self) -> Result<Output, BoxError> {
+        let (args, store) = (&self.store, self.store.open()?);
         let emulator = args.emulator("Pub/Sub", EMULATOR_HOST)?;
         let (publisher, pubsub) = (publisher(emulator.clone())?, PubSub::new(emulator)?);
         let Selection { mut letters, other_subscriptions, unreadable } = match &self.subscription {
@@ -121,7 +106,7 @@ impl Options {
             )?;
             return Ok(Output { text: String::new(), refused: true });
         }
-        let mut run = Run::new(&asked, store, publisher, subscriptions, args.json);
+        let mut run = Run::new(&asked, store, publisher, subscriptions);
         let ended = Box::pin(run.redrive(&letters)).await;
         match self.subscription.as_ref().filter(|_| letters.is_empty()) {
             Some(_) if unreadable.is_some() || args.json => {}
@@ -211,8 +196,7 @@ fn describe_nothing(subscription: &str, others: &BTreeSet<String>) -> String {
     )
 }
 
-/// The id of the one dead letter that this text stands for. Any other text is returned, and refused as an unknown id.
-pub(crate) fn is_from_subscription(entry: &StoredRequest, name: &str) -> bool {
+fn is_from_subscription(entry: &StoredRequest, name: &str) -> bool {
     let full = entry.subscription.as_deref().unwrap_or_default();
     [full, short_name(full)].contains(&trim_name(name))
 }

@@ -13,7 +13,7 @@ use pushonce::publish::Publisher;
 use pushonce_submit::Tasks;
 use pushonce_submit::publish::CloudPubSub;
 
-use super::Options;
+use super::Redrive;
 use super::report::RedriveReport;
 use crate::output::{escape, line, unless_closed};
 use crate::queue::{Queue, Queued};
@@ -34,13 +34,12 @@ enum Tally {
 }
 
 pub(super) struct Run<'a> {
-    asked: &'a Options,
+    asked: &'a Redrive,
     store: Store,
     publisher: Arc<dyn Publisher>,
     /// The topic's subscriptions, for each source whose copies the others may skip.
     subscriptions: BTreeMap<&'a str, Arc<[String]>>,
     origins: Arc<Origins>,
-    json: bool,
     /// The keys of the dead letters that this run has published.
     published: HashSet<Key>,
     tallies: Vec<Tally>,
@@ -49,14 +48,13 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     pub(super) fn new(
-        asked: &'a Options,
+        asked: &'a Redrive,
         store: Store,
         publisher: Arc<dyn Publisher>,
         subscriptions: BTreeMap<&'a str, Arc<[String]>>,
-        json: bool,
     ) -> Self {
         let (origins, published, tallies) = (Origins::new(&store), HashSet::new(), Vec::new());
-        Self { asked, store, publisher, subscriptions, origins, json, published, tallies, has_refused: false }
+        Self { asked, store, publisher, subscriptions, origins, published, tallies, has_refused: false }
     }
 
     /// After an error that affects all dead letters, or once stdout is closed, it only finishes those that are in flight.
@@ -94,13 +92,13 @@ impl<'a> Run<'a> {
                 Some(_) if !is_stopped => {
                     (error, is_stopped) = (Some(format!("stopped at {}", text.trim_end()).into()), true);
                     // The command's error has this text.
-                    if !self.json {
+                    if !self.asked.store.json {
                         continue;
                     }
                 }
                 _ => {}
             }
-            let text = if self.json { line(&report)? } else { text };
+            let text = if self.asked.store.json { line(&report)? } else { text };
             is_stopped |= bar.suspend(|| unless_closed(io::stdout().write_all(text.as_bytes())))?.is_break();
             bar.inc(1);
         }

@@ -81,7 +81,7 @@ pub(crate) struct Replay {
     bulk: bool,
     /// Only prints what would happen
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 const HELP: &str = "\
@@ -131,10 +131,6 @@ fn parse_path(text: &str) -> Result<String, &'static str> {
 }
 
 impl Replay {
-    pub(crate) fn is_read_only(&self) -> bool {
-        self.dry_run
-    }
-
     pub(crate) async fn run(&self) -> Result<Output, BoxError> {
         let store = self.store.open()?;
         let service =
