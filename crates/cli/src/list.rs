@@ -28,7 +28,7 @@ use crate::{BoxError, Output, uncertain};
 ///
 /// Failures come first, the newest at the top, then waiting events, the next one at the top. Done and other closed keys
 /// have no index, so only --scan finds all of them in a large store.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = format!("With --json it prints one object per line:\n  {FIELDS}\n\n{EXIT_CODES}"))]
 pub(crate) struct List {
     #[command(flatten)]

@@ -74,14 +74,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 ///
 /// Exit codes: 0 success; 1 a failed check, or something is refused or not found; 2 an error (invalid arguments, unreadable input, a failing
 /// store).
-#[derive(Debug, Parser)]
+#[derive(Parser)]
 #[command(name = "pushonce", version = VERSION, about, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Subcommand)]
 enum Command {
     New(new::New),
     Subscribe(subscribe::Subscribe),

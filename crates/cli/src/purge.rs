@@ -17,7 +17,7 @@ const BATCH: usize = 1000;
 ///
 /// This only saves space, because an expired key is free anyway. On Datastore and Firestore use a TTL policy instead,
 /// because a purge reads every record and each read is billed. Buckets can't be purged, so use a lifecycle rule.
-#[derive(Debug, Args)]
+#[derive(Args)]
 pub(crate) struct Purge {
     #[command(flatten)]
     store: StoreArgs,

@@ -11,6 +11,7 @@ const DEFAULT_TABLE: &str = "pushonce";
 /// Prints the DDL of a SQL store's table, for your migrations
 ///
 /// It connects to nothing.
+// No `Debug`, because the URL may have a password.
 #[derive(Args)]
 pub(crate) struct Schema {
     /// postgres, mysql or sqlite; or a connection URL, whose `table` and `schema` apply
@@ -41,12 +42,5 @@ impl Schema {
             }
         };
         Ok(Output { text, refused: false })
-    }
-}
-
-impl std::fmt::Debug for Schema {
-    // Without the URL, which may have a password.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Schema(..)")
     }
 }

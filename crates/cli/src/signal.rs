@@ -21,7 +21,7 @@ use crate::{BoxError, Output};
 ///
 /// The handler gets it from `wait_for`, even if it waits only later. The first value of a name counts, so it is safe to
 /// repeat.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Signal {
     #[command(flatten)]

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
-use std::{env, fmt, io};
+use std::{env, io};
 
 use clap::Args;
 use pushonce::store::{self, Store, StoreError};
@@ -29,7 +29,7 @@ const STORE_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The store and the output format.
-#[derive(Debug, Clone, Args)]
+#[derive(Clone, Args)]
 pub(crate) struct StoreArgs {
     /// The store's connection URL; by default that of the proxy in this folder, or its pushonce.db
     ///
@@ -48,7 +48,7 @@ pub(crate) struct StoreArgs {
     pub(crate) json: bool,
 }
 
-/// A URL, which may contain a password and so isn't printed.
+/// A URL, which may contain a password and so has no `Debug`.
 #[derive(Clone)]
 pub(crate) struct ConnectionUrl(String);
 
@@ -105,12 +105,6 @@ impl FromStr for ConnectionUrl {
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
         Ok(Self::new(text))
-    }
-}
-
-impl fmt::Debug for ConnectionUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ConnectionUrl(..)")
     }
 }
 

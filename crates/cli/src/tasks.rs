@@ -11,7 +11,7 @@ use crate::store::StoreArgs;
 use crate::{BoxError, Output, table};
 
 /// Lists, shows and cancels submitted tasks.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Tasks {
     #[command(flatten)]

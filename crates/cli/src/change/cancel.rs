@@ -25,7 +25,7 @@ const NO_EVENT: &str =
 ///
 /// The key's steps and stored requests are deleted, and its events are skipped as duplicates until its TTL ends. A key
 /// without a record is cancelled only in a terminal or with --force, and for at least 7 days. A run in flight can't record another step.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Cancel {
     #[command(flatten)]

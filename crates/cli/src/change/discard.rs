@@ -19,7 +19,7 @@ use crate::{BoxError, Output};
 /// For a key, it discards each of its stored events. A late copy of a dead letter is then skipped. The sender of an event
 /// that is only failing may still retry it, which `cancel` rules out. The key keeps its steps and attempts, which `erase`
 /// removes.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Discard {
     #[command(flatten)]

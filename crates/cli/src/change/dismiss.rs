@@ -14,7 +14,7 @@ use crate::{BoxError, Output};
 /// Removes the audit's reports of repeated or missed work
 ///
 /// Nothing else changes: a done key stays done, and a waiting event keeps waiting.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP, mut_arg("statuses", |status| status.hide(true)))]
 pub(crate) struct Dismiss {
     #[command(flatten)]

@@ -22,7 +22,7 @@ use crate::{BoxError, Output};
 /// Each key stays, so that a late copy is still a duplicate, and an unfinished one is cancelled. A message id covers each
 /// subscription's run under that consumer. It reads every record of the store, so name all keys at once. It is safe to
 /// repeat.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Erase {
     #[command(flatten)]

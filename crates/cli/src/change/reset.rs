@@ -18,7 +18,7 @@ use crate::{BoxError, Output};
 ///
 /// It runs nothing itself: replay the event, or send it again. An unfinished key resumes after its steps, and one that
 /// is done or cancelled repeats them all.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Reset {
     #[command(flatten)]

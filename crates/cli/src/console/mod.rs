@@ -35,7 +35,7 @@ use crate::{BoxError, Output};
 ///
 /// Without --iap-audience, only programs on this machine can reach the page, and only with the printed URL. It changes
 /// nothing without --write.
-#[derive(Debug, Args)]
+#[derive(Args)]
 pub(crate) struct Console {
     #[command(flatten)]
     store: StoreArgs,

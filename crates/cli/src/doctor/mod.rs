@@ -38,7 +38,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(50);
 /// and the service, with Application Default Credentials. What it can't read is reported as not checked.
 ///
 /// Exit codes: 0 no check failed; 1 a check failed, or the subscription or service can't be read; 2 invalid arguments.
-#[derive(Debug, Args)]
+#[derive(Args)]
 pub(crate) struct Doctor {
     #[command(flatten)]
     store: StoreArgs,

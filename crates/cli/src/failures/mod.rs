@@ -18,7 +18,7 @@ const MIN_DELIVERY_ATTEMPTS: u32 = 5;
 /// Shows what needs attention, grouped by consumer, step and error
 ///
 /// With the same filters, `list` shows the events and `replay --all` runs them again.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Failures {
     #[command(flatten)]

@@ -37,7 +37,7 @@ const MAX_OTHERS: usize = 100;
 /// It pulls each dead letter, stores it, and only then acks it, so it is safe to interrupt and to repeat. Afterwards `list`,
 /// `show`, `replay` and `discard` work on them. It ends after 15 seconds without a new dead letter. Any other message stays
 /// in the subscription.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Receive {
     #[command(flatten)]

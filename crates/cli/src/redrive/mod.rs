@@ -35,7 +35,7 @@ use crate::{BoxError, Output};
 ///
 /// --all also takes the dead letters that pushonce itself gave up on. It holds back a dead letter whose copy may repeat
 /// work, and later ones of its ordering key. Name such a dead letter by its id to redrive it anyway.
-#[derive(Debug, Clone, Args)]
+#[derive(Clone, Args)]
 #[command(after_long_help = REDRIVE_HELP)]
 pub(crate) struct Redrive {
     #[command(flatten)]

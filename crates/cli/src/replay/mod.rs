@@ -39,7 +39,7 @@ use crate::{BoxError, Output, progress};
 /// What `receive` has stored runs on the route to which its subscription pushes, so
 /// the CLI needs roles/pubsub.viewer on that subscription. Messages of one ordering
 /// key run oldest first, and one that fails stops the later ones.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Replay {
     #[command(flatten)]

@@ -27,6 +27,7 @@ const FIRST_WINDOW: usize = 8;
 /// After a 429, which leaves the replay's grant unused, the request is sent again after each of these pauses.
 const PAUSES_MS: [u64; 4] = [100, 300, 900, 2700];
 
+// Neither this nor `SuppliedArgs` has `Debug`, because both hold credentials.
 #[derive(Clone, Default, Args)]
 pub(crate) struct ServiceArgs {
     /// The service's base URL, to which each request's path is appended; by default the proxy in this folder
@@ -49,12 +50,6 @@ pub(crate) struct ServiceArgs {
     headers: Vec<String>,
 }
 
-impl std::fmt::Debug for ServiceArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ServiceArgs(..)")
-    }
-}
-
 /// What the handler gets beside the stored request.
 #[derive(Default, Args)]
 pub(super) struct SuppliedArgs {
@@ -64,12 +59,6 @@ pub(super) struct SuppliedArgs {
     /// A query parameter for the handler, as NAME=VALUE without percent-encoding; repeatable
     #[arg(long, value_name = "PARAMETER")]
     set_query: Vec<String>,
-}
-
-impl std::fmt::Debug for SuppliedArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SuppliedArgs(..)")
-    }
 }
 
 impl SuppliedArgs {

@@ -35,7 +35,7 @@ const MAX_SIMILAR: usize = 100;
 /// Shows an event's status, steps and failed attempts
 ///
 /// It takes a key with or without its consumer. If nothing has that name, it lists the keys that contain the text.
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_long_help = format!("With --json it prints one object per line:\n  {FIELDS}\n{HELP}"))]
 pub(crate) struct Show {
     #[command(flatten)]
