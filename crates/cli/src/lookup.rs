@@ -85,11 +85,7 @@ impl Lookup<'_> {
             ..Hits::default()
         };
         if self.scan.is_wanted() {
-            let visit = |shown: &str, stored: &Stored| {
-                self.examine(shown, stored, &mut hits);
-                Ok(())
-            };
-            self.scan.run(store, visit).await?;
+            self.scan.run(store, |shown, stored| self.examine(shown, stored, &mut hits)).await?;
             hits.is_complete = true;
             self.search_inbox(survey, Reach::WholeInbox, &mut hits).await?;
         } else if hits.exact.is_empty() {

@@ -45,7 +45,7 @@ impl Scan {
     pub(crate) async fn run(
         &self,
         store: &Store,
-        mut visit: impl FnMut(&str, &Stored) -> Result<(), BoxError>,
+        mut visit: impl FnMut(&str, &Stored),
     ) -> Result<(), BoxError> {
         let (mut show, mut count, mut page) =
             (self.show_progress(), 0, Page { after: None, limit: PAGE_SIZE });
@@ -53,7 +53,7 @@ impl Scan {
             let listing = retry(async || store.list(&Filter::default(), &page).await).await?;
             for found in &listing.found {
                 match &found.stored {
-                    Ok(stored) => visit(&found.key, stored)?,
+                    Ok(stored) => visit(&found.key, stored),
                     Err(error) => print_error(&*BoxError::from(format!("{}: {}", found.key, chain(error)))),
                 }
             }

@@ -151,7 +151,7 @@ async fn cancel(
     for event in before.events.iter().filter(|_| !is_dry_run) {
         tasks.extend(OpenTask::of(store, event).await?.zip(event.id.as_ref()));
     }
-    if !is_dry_run || case.found.is_none() {
+    if !is_dry_run {
         case.found = Some(inbox.cancel(key).await?);
     }
     let (mut deleted_requests, mut left) = (0, 0);

@@ -51,7 +51,7 @@ pub(super) fn log_write(operator: &Operator, arguments: &[String]) {
 
 /// The command's name, and what may be logged of its arguments.
 fn describe(arguments: &[String]) -> (String, Vec<String>) {
-    let is_group = ["dead-letters", "keys", "tasks"].contains(&&*arguments[0]);
+    let is_group = arguments[0] == "tasks";
     let (name, mut rest) = arguments.split_at(if is_group { 2.min(arguments.len()) } else { 1 });
     if name[0] == "signal" {
         // Its target is the first operand, and its value must not be logged even as a hash.

@@ -86,7 +86,7 @@ impl Receive {
         if let Some(why) = self.check_subscription(&pubsub).await? {
             return Ok(refuse(&why));
         }
-        let mut puller = Puller::new(&pubsub, &self.subscription, self.store.uses_emulator());
+        let mut puller = Puller::new(&pubsub, &self.subscription);
         let mut tally = Tally::default();
         let pulled = self.pull(&store, &mut puller, &mut tally).await;
         puller.release().await;

@@ -27,7 +27,6 @@ const MAX_ACK_IDS: usize = 1000;
 pub(super) struct Puller<'a> {
     pubsub: &'a PubSub,
     subscription: &'a str,
-    is_emulator: bool,
     /// The ack ids of the last batch.
     batch: BTreeSet<String>,
     /// The ack ids of earlier messages that are not acked.
@@ -36,11 +35,10 @@ pub(super) struct Puller<'a> {
 }
 
 impl<'a> Puller<'a> {
-    pub(super) fn new(pubsub: &'a PubSub, subscription: &'a str, is_emulator: bool) -> Self {
+    pub(super) fn new(pubsub: &'a PubSub, subscription: &'a str) -> Self {
         Self {
             pubsub,
             subscription,
-            is_emulator,
             batch: BTreeSet::new(),
             held: BTreeSet::new(),
             renewed_at: Instant::now(),
@@ -50,7 +48,8 @@ impl<'a> Puller<'a> {
     /// Returns the next messages after their ack ids, or `None` if none has come by the deadline.
     pub(super) async fn next(&mut self, deadline: Instant) -> Result<Option<Vec<(String, Value)>>, BoxError> {
         // Google advises against `returnImmediately`. But the emulator gives later messages to a pull that has timed out.
-        let request = json!({ "maxMessages": BATCH_SIZE, "returnImmediately": self.is_emulator });
+        let request =
+            json!({ "maxMessages": BATCH_SIZE, "returnImmediately": self.pubsub.0.emulator.is_some() });
         while Instant::now() < deadline {
             if self.renewed_at.elapsed() >= RENEWAL {
                 self.set_deadline(&self.held, HOLD).await?;
