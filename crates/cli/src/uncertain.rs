@@ -1,10 +1,9 @@
 //! Reads the ledger of uncertain keys: done records of the consumer `pushonce-uncertain`, which no service writes any more.
 
-use chrono::{DateTime, Utc};
 use pushonce::store::record::State;
 use pushonce::store::{Filter, Found, Page, Status, Store};
 use pushonce_core::key::spaces::Space;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
 use crate::BoxError;
 use crate::output::{chain, format_time, time, warn};
@@ -17,8 +16,7 @@ struct LedgerEntry {
     #[serde(default)]
     hashed: bool,
     why: String,
-    #[serde(rename = "at_us", deserialize_with = "from_micros")]
-    at: Option<DateTime<Utc>>,
+    at_us: u64,
     fence: u64,
     message: Option<String>,
     settled: Option<Settlement>,
@@ -56,10 +54,6 @@ fn read_unexpired(found: &Found) -> Option<Result<LedgerEntry, String>> {
     Some(entry.map_err(|error| format!("{}: {error}", found.key)))
 }
 
-fn from_micros<'de, D: Deserializer<'de>>(micros: D) -> Result<Option<DateTime<Utc>>, D::Error> {
-    u64::deserialize(micros).map(time)
-}
-
 impl LedgerEntry {
     fn describe(&self) -> String {
         let became = match self.settled.as_ref().map_or(&self.why, |settled| &settled.how).as_str() {
@@ -70,7 +64,7 @@ impl LedgerEntry {
         };
         let mark = if self.hashed { "#" } else { "" };
         let Self { consumer, key, fence, .. } = self;
-        let (since, message) = (format_time(self.at), self.message.as_deref().unwrap_or("unknown"));
+        let (since, message) = (format_time(time(self.at_us)), self.message.as_deref().unwrap_or("unknown"));
         format!(
             "{consumer}:{mark}{key} was uncertain at {since}: {became} (fence {fence}, message {message})"
         )
