@@ -7,6 +7,7 @@ use pushonce::sizing::Sizing;
 
 use crate::check_report::{Finding, Report};
 use crate::duration;
+use crate::output::render;
 use crate::{BoxError, Output};
 
 /// Checks that a subscription has enough delivery attempts, and says how long they last.
@@ -76,7 +77,6 @@ impl Check {
         };
         let refused = report.all_findings().any(|finding| self.strict || finding.severity == "refused");
         report.refused = refused;
-        let text = if self.json { serde_json::to_string_pretty(&report)? + "\n" } else { report.to_string() };
-        Ok(Output { text, refused: report.refused })
+        render(self.json, &report, || report.to_string(), refused)
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 
 use clap::Args;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::stream;
 use pushonce::Store;
 use pushonce::inbox::{Cancelled, Depth, Erased, Inbox};
 use pushonce::key::Key;
@@ -13,7 +13,7 @@ use super::{Change, HELP, into_keys, print_all};
 use crate::actions::{Action, Case};
 use crate::key_text::display;
 use crate::store::StoreArgs;
-use crate::survey::{CONCURRENT_KEYS, Reach, Survey};
+use crate::survey::{Reach, Survey, for_each};
 use crate::target::{self, Target};
 use crate::{BoxError, Output};
 
@@ -117,15 +117,15 @@ struct Before {
 
 async fn read_all(store: &Store, keys: &[Key]) -> Result<Vec<Before>, BoxError> {
     let inbox = Inbox::new(store);
-    let all = stream::iter(keys).map(async |key| {
+    for_each(keys, async |key| {
         let found = inbox.events_of(key, Depth::Named).await?;
         let case = Case::of_key(store, key, &found).await;
         let change = Change { deleted_steps: case.step_names(), ..Change::of_key(key, &found) };
         let has_extras =
             !inbox.findings_of(key).await?.is_empty() || !Mailbox::of(store, key)?.list().await?.is_empty();
         Ok(Before { case, change, has_extras })
-    });
-    all.buffered(CONCURRENT_KEYS).try_collect().await
+    })
+    .await
 }
 
 fn describe(before: Before, found: Cancelled, forgets: bool, is_dry_run: bool) -> Change {
