@@ -1,4 +1,4 @@
-//! Locks and guards.
+//! Locks.
 
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -19,19 +19,5 @@ impl<T: Default> LazyMutex<T> {
     /// Locks the value if it exists.
     pub(crate) fn get(&self) -> Option<MutexGuard<'_, T>> {
         self.0.get().map(|value| lock(value))
-    }
-}
-
-/// Calls a function when it is dropped.
-pub(crate) struct Defer<F: FnMut()>(F);
-
-#[must_use]
-pub(crate) fn defer<F: FnMut()>(on_drop: F) -> Defer<F> {
-    Defer(on_drop)
-}
-
-impl<F: FnMut()> Drop for Defer<F> {
-    fn drop(&mut self) {
-        self.0();
     }
 }

@@ -51,5 +51,5 @@ thread_local! {
 #[must_use]
 pub fn isolate_background() -> impl Sized {
     let previous = ISOLATED.replace(Some(Box::leak(Box::default())));
-    crate::sync::defer(move || ISOLATED.set(previous))
+    std::mem::DropGuard::new(previous, |previous| ISOLATED.set(previous))
 }

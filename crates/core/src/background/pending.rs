@@ -1,11 +1,12 @@
 //! Keys whose work succeeded and is not recorded yet. This process must not run them again.
 
 use std::collections::HashMap;
+use std::mem::DropGuard;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::key::Key;
-use crate::sync::{defer, lock};
+use crate::sync::lock;
 
 #[derive(Default)]
 pub(crate) struct PendingCompletions {
@@ -21,7 +22,7 @@ impl PendingCompletions {
         let name = (store, key.clone());
         *lock(&self.keys).entry(name.clone()).or_default() += 1;
         self.count.fetch_add(1, Ordering::Release);
-        defer(move || {
+        DropGuard::new((), move |()| {
             self.count.fetch_sub(1, Ordering::Release);
             let mut keys = lock(&self.keys);
             if let Some((name, count @ 2..)) = keys.remove_entry(&name) {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, Thread};
@@ -18,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::random;
-use crate::sync::{defer, lock};
+use crate::sync::lock;
 use crate::timeouts::heartbeat_period;
 
 /// If the task wakes this late, something kept it from running.
@@ -139,7 +140,8 @@ impl Renewers {
         renewers.push((id, renewer.clone()));
         // If the runtime is shutting down, it drops the task at once, and that needs the lock.
         drop(renewers);
-        let deregister = defer(move || lock(&self.by_runtime).retain(|(known, _)| *known != id));
+        let deregister =
+            DropGuard::new((), move |()| lock(&self.by_runtime).retain(|(known, _)| *known != id));
         drop(tokio::spawn(renewer.clone().run(deregister)));
         renewer
     }

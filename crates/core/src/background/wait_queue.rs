@@ -1,13 +1,14 @@
 //! The runs of this process that wait for the same key, in the order in which they came.
 
 use std::collections::HashMap;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
 use crate::key::Key;
-use crate::sync::{defer, lock};
+use crate::sync::lock;
 
 /// How many runs may wait for one key. Each is a request, and a slow key must not use up an instance's concurrency.
 const MAX_WAITERS: usize = 16;
@@ -40,7 +41,7 @@ impl WaitQueues {
         queue.length.fetch_add(1, Ordering::Relaxed);
         self.waiters.fetch_add(1, Ordering::Release);
         let joined = queue.clone();
-        let leave = defer(move || {
+        let leave = DropGuard::new((), move |()| {
             self.waiters.fetch_sub(1, Ordering::Release);
             let mut queues = lock(&self.queues);
             if joined.length.fetch_sub(1, Ordering::Relaxed) == 1 {

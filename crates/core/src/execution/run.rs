@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::fmt;
 use std::future::Future;
+use std::mem::DropGuard;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -163,7 +164,7 @@ impl Acquired {
         let has_steps = !claims.key.record.data.is_empty();
         let lease = Holder::begin(claims, job.fields.clone(), slice_deadline, job.settings.time_limit);
         let renewals = lease.holder.start_renewals(renewer, renew_in);
-        let mut unfinished = Unfinished(Some(job));
+        let unfinished = DropGuard::new((), move |()| log_dropped(job));
         // The call is part of the future, because it may panic too.
         let given = lease.clone();
         let (mut not_loaded, mut is_loaded) = (None, false);
@@ -196,7 +197,7 @@ impl Acquired {
         times.worked(Some(&lease));
         drop(renewals);
         let (result, uncertain) = settle(job, &lease, result, arrived, &mut times).await;
-        unfinished.0.take();
+        DropGuard::dismiss(unfinished);
         RunResult { lease: has_begun.then_some(lease), result, uncertain }
     }
 }
@@ -209,19 +210,12 @@ fn is_cut_off(error: &RunError) -> bool {
 }
 
 /// Logs a run that is dropped with its runtime.
-struct Unfinished<'a>(Option<&'a Job>);
-
-impl Drop for Unfinished<'_> {
-    fn drop(&mut self) {
-        if let Some(job) = self.0
-            && !std::thread::panicking()
-            && !task::draining()
-        {
-            tracing::error!(
-                key = %job.entry.key,
-                "running work was dropped, so its side effect may repeat: call `pushonce::drain` before `main` returns"
-            );
-        }
+fn log_dropped(job: &Job) {
+    if !std::thread::panicking() && !task::draining() {
+        tracing::error!(
+            key = %job.entry.key,
+            "running work was dropped, so its side effect may repeat: call `pushonce::drain` before `main` returns"
+        );
     }
 }
 

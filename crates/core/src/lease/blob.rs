@@ -3,6 +3,7 @@
 //! The chunks are written before the record that names them, so a crash leaves only unreferenced chunks, which expire.
 //! Each value has an id of its own, so a replaced holder can't overwrite another's.
 
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -78,10 +79,10 @@ impl Blob {
             id[..TAG_BYTES].copy_from_slice(&Sha256::digest(key.in_full())[..TAG_BYTES]);
         }
         let (blob, chunks) = Self::split_as(Id::from_bits(u128::from_be_bytes(id)), value, retention);
-        let mut unfinished = Unfinished(Some(blob), owner);
+        // Erases the value if its write fails or is dropped.
+        let unfinished = DropGuard::new(blob, |blob| blob.abandon(owner));
         write_chunks(owner, &chunks).await?;
-        unfinished.0 = None;
-        Ok(blob)
+        Ok(DropGuard::dismiss(unfinished))
     }
 
     /// Reads the value, and extends chunks that would expire within `retention`. A missing chunk is an error.
@@ -229,17 +230,6 @@ pub(crate) fn erase_in_background(owner: &Entry, mut blobs: Vec<Blob>) {
             tracing::warn!(key = %owner.key, error, "large values that are no longer needed stay until they expire");
         }
     });
-}
-
-/// Erases a value whose write has failed or was dropped.
-struct Unfinished<'a>(Option<Blob>, &'a Entry);
-
-impl Drop for Unfinished<'_> {
-    fn drop(&mut self) {
-        if let Some(blob) = self.0 {
-            blob.abandon(self.1);
-        }
-    }
 }
 
 impl Chunk {

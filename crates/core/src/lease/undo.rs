@@ -1,6 +1,7 @@
 //! Undoes abandoned claims in the background. Only a conditional write can do that, because a late claim could still
 //! land after a read.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +12,6 @@ use super::{Claim, Entry, backoff};
 use crate::background::background;
 use crate::store::record::RunMode;
 use crate::store::{Standing, StoreError, Stored, Swap};
-use crate::sync::defer;
 use crate::task;
 use crate::time::Stopwatch;
 use crate::timeouts::MAX_BACKOFF;
@@ -97,7 +97,7 @@ fn in_background(mode: RunMode, undo: impl Future<Output = ()> + Send + 'static)
     if tokio::runtime::Handle::try_current().is_ok() && !crowded {
         let undos = &background().undos;
         undos.fetch_add(1, Ordering::Relaxed);
-        let slot = defer(|| _ = undos.fetch_sub(1, Ordering::Relaxed));
+        let slot = DropGuard::new((), |()| _ = undos.fetch_sub(1, Ordering::Relaxed));
         task::spawn(async move {
             undo.await;
             drop(slot);

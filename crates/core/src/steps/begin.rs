@@ -1,6 +1,7 @@
 //! Decides whether a step runs, is replayed, waits for the next delivery or is refused.
 
 use std::future::pending;
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
@@ -13,7 +14,6 @@ use super::{deploy, transfer};
 use crate::lease::{Claims, Holder, Intent, MAX_ATTEMPTS, Misuse, Point};
 use crate::store::BoxError;
 use crate::store::record::RunMode;
-use crate::sync::defer;
 use crate::task::run_in_task;
 use crate::time::micros;
 
@@ -220,7 +220,7 @@ fn find(
 /// Waits until the handler is dropped. Returns only if the running steps can't end without this step.
 async fn wait_for_next_slice(holder: &Holder) {
     holder.steps.lock().slice.count_waiting(1);
-    let _waiting = defer(|| holder.steps.lock().slice.count_waiting(-1));
+    let _waiting = DropGuard::new((), |()| holder.steps.lock().slice.count_waiting(-1));
     let (began, limit) = (Instant::now(), holder.time_left() / 4);
     loop {
         {

@@ -5,6 +5,7 @@
 //! its value, and retries fail until an operator decides. The value is kept if the lock is released while the step waits, or
 //! is still held after the handler has ended, because such a lock belongs to another writer.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,35 +36,25 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the rollback of a handler that has ended may take.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Notices a checkpoint that fails or is dropped, as by a timeout around its step.
-struct Unconfirmed<'a> {
-    holder: &'a Holder,
-    step: Option<Step>,
-    since: Instant,
-}
-
-impl Drop for Unconfirmed<'_> {
-    fn drop(&mut self) {
-        let Some(step) = self.step.take() else { return };
-        if self.since.elapsed() >= BLOCKED_AFTER {
-            suspect_transaction(self.holder, step);
-        } else {
-            tracing::warn!(key = %self.holder.key(), step = step.name, "{DROPPED_CHECKPOINT}");
-        }
-    }
-}
-
 pub(super) async fn record(holder: &Arc<Holder>, step: Step) -> Result<(), StepError> {
-    let name = step.name.clone();
-    let mut unconfirmed = Unconfirmed { holder, step: Some(step.clone()), since: Instant::now() };
+    let (name, since) = (step.name.clone(), Instant::now());
+    // Notices a checkpoint that is dropped, as by a timeout around its step.
+    let unconfirmed = DropGuard::new(step.clone(), |step| {
+        if since.elapsed() >= BLOCKED_AFTER {
+            suspect_transaction(holder, step);
+        } else {
+            tracing::warn!(key = %holder.key(), step = step.name, "{DROPPED_CHECKPOINT}");
+        }
+    });
     let mut recorded = record::record(holder, step).await;
     while matches!(&recorded, Err(StepError::Store { source, .. }) if source.is_transient())
-        && unconfirmed.since.elapsed() < LOCK_TIMEOUT
+        && since.elapsed() < LOCK_TIMEOUT
     {
         recorded = flush(holder, name.clone(), None).await;
     }
-    match (recorded, unconfirmed.step.take()) {
-        (Err(StepError::Store { name, source }), Some(step)) if source.is_transient() => {
+    let step = DropGuard::dismiss(unconfirmed);
+    match recorded {
+        Err(StepError::Store { name, source }) if source.is_transient() => {
             suspect_transaction(holder, step);
             let (what, source) = (LOCKED.to_owned(), Some(source.into()));
             Err(StepError::Store {
@@ -71,7 +62,7 @@ pub(super) async fn record(holder: &Arc<Holder>, step: Step) -> Result<(), StepE
                 source: StoreError::Unavailable { what, may_have_written: true, source },
             })
         }
-        (recorded, _) => recorded,
+        recorded => recorded,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::mem::DropGuard;
 use std::time::{Duration, SystemTime};
 
 use super::begin::outer_step;
@@ -11,7 +12,6 @@ use super::format::Deadline;
 use super::record::record;
 use super::state::{AFTER_COMMIT, Steps};
 use crate::lease::Holder;
-use crate::sync::defer;
 use crate::time::micros;
 
 /// The longest sleep or delay of a retry.
@@ -95,7 +95,7 @@ pub(super) fn open(
     }
     waits.open(name, awaits_signal);
     outcomes.in_flight(|name| slice.is_running(name)).for_each(|step| waits.warn_of_race(holder.key(), step));
-    Ok(defer(move || holder.steps.lock().waits.close(name)))
+    Ok(DropGuard::new((), move |()| holder.steps.lock().waits.close(name)))
 }
 
 /// Returns the first call's deadline.

@@ -1,6 +1,7 @@
 //! Counts a store's deliveries by consumer and outcome, and reports them once a minute.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -56,11 +57,10 @@ impl Store {
         change(counts.entry(name).or_default());
         drop(pending);
         if is_first && tokio::runtime::Handle::try_current().is_ok() {
-            drop(task::spawn(report(
-                Interval(Some(self.counts().clone())),
-                self.downgrade(),
-                self.clock().clone(),
-            )));
+            // The interval also ends when its task is dropped. So after its runtime has ended, the next delivery starts a
+            // task in another.
+            let interval = DropGuard::new(self.counts().clone(), |counts| *lock(&counts.0) = None);
+            drop(task::spawn(report(interval, self.downgrade(), self.clock().clone())));
         }
     }
 }
@@ -92,24 +92,13 @@ impl Store {
     }
 }
 
-/// It also ends when it is dropped. So after its runtime has ended, the next delivery starts a task in another.
-struct Interval(Option<Counts>);
-
-impl Interval {
-    fn end(&mut self) -> BTreeMap<Consumer, Tally> {
-        self.0.take().and_then(|counts| lock(&counts.0).take()).unwrap_or_default()
-    }
-}
-
-impl Drop for Interval {
-    fn drop(&mut self) {
-        self.end();
-    }
-}
-
-async fn report(mut interval: Interval, backend: Weak<dyn Backend>, clock: Arc<dyn Clock>) {
+async fn report(
+    interval: DropGuard<Counts, impl FnOnce(Counts)>,
+    backend: Weak<dyn Backend>,
+    clock: Arc<dyn Clock>,
+) {
     let _ = tokio::time::timeout(INTERVAL, task::stopping()).await;
-    let counts = interval.end();
+    let counts = lock(&DropGuard::dismiss(interval).0).take().unwrap_or_default();
     counts.iter().for_each(|(consumer, tally)| log(consumer, &tally.by_outcome));
     if let Some(backend) = backend.upgrade() {
         write(&Store::from(backend).with_clock(clock), counts).await;

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::mem::DropGuard;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -18,7 +19,7 @@ use super::directory::Registered;
 use super::startup::{self, Readiness};
 use super::{Backend, Memory, StoreError};
 use crate::disabled::cloud_run;
-use crate::sync::{defer, lock};
+use crate::sync::lock;
 use crate::time::{Clock, system_clock};
 use crate::timeouts::CLAIM_TIMEOUT;
 
@@ -226,7 +227,7 @@ impl Store {
     pub fn pause_clock(&self) -> impl Send + Sync + use<> {
         let clock = self.advanced_clock().clone();
         clock.set_paused(true);
-        defer(move || clock.set_paused(false))
+        DropGuard::new((), move |()| clock.set_paused(false))
     }
 }
 
