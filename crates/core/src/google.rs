@@ -1,6 +1,6 @@
 //! Google's credentials. They are built again after an error, because Google's library stops permanently at the first 4xx.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use google_cloud_auth::build_errors::Error as BuildError;
@@ -8,6 +8,8 @@ use google_cloud_auth::credentials::{Builder, CacheableResource, Credentials, Cr
 use google_cloud_auth::errors::CredentialsError;
 use http::{Extensions, HeaderMap};
 use tokio::time::{Instant, timeout_at};
+
+use crate::sync::lock;
 
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 /// The pause after the first error. It doubles with each later one.
@@ -78,18 +80,12 @@ impl State {
     }
 }
 
-impl Healing {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl CredentialsProvider for Healing {
     async fn headers(&self, known: Extensions) -> Result<CacheableResource<HeaderMap>, CredentialsError> {
-        let (credentials, deadline) = self.state().current()?;
+        let (credentials, deadline) = lock(&self.0).current()?;
         let error = match timeout_at(deadline, credentials.headers(known)).await {
             Ok(Ok(headers)) => {
-                let mut state = self.state();
+                let mut state = lock(&self.0);
                 state.pause = MIN_BACKOFF;
                 state.deadline = None;
                 return Ok(headers);
@@ -98,7 +94,7 @@ impl CredentialsProvider for Healing {
             Ok(Err(error)) => CredentialsError::new(true, "no access token", error),
             Err(_) => CredentialsError::from_msg(true, format!("no access token within {TOKEN_TIMEOUT:?}")),
         };
-        self.state().failed(&credentials, error.clone());
+        lock(&self.0).failed(&credentials, error.clone());
         Err(error)
     }
 

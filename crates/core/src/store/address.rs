@@ -89,7 +89,7 @@ pub fn normalize(url: &str) -> String {
     if ["sqlite:", "s3:", "gs:"].iter().any(|scheme| url.starts_with(scheme)) {
         return url.to_owned();
     }
-    let url = url.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'));
+    let url = crate::env::trim(url);
     let quotes = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
     let unquoted = quotes.iter().find_map(|&(open, close)| url.strip_prefix(open)?.strip_suffix(close));
     let url = unquoted.unwrap_or(url).trim();

@@ -257,14 +257,11 @@ mod as_micros {
 }
 
 mod as_hex {
-    use super::{D32, Deserialize, Deserializer, Serializer, hex};
+    use super::{D32, Deserialize, Deserializer, Serialize, Serializer, hex};
     use serde::de::Error as _;
 
     pub(super) fn serialize<S: Serializer>(digest: &D32, serializer: S) -> Result<S::Ok, S::Error> {
-        match digest {
-            Some(digest) => serializer.serialize_str(&hex(digest)),
-            None => serializer.serialize_none(),
-        }
+        digest.map(|digest| hex(&digest)).serialize(serializer)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<D32, D::Error> {

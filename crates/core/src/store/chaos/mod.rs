@@ -217,10 +217,6 @@ impl Plan {
     }
 }
 
-fn refused() -> StoreError {
-    StoreError::Refused { what: "a planned fault".into(), source: None }
-}
-
 impl Backend for Chaos {
     fn read<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stored>, StoreError>> {
         Box::pin(async move {
@@ -231,7 +227,7 @@ impl Backend for Chaos {
             };
             match fault {
                 None | Some(Fault::Stall(_)) => {}
-                Some(Fault::Refuse) => return Err(refused()),
+                Some(Fault::Refuse) => return Err(StoreError::refused("a planned fault")),
                 Some(_) => return Err(StoreError::unavailable("a planned fault of a read")),
             }
             let stored = self.inner.read(key).await?;
@@ -273,7 +269,7 @@ impl Backend for Chaos {
                     Err(lost())
                 }
                 Some(Fault::Fail) => Err(StoreError::unavailable("a planned fault of a write")),
-                Some(Fault::Refuse) => Err(refused()),
+                Some(Fault::Refuse) => Err(StoreError::refused("a planned fault")),
                 Some(Fault::Stall(delay)) => {
                     let answer = sent.arrive().await;
                     tokio::time::sleep(delay).await;
