@@ -232,7 +232,7 @@ impl<'a> StepCall<'a> {
         };
         let (intent, outcomes) = (Intent::of(error), &mut self.holder.steps.lock().outcomes);
         outcomes.set_intent(self.name, intent);
-        outcomes.fail(self.name, Some(text));
+        outcomes.fail(self.name, text);
     }
 
     pub(super) fn failed(self, source: impl Into<BoxError>) -> StepError {

@@ -92,14 +92,11 @@ impl Outcomes {
         Some(UnfinishedStep { name, cause })
     }
 
-    /// `error` is `None` if it has the handler's own type.
-    pub(crate) fn fail(&mut self, name: &str, error: Option<String>) {
-        self.open.insert(
-            name.to_owned(),
-            Some(error.clone().unwrap_or_else(|| "it returned an error".to_owned())),
-        );
+    pub(crate) fn fail(&mut self, name: &str, error: String) {
+        self.open.insert(name.to_owned(), Some(error.clone()));
         self.set_ended(name, true);
-        (self.has_failed, self.last_failed) = (true, Some(FailedStep { name: name.to_owned(), error }));
+        (self.has_failed, self.last_failed) =
+            (true, Some(FailedStep { name: name.to_owned(), error: Some(error) }));
     }
 
     /// The step's work has stopped. It counts as dropped until `succeed` or `fail` says otherwise.

@@ -41,7 +41,7 @@ pub struct UnfinishedStep {
 #[derive(Debug, Clone)]
 pub struct FailedStep {
     pub name: String,
-    /// `None` if it was dropped, or if its error has the handler's own type.
+    /// `None` if it was dropped.
     pub error: Option<String>,
 }
 
