@@ -1,7 +1,7 @@
 //! The tasks of pushonce in this process. A shutdown waits for them.
 
 use std::convert::Infallible;
-use std::future::{Future, pending, poll_fn};
+use std::future::{pending, poll_fn};
 use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
 //! Clocks, and the stopwatch by which a holder counts its lease.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};

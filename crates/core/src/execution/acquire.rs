@@ -1,6 +1,5 @@
 //! Claims the keys of a run, or waits for their holders.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

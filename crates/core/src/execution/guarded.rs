@@ -1,7 +1,6 @@
 //! `Guarded`: the builder that all three modes share.
 
 use std::fmt;
-use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;

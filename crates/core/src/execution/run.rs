@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::fmt;
-use std::future::Future;
 use std::mem::DropGuard;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
