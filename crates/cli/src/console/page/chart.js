@@ -2,7 +2,7 @@
 
 /** @import { EventRow } from './types.ts' */
 import { h } from './dom.js';
-import { firstSince, groupBy } from './events.js';
+import { firstSince } from './events.js';
 import { count, duration, formatTime, number } from './format.js';
 import { STATUSES } from './status.js';
 
@@ -38,7 +38,7 @@ function drawBars(failures, { start, step, bars }) {
   }
   const peak = Math.max(1, ...buckets.map((bucket) => bucket.length));
   const columns = buckets.map((bucket, index) => {
-    const [statuses, date] = [groupBy(bucket, (failure) => failure.event_status), new Date(start + index * step)];
+    const [statuses, date] = [Map.groupBy(bucket, (failure) => failure.event_status), new Date(start + index * step)];
     const parts = STATUSES.flatMap((status) => {
       const size = statuses.get(status)?.length;
       if (!size) return [];

@@ -109,26 +109,8 @@ export function scanForFailuresButton() {
 export const groupHref = ({ consumer, event_status: status, step, pattern }) =>
   href('events', { consumer, status, step: batchOf({ step }), pattern });
 
-/**
- * Keeps the order, both of the groups and within them.
- * @template T
- * @param {T[]} events
- * @param {(event: T) => string | null} nameOf
- */
-export function groupBy(events, nameOf) {
-  /** @type {Map<string | null, T[]>} */
-  const groups = new Map();
-  for (const event of events) {
-    const name = nameOf(event);
-    const group = groups.get(name);
-    if (group) group.push(event);
-    else groups.set(name, [event]);
-  }
-  return groups;
-}
-
 /** @template T @param {T[]} rows @param {(row: T) => string} nameOf */
-export const largestGroups = (rows, nameOf) => [...groupBy(rows, nameOf).values()].sort((one, other) => other.length - one.length);
+export const largestGroups = (rows, nameOf) => [...Map.groupBy(rows, nameOf).values()].sort((one, other) => other.length - one.length);
 
 /**
  * When the first of them began.

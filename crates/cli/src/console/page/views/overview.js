@@ -3,7 +3,7 @@
 /** @import { Column, EventRow, Handler, Status, View } from '../types.ts' */
 import { chart, scaleOf } from '../chart.js';
 import { h } from '../dom.js';
-import { batchOf, describeCoverage, firstSince, groupBy, groupHref, largestGroups, readOpen, scanForFailuresButton, sharedStep } from '../events.js';
+import { batchOf, describeCoverage, firstSince, groupHref, largestGroups, readOpen, scanForFailuresButton, sharedStep } from '../events.js';
 import { findingTable } from '../findings.js';
 import { count, formatTime, number, timestamp } from '../format.js';
 import { href } from '../router.js';
@@ -31,7 +31,7 @@ function groupTable(failures, params) {
 
 /** @param {Handler[]} handlers @param {EventRow[]} failures */
 function handlerTable(handlers, failures) {
-  const failed = groupBy(failures, (failure) => failure.consumer);
+  const failed = Map.groupBy(failures, (failure) => failure.consumer);
   /** @param {string} name @param {(handler: Handler) => number} read @returns {Column<Handler>} */
   const recent = (name, read) => ({
     name,
