@@ -15,13 +15,13 @@ const LIMIT_GROWTH = 5;
 /**
  * @template Row
  * @param {Context} context
- * @param {{ args: string[], operands?: string[], columns: Column<Row>[], empty: string }} list
+ * @param {{ args: string[], columns: Column<Row>[], empty: string }} list
  */
-export async function listing(context, { args, operands = [], columns, empty }) {
+export async function listing(context, { args, columns, empty }) {
   const { params } = context;
   const limit = Math.max(1, parseInt(params.get('limit') ?? '', 10) || FIRST_LIMIT);
   /** @type {Row[]} */
-  const rows = await readCached([...args, `--limit=${limit}`, '--', ...operands], context);
+  const rows = await readCached([...args, `--limit=${limit}`, '--'], context);
   if (!rows.length) return emptyState(empty);
   const next = limit * LIMIT_GROWTH;
   const more = h(
