@@ -90,7 +90,8 @@ impl<'a> Request<'a> {
 
     /// Why [`elements`](Self::elements) has found none, if the body is an array.
     pub(super) fn too_many_elements(&self) -> Option<NotAccepted> {
-        let count = serde_json::from_slice::<Vec<IgnoredAny>>(self.body).ok()?.len();
+        let count =
+            serde_json::from_slice::<Vec<IgnoredAny>>(crate::delivery::without_bom(self.body)).ok()?.len();
         Some(NotAccepted::Malformed(
             format!(
                 "the batch has {count} events, and at most {MAX_EVENTS} are accepted: send smaller batches"

@@ -30,12 +30,13 @@ pub(super) struct TaskBody<'a> {
 
 impl<'a> TaskBody<'a> {
     pub(super) fn read(body: &'a [u8]) -> Result<Self, Problem> {
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         // serde would also accept an array of the members' values.
         if body.trim_ascii_start().first().is_some_and(|first| *first == b'[') {
             return Err(Problem::new(Code::InvalidBody, format!("The body is an array: {MEMBERS}.")));
         }
         // serde's own message may quote the body.
-        serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)).map_err(|error| {
+        serde_json::from_slice(body).map_err(|error| {
             let what = match error.classify() {
                 Category::Data => MEMBERS,
                 Category::Eof => "the JSON ends too early",

@@ -71,6 +71,7 @@ async fn an_invalid_body_is_400_and_not_quoted() {
         ("7532", "line 1, column 4"),
         ("null", "line 1, column 4"),
         ("[\"charge\",7532,\"sesame\"]", "array"),
+        ("\u{feff}[\"charge\",7532,\"sesame\"]", "array"),
         ("input=sesame", "line 1, column 1"),
         (&deep, "line 1, column 100010"),
     ] {
