@@ -67,7 +67,7 @@ macro_rules! shared_settings {
                 $builder::new(project.into())
             }
 
-            #[doc = concat!("Returns the store for `", $url, "`. Only the project is required.")]
+            #[doc = concat!("Returns the store for `", $url, "`. Its parameters are optional.")]
             ///
             /// # Errors
             /// [`InvalidAddress`] names the invalid part.
