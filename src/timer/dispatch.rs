@@ -13,8 +13,9 @@ use http::{Request, Response};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::sleep;
 
+use super::local::Lane;
 use super::lock;
-use super::slots::{Slot, Slots};
+use super::slots::Slot;
 use super::wake::{self, Target};
 use crate::inbox::storage::timer::TimerRecord;
 use pushonce_core::__private::heartbeat_period;
@@ -33,15 +34,6 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 /// tokio's timers stop while a machine is suspended, and the wall clock does not.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
-
-/// The timers of one consumer in one started app.
-pub(super) struct Dispatcher {
-    pub(super) store: Store,
-    pub(super) consumer: Consumer,
-    pub(super) slots: Arc<Slots>,
-    /// Whether several apps of this process have been started, of which only one may have the route.
-    pub(super) is_shared: Box<dyn Fn() -> bool + Send + Sync>,
-}
 
 /// The extension that authenticates a wake of the in-process timer.
 #[derive(Debug, Clone)]
@@ -135,9 +127,9 @@ impl Firing {
     }
 }
 
-impl Dispatcher {
-    /// Keeps the schedule. `found` may bring a timer any number of times.
-    pub(super) async fn run(self: Arc<Self>, mut found: mpsc::Receiver<TimerRecord>, target: Target) {
+impl Lane {
+    /// Keeps the schedule of one started app. `found` may bring a timer any number of times.
+    pub(super) async fn dispatch(self: Arc<Self>, mut found: mpsc::Receiver<TimerRecord>, target: Target) {
         let mut scheduled = BTreeMap::<(u64, i64, Key), TimerRecord>::new();
         let (mut known, mut due) = (HashSet::new(), FuturesUnordered::new());
         loop {
@@ -148,9 +140,9 @@ impl Dispatcher {
             if left.is_some_and(|left| left.is_zero())
                 && let Some(((.., key), timer)) = scheduled.pop_first()
             {
-                let (slot, dispatcher) = (self.slots.acquire(timer.place()), self.clone());
+                let (slot, lane) = (self.slots.acquire(timer.place()), self.clone());
                 let target = target.clone();
-                due.push(async { (key, dispatcher.spawn_wake(timer, slot.await, target).await.ok()) });
+                due.push(async { (key, lane.spawn_wake(timer, slot.await, target).await.ok()) });
                 continue;
             }
             let timer = tokio::select! {
@@ -212,7 +204,7 @@ impl Dispatcher {
         let settled = match claim {
             Claim::Declined => return Fired::Declined,
             Claim::Lost => return Fired::Elsewhere,
-            Claim::Unasked if (self.is_shared)() => return Fired::Elsewhere,
+            Claim::Unasked if self.is_shared() => return Fired::Elsewhere,
             // Middleware may have replaced the layer's response.
             Claim::Held(timer, _)
                 if response.status().is_success() && response.headers().contains_key(HEADER) =>

@@ -11,7 +11,7 @@ use tokio::runtime;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::dispatch::{Dispatcher, MAX_SCHEDULED};
+use super::dispatch::MAX_SCHEDULED;
 use super::queue::{NOT_ON_CLOUD_RUN, Queue};
 use super::slots::Slots;
 use super::wake::{Target, Timer};
@@ -77,7 +77,7 @@ pub(super) fn start(target: &Target) -> io::Result<()> {
         startup::register_consumers();
     }
     for lane in lanes.into_iter().filter(|_| disabled() != Ok(true)) {
-        let ((schedule, found), dispatcher) = (mpsc::channel(MAX_SCHEDULED), lane.dispatcher());
+        let (schedule, found) = mpsc::channel(MAX_SCHEDULED);
         let target = target.clone();
         lock(&lane.schedules).push(schedule.clone());
         drop(task::spawn(async move {
@@ -85,7 +85,7 @@ pub(super) fn start(target: &Target) -> io::Result<()> {
                 () = task::stopping() => {}
                 () = lane.poll_for_ever(schedule) => {}
                 () = lane.index_for_ever() => {}
-                () = Arc::new(dispatcher).run(found, target) => {}
+                () = lane.clone().dispatch(found, target) => {}
             }
         }));
     }
@@ -129,12 +129,9 @@ impl Lane {
         Ok(std::iter::from_fn(|| found.try_recv().ok()).collect())
     }
 
-    pub(super) fn dispatcher(self: &Arc<Self>) -> Dispatcher {
-        let (lane, store, consumer) = (self.clone(), self.store.clone(), self.consumer.clone());
-        let is_shared = Box::new(move || {
-            lock(&lane.schedules).iter().filter(|schedule| !schedule.is_closed()).count() > 1
-        });
-        Dispatcher { store, consumer, slots: self.slots.clone(), is_shared }
+    /// Whether several apps of this process have been started, of which only one may have the route.
+    pub(super) fn is_shared(&self) -> bool {
+        lock(&self.schedules).iter().filter(|schedule| !schedule.is_closed()).count() > 1
     }
 
     /// The time up to which timers are scheduled. One poll may be late or fail.

@@ -111,9 +111,7 @@ impl Manual {
                 fired.insert((timer.id(), timer.not_before_us()));
                 if timer.has_ended().await? {
                     timer.delete().await?;
-                } else if let Fired::Responded(response, _) =
-                    lane.dispatcher().fire(timer, Turn::Due, &mut app).await
-                {
+                } else if let Fired::Responded(response, _) = lane.fire(timer, Turn::Due, &mut app).await {
                     responses.push(response);
                 }
             }
@@ -157,9 +155,7 @@ impl Manual {
         for (lane, timer) in timers {
             if !fired.insert(timer.id()) {
                 timer.delete().await?;
-            } else if let Fired::Responded(response, _) =
-                lane.dispatcher().fire(timer, Turn::Early, &mut app).await
-            {
+            } else if let Fired::Responded(response, _) = lane.fire(timer, Turn::Early, &mut app).await {
                 responses.push(response);
             }
         }
