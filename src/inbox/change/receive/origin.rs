@@ -3,8 +3,6 @@
 //! Forwarding gives the message a new id. It keeps its *origin*: its subscription, publish time and data, whose hashes each
 //! claim stores. Equal messages of one batch, *twins*, have the same origin, so any doubt holds the dead letter back.
 
-use std::fmt;
-
 use sha2::{Digest as _, Sha256};
 
 use super::index::Origins;
@@ -24,35 +22,26 @@ use pushonce_core::lease::Entry;
 use pushonce_core::store::{Store, StoreError, Stored};
 
 /// Why running a dead letter may repeat work.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Hazard {
     /// A message with its origin has succeeded under this key.
+    #[error("an equal message is done, so probably a replay has run it, or its ack was lost")]
     Done(Key),
     /// It equals the stored message with this id.
+    #[error("it equals another stored message, so Pub/Sub has probably forwarded it twice")]
     Twin(String),
     /// No unfinished key has its origin, and a finished one would have expired.
+    #[error("it is older than the TTL, so the record of an earlier run may have expired")]
     PastTtl,
     /// This key has no origin, and has run while the message was being delivered.
+    #[error("a run from before the upgrade may have been its own")]
     Unmarked(Key),
     /// It is a copy of another subscription's dead letter, which its route would have skipped if it had been up.
+    #[error("it is a copy of another subscription's dead letter, which its route would have skipped")]
     OthersCopy,
     /// The message has no room for all attributes of a redrive.
+    #[error("it has no room for the attributes of a redrive")]
     TooManyAttributes,
-}
-
-impl fmt::Display for Hazard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Done(_) => "an equal message is done, so probably a replay has run it, or its ack was lost",
-            Self::Twin(_) => "it equals another stored message, so Pub/Sub has probably forwarded it twice",
-            Self::PastTtl => "it is older than the TTL, so the record of an earlier run may have expired",
-            Self::Unmarked(_) => "a run from before the upgrade may have been its own",
-            Self::OthersCopy => {
-                "it is a copy of another subscription's dead letter, which its route would have skipped"
-            }
-            Self::TooManyAttributes => "it has no room for the attributes of a redrive",
-        })
-    }
 }
 
 /// What the store has about a dead letter's message.
