@@ -41,16 +41,17 @@ pub(crate) fn full_uri(parts: &Parts) -> &Uri {
     parts.extensions.get::<OriginalUri>().map_or(&parts.uri, |original| &original.0)
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Format {
     /// A push from Pub/Sub or Eventarc, whose headers and body contain the whole message.
+    #[default]
     Push,
     Bare,
     Event,
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HttpRequest {
     pub(crate) method: String,
     /// A parameter that isn't stored appears in the path as `{name}`.
@@ -93,22 +94,7 @@ impl HttpRequest {
         format: Format,
         body: Bytes,
     ) -> Self {
-        Self {
-            method: "POST".to_owned(),
-            path: String::new(),
-            query,
-            headers,
-            format,
-            digest: String::new(),
-            body: Some(body),
-            original_body: None,
-            data_at: None,
-            original_type: None,
-            omitted: Vec::new(),
-            omitted_attributes: Vec::new(),
-            secret: None,
-            signs_path: false,
-        }
+        Self { method: "POST".to_owned(), query, headers, format, body: Some(body), ..Self::default() }
     }
 
     pub(crate) fn capture(
