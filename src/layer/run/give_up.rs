@@ -67,7 +67,7 @@ pub(super) async fn give_up_if_due(
             return (None, failed);
         }
     };
-    match give_up(run, source, truncate_reason(&reason)).await {
+    match give_up(run, source, &reason[..reason.floor_char_boundary(MAX_VALUE_BYTES)]).await {
         Ok(()) => (Some(RunEnd::GivenUp), Rejected { source: failed }.into()),
         Err(UnconfirmedClaim::Committed) => (None, failed),
         Err(UnconfirmedClaim::Unknown(why)) => (
@@ -138,10 +138,4 @@ fn dead_letter(config: &Config, event: &Event, reason: &str) -> Result<Message, 
 
 fn split_subscription(full: &str) -> Option<(&str, &str)> {
     full.strip_prefix("projects/")?.split_once("/subscriptions/")
-}
-
-fn truncate_reason(reason: &str) -> &str {
-    let boundary = |end: &usize| reason.is_char_boundary(*end);
-    let end = (0..=MAX_VALUE_BYTES.min(reason.len())).rev().find(boundary);
-    &reason[..end.unwrap_or_default()]
 }
