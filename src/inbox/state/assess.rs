@@ -6,7 +6,7 @@ use super::status::EventStatus::{Running, Stale, Stuck, Waiting};
 use crate::document::time;
 use crate::inbox::storage::progress::{ClosedAs, Closure};
 use crate::inbox::storage::records::RequestRecord;
-use crate::inbox::storage::request::Source;
+use crate::inbox::storage::request::{Source, StoredRequest};
 use crate::inbox::storage::wait::{Wait, WaitReason};
 use pushonce_core::__private::KeyHistory;
 use pushonce_core::key::spaces::Space;
@@ -137,7 +137,7 @@ pub(crate) fn status(key: Option<&Stored>, request: Option<&RequestRecord>) -> O
 }
 
 /// Whether its key was reset after the event was closed, so that a copy runs again.
-fn is_reset_since(key: Option<&Stored>, tombstone: &RequestRecord) -> bool {
+pub(crate) fn is_reset_since(key: Option<&Stored>, tombstone: &StoredRequest) -> bool {
     let reset = key.and_then(|key| KeyHistory::of(&key.record).last_reset());
     reset.is_some_and(|reset| Some(time(reset)) >= tombstone.discarded_at)
 }

@@ -94,8 +94,7 @@ pub(crate) async fn delete_for(
 
 /// Whether the event's key is now parked to wait for a newer timer of the same event, which makes `timer` obsolete.
 pub(crate) async fn is_replaced(request: &RequestRecord, timer: Id) -> Result<bool, StoreError> {
-    let Some(key) = request.work_key() else { return Ok(false) };
-    let parked = read_key(&request.at.store, &key).await?.and_then(|key| key.record.parked());
+    let parked = request.read_work_key().await?.and_then(|key| key.record.parked());
     Ok(parked.is_some_and(|parked| parked.waiter == request.waiter() && parked.timer != timer))
 }
 

@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::delivery::{Delivery, Field, Shape, path_params};
 use crate::document::time;
+use crate::inbox::state::assess::is_reset_since;
 use crate::inbox::storage::http::{Format, HttpRequest, full_uri, path_without_credentials};
 use crate::inbox::storage::progress::{Binding, Flags, Metadata, StoredVersion};
 use crate::inbox::storage::records::id_of;
@@ -24,7 +25,7 @@ use crate::layer::read::key::Event;
 use crate::publish::MAX_VALUE_BYTES;
 use crate::pubsub::dead_letter::{REDRIVEN_FROM, REDRIVEN_KEY, REDRIVEN_TO};
 use crate::sender::Credentials;
-use pushonce_core::__private::{EventTag, KeyHistory, UrlTag, event_name, short_digest};
+use pushonce_core::__private::{EventTag, UrlTag, event_name, short_digest};
 use pushonce_core::key::{Key, join};
 use pushonce_core::store::Stored;
 
@@ -322,8 +323,5 @@ pub(super) fn discard_stands(
     let is_certain = tombstone.source_message_id.is_some()
         && (tombstone.meta.fingerprint.is_none() || tombstone.has_same_content(arrived));
     let age = (arrived.received_at - tombstone.received_at).to_std().unwrap_or_default();
-    let reset = key.and_then(|key| KeyHistory::of(&key.record).last_reset());
-    tombstone.is_discarded()
-        && (is_certain || age < ttl)
-        && reset.is_none_or(|reset| Some(time(reset)) < tombstone.discarded_at)
+    tombstone.is_discarded() && (is_certain || age < ttl) && !is_reset_since(key, tombstone)
 }

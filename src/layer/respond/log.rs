@@ -4,10 +4,11 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use chrono::{DateTime, SecondsFormat};
+use chrono::SecondsFormat;
 use tracing::Level;
 
 use crate::delivery::Delivery;
+use crate::document;
 use crate::layer::config::Config;
 use crate::layer::report::Report;
 use pushonce_core::__private::{StepEnd, StepLine};
@@ -126,6 +127,5 @@ fn seconds(time: Duration) -> f64 {
 }
 
 fn at(receipt: &Receipt) -> String {
-    let time = i64::try_from(receipt.at).ok().and_then(DateTime::from_timestamp_micros);
-    time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Micros, true)
+    document::time(receipt.at).to_rfc3339_opts(SecondsFormat::Micros, true)
 }

@@ -37,9 +37,10 @@ impl Replay {
             )),
             (_, Rerun::Gone | Rerun::Superseded) if !self.overrides.from_start => refused(HISTORY_GONE),
             _ if record.is_overtaken && !self.overrides.allows_stale => {
-                match record.version.as_ref().is_some_and(|version| version.supersedes) {
-                    true => replaced(),
-                    false => refused(STALE),
+                if record.is_replaceable() {
+                    replaced()
+                } else {
+                    refused(STALE)
                 }
             }
             _ if self.sleeps_on(&record, stored.as_ref()) && !has_its_signal(&record).await? => {
