@@ -69,18 +69,14 @@ pub(crate) async fn sweep(record: &RequestRecord) -> Result<bool, StoreError> {
     {
         return Ok(false);
     }
-    delete_leftover(record).await.map(|_| true)
-}
-
-/// Deletes a request whose key has succeeded. The key's signals go first: without the request, a retry couldn't find them.
-async fn delete_leftover(record: &RequestRecord) -> Result<bool, StoreError> {
-    if !record.replace_older_if_cancelled().await? {
-        return Ok(false);
+    if record.replace_older_if_cancelled().await? {
+        // The key's signals go first: without the request, a retry couldn't find them.
+        if let Some(key) = record.work_key() {
+            Mailbox::of(&record.at.store, &key)?.sweep().await?;
+        }
+        delete_done(record).await?;
     }
-    if let Some(key) = record.work_key() {
-        Mailbox::of(&record.at.store, &key)?.sweep().await?;
-    }
-    delete_done(record).await
+    Ok(true)
 }
 
 /// Deletes a done request and any marker. Returns false, and deletes nothing, if the record has changed since it was read.
