@@ -1,7 +1,6 @@
 //! The tower layer and its service, which decides whether a request is guarded.
 
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -66,7 +65,7 @@ impl<S> Layer<S> for IdempotentLayer {
         }
         config.fit_to_sender();
         config.fit_to_deadlines();
-        IdempotentService::new(inner, Arc::new(config))
+        IdempotentService { inner, config: Arc::new(config), has_parameters: Arc::default() }
     }
 }
 
@@ -76,12 +75,6 @@ pub struct IdempotentService<S> {
     inner: S,
     config: Arc<Config>,
     has_parameters: Arc<OnceLock<bool>>,
-}
-
-impl<S> IdempotentService<S> {
-    fn new(inner: S, config: Arc<Config>) -> Self {
-        Self { inner, config, has_parameters: Arc::default() }
-    }
 }
 
 impl<S> fmt::Debug for IdempotentService<S> {

@@ -1,6 +1,5 @@
 //! A lock that keeps two commands, such as a redrive and a discard, from working on the same dead letter at once.
 
-use std::future::Future;
 use std::time::Duration;
 
 use pushonce_core::execution::mutex;
