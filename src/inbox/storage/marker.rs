@@ -79,16 +79,8 @@ impl Marker {
         parse_key(self.key.as_ref()?)
     }
 
-    /// Stores the marker for at least `ttl`.
-    pub async fn write(self, store: &Store, ttl: Duration) -> Result<(), StoreError> {
-        self.write_versioned(store, ttl).await.map(drop)
-    }
-
-    pub(crate) async fn write_versioned(
-        mut self,
-        store: &Store,
-        ttl: Duration,
-    ) -> Result<Option<Version>, StoreError> {
+    /// Stores the marker for at least `ttl`, and returns its version.
+    pub async fn write(mut self, store: &Store, ttl: Duration) -> Result<Option<Version>, StoreError> {
         self.key.take_if(|key| key.len() > MAX_KEY_BYTES);
         let at = self.entry(store)?;
         let written = at.amend(First::Nothing, |current, stamp| {

@@ -182,7 +182,7 @@ impl Executor {
                 let ttl = if *ending == Ending::DeadLettered { ttl.max(DEAD_LETTER_TTL) } else { ttl };
                 marker_of(key, event).write(store, ttl).await?;
             }
-            (Write::MarkIncomplete, Some(key), _) => marker_of(key, event).write(store, ttl).await?,
+            (Write::MarkIncomplete, Some(key), _) => drop(marker_of(key, event).write(store, ttl).await?),
             _ => {}
         }
         Ok(Next::Continue)

@@ -35,7 +35,7 @@ pub(in crate::layer) async fn mark_failure(writer: &mut RequestWriter, event: &E
         let written = async {
             // The marker only speeds up a listing, so skip the write if the store is overloaded.
             let _permit = config.store.admit().await?;
-            marker.write_versioned(&config.store, config.settings.ttl).await
+            marker.write(&config.store, config.settings.ttl).await
         };
         match written.await {
             Ok(version) => lease.holder().report().marker = version,
