@@ -97,23 +97,6 @@ fn lease_laws_pass_under_random_faults() {
 }
 
 #[test]
-fn lease_laws_pass_with_faults() {
-    for law in LAWS.iter().filter(|law| law.group == Group::Lease) {
-        for seed in 0..SEEDS {
-            let result = paused().block_on(async {
-                pushonce_core::random::seed(seed);
-                let flawed = Arc::new(Flawed::new(None));
-                let subject: Arc<dyn Subject> = Arc::new(Broken(flawed.clone()));
-                let clock = || flawed.clock.clone();
-                let chaos = Store::from(Chaos::random(&flawed, seed, 0.25)).with_clock(clock());
-                law.check_on(&subject, chaos).await
-            });
-            assert_eq!(result, Ok(()), "{} with the seed {seed}", law.name());
-        }
-    }
-}
-
-#[test]
 fn laws_have_unique_names_a_sentence_and_a_flaw() {
     let mut names: Vec<_> = LAWS.iter().map(Law::name).collect();
     names.sort_unstable();
