@@ -163,14 +163,8 @@ impl Verdict {
 /// assert_eq!((verdict.outcome, verdict.status.as_u16()), (Outcome::InProgress, 503));
 /// ```
 pub fn outcome_of(error: &(dyn Error + 'static)) -> Verdict {
-    let mut at = Some(error);
-    while let Some(error) = at {
-        if let Some(verdict) = known(error) {
-            return verdict;
-        }
-        at = error.source();
-    }
-    Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR)
+    crate::chain::find_map(error, known)
+        .unwrap_or_else(|| Verdict::new(Outcome::Failed, StatusCode::INTERNAL_SERVER_ERROR))
 }
 
 fn known(error: &(dyn Error + 'static)) -> Option<Verdict> {

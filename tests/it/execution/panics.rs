@@ -142,3 +142,23 @@ async fn a_store_panic_during_the_claim_is_unavailable() {
     assert!(is_unavailable(&lock("k", &store).run(runs.work()).await));
     assert_eq!(runs.count(), 0);
 }
+
+#[derive(Debug)]
+struct Cycle;
+
+impl std::fmt::Display for Cycle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("its own source")
+    }
+}
+
+impl std::error::Error for Cycle {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self)
+    }
+}
+
+#[test]
+fn an_error_that_is_its_own_source_has_an_outcome() {
+    assert_eq!(pushonce::error::outcome_of(&Cycle).outcome.name(), "failed");
+}
