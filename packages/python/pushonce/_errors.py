@@ -23,8 +23,8 @@ class NotGuarded(StepFailed):
 
 
 class OpenTransaction(StepFailed):
-    """A step was called inside a Django transaction, so its work has not run. Or it has left
-    writes uncommitted in SQLAlchemy. Under `FakeProxy`, a handler that ends with such writes raises it too.
+    """A step was called inside a Django transaction, so its work has not run. Or it has left writes uncommitted
+    in SQLAlchemy. Under `FakeProxy`, a handler that ends with such writes raises it too.
     """
 
 
