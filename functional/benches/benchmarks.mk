@@ -27,7 +27,7 @@ compare-clients: ## runs the Python and Node.js clients beside DBOS and Restate,
 compare-steps: ## runs steps, sleeps and signals beside DBOS, and writes the benchmark pages
 	$(CARGO) build --release --package pushonce-cli
 	$(CARGO) build --locked --release --manifest-path functional/steps/Cargo.toml --target-dir target/steps
-	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers target/steps/resteps
+	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers target/steps/release/steps
 
 # The servers' data is in /dev/shm if possible, because the time of a disk would hide all other times.
 bench: ## runs the benchmarks, with the servers
