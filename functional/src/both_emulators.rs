@@ -14,7 +14,7 @@ macro_rules! on_both_emulators {
     (@ $test:ident $emulator:ident $server:literal) => {
         #[tokio::test]
         async fn $test() {
-            $crate::wait::bounded(super::$test($crate::emulator::Emulator::$emulator())).await;
+            super::$test($crate::emulator::Emulator::$emulator()).await;
             $crate::report::test($server, stringify!($test));
         }
     };

@@ -1,7 +1,6 @@
 //! A small HTTP/1.1 client with one connection per request, so that a test can hang up.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -12,8 +11,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-/// A server that hangs fails the test.
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::wait::DEADLINE;
 
 /// The address of a port on this machine.
 pub fn local(port: u16) -> SocketAddr {
@@ -22,7 +20,7 @@ pub fn local(port: u16) -> SocketAddr {
 
 /// Sends one request and reads the whole answer.
 pub async fn send(to: SocketAddr, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
-    tokio::time::timeout(LIMIT, async {
+    tokio::time::timeout(DEADLINE, async {
         let stream = TcpStream::connect(to).await?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let exchange = async move {

@@ -7,6 +7,8 @@ use axum::Router;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+use crate::wait::{DEADLINE, until};
+
 /// Dropping it stops the server.
 #[derive(Debug)]
 pub struct LocalServer {
@@ -45,8 +47,7 @@ impl LocalServer {
     pub async fn close_port(&mut self) {
         self.stop().await;
         let is_closed = async || TcpStream::connect(self.address).await.is_err();
-        let (limit, pause) = (Duration::from_secs(60), Duration::from_millis(5));
-        assert!(crate::wait::until(limit, pause, is_closed).await, "{} is still open", self.address);
+        assert!(until(DEADLINE, Duration::from_millis(5), is_closed).await, "{} is still open", self.address);
     }
 }
 

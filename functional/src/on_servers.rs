@@ -22,7 +22,7 @@ macro_rules! on_servers {
             #[tokio::test]
             async fn $test() {
                 let site = $crate::site::Site::$server().await;
-                $crate::wait::bounded(super::$test(&site)).await;
+                super::$test(&site).await;
                 $crate::report::test(site.name, stringify!($test));
             }
         )+

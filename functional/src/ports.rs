@@ -1,7 +1,6 @@
 //! Ports for the servers that tests start.
 
 use std::net::UdpSocket;
-use std::ops::Range;
 use std::sync::Mutex;
 
 use pushonce_core::random::number;
@@ -9,9 +8,10 @@ use tokio::net::TcpSocket;
 
 use crate::client;
 
-/// The ports end at 32,000, below those that the kernel gives to clients (ip_local_port_range).
-const FIRST: u16 = 20_000;
-const BLOCKS: u16 = 120;
+/// Above 10,080, the last port that browsers block. The ports end at 20,000, where those of the scripts in
+/// `functional/servers` begin.
+const FIRST: u16 = 10_100;
+const BLOCKS: u16 = 99;
 const BLOCK_SIZE: u16 = 100;
 
 /// A port that stays free until its server starts, and while it restarts. No other test gets it, even in another
@@ -23,7 +23,7 @@ pub fn free_port() -> u16 {
         if let Some(port) = blocks.last_mut().and_then(|block| block.unused.find(|port| is_free(*port))) {
             return port;
         }
-        let start = u16::try_from(number() % u64::from(BLOCKS)).expect("it fits");
+        let start = random_below(BLOCKS);
         let block = (0..BLOCKS).find_map(|offset| Block::reserve((start + offset) % BLOCKS));
         blocks.push(block.expect("a free block of ports"));
     }
@@ -33,15 +33,22 @@ pub fn free_port() -> u16 {
 struct Block {
     /// A UDP socket on the first port is the lock, which the kernel releases however the process ends.
     _lock: UdpSocket,
-    unused: Range<u16>,
+    unused: std::vec::IntoIter<u16>,
 }
 
 impl Block {
     fn reserve(index: u16) -> Option<Self> {
         let first = FIRST + index * BLOCK_SIZE;
         let lock = UdpSocket::bind(client::local(first)).ok()?;
-        Some(Self { _lock: lock, unused: first..first + BLOCK_SIZE })
+        let mut ports: Vec<_> = (first..first + BLOCK_SIZE).collect();
+        // An emulator may still retry a push to the block's last owner, which has used only a few of its ports.
+        ports.rotate_left(random_below(BLOCK_SIZE).into());
+        Some(Self { _lock: lock, unused: ports.into_iter() })
     }
+}
+
+fn random_below(limit: u16) -> u16 {
+    u16::try_from(number() % u64::from(limit)).expect("it fits")
 }
 
 /// The probe doesn't listen. A child that another thread forks holds the socket until its `exec`, and a listening

@@ -1,7 +1,7 @@
 //! Starts, signals and ends a child process, and prints its log if the test fails.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -15,12 +15,10 @@ use tokio::sync::watch;
 
 use crate::client;
 pub use crate::ports::free_port;
+use crate::programs::program;
+use crate::wait::DEADLINE;
 
-/// Long, because the machine may be busy with other tests.
-const START: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
-/// How long a process may take to log its port.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The text before the port in the log of a process that calls [`listen`].
 pub const LISTENING: &str = "it listens on ";
 
@@ -46,7 +44,7 @@ impl Process {
     /// Sends SIGKILL, so the process can't finish anything, and waits for its end.
     pub async fn kill_9(&mut self) {
         self.signal(Signal::KILL);
-        self.ended(START).await;
+        self.ended(DEADLINE).await;
     }
 
     /// The same, unless it has ended already.
@@ -172,14 +170,13 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Builds and starts an example or a program with these environment variables on a free port or their `PORT`, and waits until it
-    /// is healthy. Arguments follow the program's name, after blanks.
+    /// Starts an example or a program with these environment variables on a free port or their `PORT`, and waits until it
+    /// is healthy. Arguments follow the program's name, separated by spaces.
     ///
     /// `name` identifies the instance in logs.
-    pub async fn start(program: &'static str, name: &str, variables: &[(&str, &str)]) -> Self {
-        let mut arguments = program.split(' ');
-        let program = arguments.next().expect("the name of a program");
-        let program = built(program).await;
+    pub async fn start(command_line: &str, name: &str, variables: &[(&str, &str)]) -> Self {
+        let mut arguments = command_line.split(' ');
+        let program = program(arguments.next().expect("the name of a program"));
         let command = || {
             let mut command = plain(&program);
             command.args(arguments.clone());
@@ -209,7 +206,7 @@ impl Instance {
                 return Self { process, port };
             }
             // Another process may have taken the port in between.
-            let log = process.log();
+            let log = process.last_words().await;
             assert!(log.contains("in use"), "{name} did not become healthy:\n{log}");
         }
         panic!("{name} found no free port in five attempts")
@@ -217,7 +214,7 @@ impl Instance {
 
     /// Waits until a process that calls [`listen`] has logged its port.
     pub async fn listening(process: Process) -> Self {
-        Self { port: process.await_number(LISTEN_TIMEOUT, LISTENING).await, process }
+        Self { port: process.await_number(DEADLINE, LISTENING).await, process }
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -244,11 +241,6 @@ impl Instance {
         let is_closed = async || tokio::net::TcpStream::connect(self.address()).await.is_err();
         assert!(crate::wait::until(limit, pause, is_closed).await, "{} still listens", self.process.name);
     }
-}
-
-/// The path of a program or an example. The build doesn't block the runtime.
-pub async fn built(program: &'static str) -> PathBuf {
-    tokio::task::spawn_blocking(|| crate::programs::program(program)).await.expect("the build ends")
 }
 
 /// A [`plain`] command that runs one test of this test program. The test takes its role from the environment.
@@ -303,7 +295,7 @@ async fn is_healthy(process: &mut Process, port: u16) -> bool {
     tokio::select! {
         () = healthy => true,
         _ = process.child.wait() => false,
-        () = tokio::time::sleep(START) => panic!("{} is not healthy after {START:?}", process.name),
+        () = tokio::time::sleep(DEADLINE) => panic!("{} is not healthy after {DEADLINE:?}", process.name),
     }
 }
 

@@ -148,9 +148,9 @@ impl PubSub {
 pub struct Push(Value);
 
 impl Push {
-    /// Wrapped pushes, an ack deadline of 10 s, retries after 1 s.
+    /// Wrapped pushes, and retries after 1 s. The ack deadline is the longest, so that a slow response causes no redelivery.
     pub fn new() -> Self {
-        Self(json!({ "ackDeadlineSeconds": 10 }))
+        Self(json!({ "ackDeadlineSeconds": 600 }))
     }
 
     /// A subscription in the JSON of Pub/Sub's API.

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use pushonce_testing::support::deadline::Deadline;
 
+/// Ends a wait that hangs. It is far above the slowest machine's need, and below the test runner's timeout, so that the
+/// test can still say what it was waiting for.
+pub const DEADLINE: Duration = Duration::from_mins(3);
+
 /// Calls `probe`, with a pause between calls, until it returns a value. Returns `None` after the limit.
 pub async fn poll<T>(
     limit: Duration,

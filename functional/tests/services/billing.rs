@@ -9,7 +9,8 @@ use functional::datastore_meter::{Billed, DatastoreMeter};
 use functional::process::plain;
 use functional::programs::program;
 use functional::site::Site;
-use functional::{by_suite, report, wait};
+use functional::wait::{self, DEADLINE};
+use functional::{by_suite, report};
 use futures_util::{StreamExt as _, stream};
 use pushonce::{Ack, Delivery, Failure, IdempotentLayer, Lease, Store};
 use pushonce_testing::{ManualTimer, Push};
@@ -75,9 +76,12 @@ async fn measure(name: &str, options: Options, pushes: Vec<Push>) -> String {
         );
         page().contains(&row)
     };
-    if !wait::until(Duration::from_secs(30), Duration::from_millis(50), is_documented).await {
-        println!("{name}: {:?}", &bill[..bill.len().min(20)]);
-    }
+    let is_documented = wait::until(DEADLINE, Duration::from_millis(50), is_documented).await;
+    assert!(
+        is_documented,
+        "docs/load-and-cost.md must have this row:\n{row}{:?}",
+        &bill[..bill.len().min(20)]
+    );
     row
 }
 
@@ -137,7 +141,7 @@ async fn commands_about_one_key_read_a_bounded_number() {
             let mut last = None;
             let is_acked =
                 async || last.insert(order(&format!("po-{number}"), "").send(&deferring).await).acked();
-            let is_acked = wait::until(Duration::from_secs(60), Duration::from_millis(200), is_acked).await;
+            let is_acked = wait::until(DEADLINE, Duration::from_millis(200), is_acked).await;
             assert!(is_acked, "{:?}", last.map(|answer| (answer.status, answer.error)));
         };
         stream::iter(waiting..size).for_each_concurrent(8, deliver).await;

@@ -4,25 +4,26 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use axum::body::{Body, to_bytes};
 use axum::{Router, routing::post};
 use bytes::Bytes;
 use functional::process::{Process, rerun};
 use functional::site::Site;
+use functional::wait::DEADLINE;
 use http::{Request, StatusCode};
 use pushonce::sender::IdempotencyKey;
 use pushonce::{IdempotentLayer, Lease, Store};
 use pushonce_testing::support::faulty_store::FaultyStore;
 use rustix::process::{Signal, getpid, kill_process};
-use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
+
+use crate::leases::{LONG_LEASE, expire_claims};
 
 /// Set in the child process: how many store calls it survives. This number is also its idempotency key.
 const CALLS: &str = "PUSHONCE_TEST_SURVIVED_CALLS";
 const TEST: &str = "chunk_crashes::no_finished_step_runs_again_after_a_kill_at_any_store_call";
-const TIMEOUT: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Each step and the length of its value. The one without a value fails permanently.
 const STEPS: [(&str, usize); 5] =
@@ -49,6 +50,7 @@ async fn no_finished_step_runs_again_after_a_kill_at_any_store_call() {
         }
         println!("{}: {} kills", site.name, logs.len());
         assert!(logs.len() >= 24, "the handler made only {} calls", logs.len());
+        expire_claims(&store, "chunk-crashes:", SystemTime::now()).await;
         for (key, log) in logs.iter().enumerate() {
             check_retry(&store, key, log).await;
         }
@@ -61,7 +63,7 @@ async fn kill_child(site: &Site, calls: usize) -> Option<String> {
     let mut command = rerun(TEST);
     command.envs(site.variables()).env(CALLS, calls.to_string());
     let mut child = Process::start("the child", command);
-    let (status, log) = (child.ended(TIMEOUT).await, child.last_words().await);
+    let (status, log) = (child.ended(DEADLINE).await, child.last_words().await);
     assert!(status.success() || status.signal() == Some(Signal::KILL.as_raw()), "{status}");
     (!status.success()).then_some(log)
 }
@@ -70,8 +72,8 @@ async fn check_retry(store: &Store, key: usize, child_log: &str) {
     let log = Arc::new(Mutex::new(Vec::new()));
     let written = log.clone();
     let app = app(store, PARENT, STEPS.len(), 7 * DAY, move |line| written.lock().unwrap().push(line));
-    let body = send_until(&app, key, StatusCode::OK).await;
-    assert!(send_until(&app, key, StatusCode::OK).await == body, "call {key}: the replay differs");
+    let body = send(&app, key, StatusCode::OK).await;
+    assert!(send(&app, key, StatusCode::OK).await == body, "call {key}: the replay differs");
 
     let mut expected = String::new();
     for (name, length) in STEPS {
@@ -93,12 +95,12 @@ async fn run_child(calls: usize) {
         .on_swap(async move |write| pass(left, write.send()).await)
         .build();
     let print = |line| println!("{line}");
-    send_until(&app(&store, CHILD, 3, DAY, print), calls, StatusCode::BAD_GATEWAY).await;
+    send(&app(&store, CHILD, 3, DAY, print), calls, StatusCode::BAD_GATEWAY).await;
     // The longer ttl makes the retry extend the chunks.
     let app = app(&store, CHILD, STEPS.len(), 7 * DAY, print);
-    send_until(&app, calls, StatusCode::OK).await;
-    send_until(&app, calls, StatusCode::OK).await;
-    assert_eq!(pushonce::drain(TIMEOUT).await.left, 0);
+    send(&app, calls, StatusCode::OK).await;
+    send(&app, calls, StatusCode::OK).await;
+    assert_eq!(pushonce::drain(DEADLINE).await.left, 0);
 }
 
 /// The handler responds with the values of its steps, and with 502 unless it runs them all.
@@ -125,23 +127,14 @@ fn app(
         ))
     };
     let layer = IdempotentLayer::new("chunk-crashes", store).sender(IdempotencyKey::of_anyone());
-    Router::new().route("/", post(handler).layer(layer.lease(Duration::from_secs(3)).ttl(ttl)))
+    Router::new().route("/", post(handler).layer(layer.lease(LONG_LEASE).ttl(ttl)))
 }
 
-/// Retries while the key is held or the store is slow.
-async fn send_until(app: &Router, key: usize, expected: StatusCode) -> Bytes {
-    let retries = async {
-        loop {
-            let request = Request::post("/").header("idempotency-key", key).body(Body::empty()).unwrap();
-            let response = app.clone().oneshot(request).await.unwrap();
-            if response.status() == expected {
-                return to_bytes(response.into_body(), usize::MAX).await.unwrap();
-            }
-            assert!(matches!(response.status().as_u16(), 409 | 503), "call {key}: {response:?}");
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(TIMEOUT, retries).await.unwrap_or_else(|_| panic!("call {key}: the key stays blocked"))
+async fn send(app: &Router, key: usize, expected: StatusCode) -> Bytes {
+    let request = Request::post("/").header("idempotency-key", key).body(Body::empty()).unwrap();
+    let response = app.clone().oneshot(request).await.unwrap();
+    assert_eq!(response.status(), expected, "call {key}: {response:?}");
+    to_bytes(response.into_body(), usize::MAX).await.unwrap()
 }
 
 /// Passes one call at a time, so that a kill can fall between any two chunks.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
+use functional::temp_dir::TempDir;
 use serde_json::Value;
 
 const CRATES: [&str; 6] = ["anyhow", "axum", "pushonce", "pushonce_sql", "tower", "tower_http"];
@@ -43,8 +44,8 @@ fn compile(code: &str) -> String {
         "-Adead_code",
         "-Aunused_imports",
     ]);
-    let folder = env!("CARGO_TARGET_TMPDIR");
-    rustc.args(&*LIBRARIES).args(["--out-dir", folder]).stdin(Stdio::piped()).stderr(Stdio::piped());
+    let folder = TempDir::new("rustc");
+    rustc.args(&*LIBRARIES).arg("--out-dir").arg(folder.path()).stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = rustc.spawn().unwrap();
     let prelude = "use axum::{Router, routing::post}; use pushonce::{Ack, IdempotentLayer, Lease, Store};";
     write!(child.stdin.take().unwrap(), "{prelude}\n{code}").unwrap();

@@ -4,17 +4,16 @@ use std::process::Output;
 use std::time::Duration;
 
 use bytes::Bytes;
-use functional::process::{Instance, built, plain};
-use functional::wait;
+use functional::process::{Instance, plain};
+use functional::programs::program;
+use functional::wait::{self, DEADLINE};
 use http::{HeaderMap, Method, Request};
 use serde_json::Value;
 
-const LIMIT: Duration = Duration::from_secs(60);
-
 async fn demo(variables: &'static [(&'static str, &'static str)]) -> (Output, String) {
-    let mut command = plain(&built("demo").await);
+    let mut command = plain(&program("demo"));
     command.envs(variables.iter().copied()).kill_on_drop(true);
-    let output = tokio::time::timeout(LIMIT, command.output()).await.expect("it ends").expect("it starts");
+    let output = tokio::time::timeout(DEADLINE, command.output()).await.expect("it ends").expect("it starts");
     let page = String::from_utf8(output.stdout.clone()).expect("text");
     (output, page)
 }
@@ -66,36 +65,39 @@ async fn submit(service: &Instance, task_type: &str, input: &str, key: &str) -> 
 async fn until(service: &Instance, path: &str, state: &str) -> Answer {
     let get =
         async || Some(ask(service, Method::GET, path, "").await).filter(|task| task.text("state") == state);
-    wait::poll(LIMIT, Duration::from_millis(20), get).await.unwrap_or_else(|| panic!("{path} is not {state}"))
+    wait::poll(DEADLINE, Duration::from_millis(20), get)
+        .await
+        .unwrap_or_else(|| panic!("{path} is not {state}"))
 }
 
 #[tokio::test]
 async fn a_task_is_submitted_once_and_runs_once() {
     let service = Instance::start("submit", "submit", &[]).await;
-    // Long enough for the next two submissions to find it running.
-    let input = r#"{"order": 7, "work_ms": 3000}"#;
-    let first = submit(&service, "charge", input, "k").await;
+    let endless = r#"{"order": 7, "work_ms": 600000}"#;
+    let first = submit(&service, "charge", endless, "running").await;
     assert_eq!((first.status, first.text("state")), (202, "processing"), "{first:?}");
-    let running = submit(&service, "charge", input, "k").await;
+    let running = submit(&service, "charge", endless, "running").await;
     assert_eq!((running.status, running.text("code")), (409, "IDEMPOTENCY_IN_PROGRESS"), "{running:?}");
     assert_eq!(running.text("task_id"), first.text("task_id"));
     assert_ne!(running.header("retry-after"), "");
-    let other = submit(&service, "charge", r#"{"order": 8}"#, "k").await;
+    let other = submit(&service, "charge", r#"{"order": 8}"#, "running").await;
     assert_eq!((other.status, other.text("code")), (422, "IDEMPOTENCY_CONFLICT"), "{other:?}");
 
-    let done = until(&service, first.header("location"), "completed").await;
+    let input = r#"{"order": 9, "work_ms": 0}"#;
+    let quick = submit(&service, "charge", input, "k").await;
+    let done = until(&service, quick.header("location"), "completed").await;
     let replay = submit(&service, "charge", input, "k").await;
     assert_eq!((replay.status, &replay.json["duplicate"]), (200, &true.into()), "{replay:?}");
     assert_eq!(replay.header("idempotent-replayed"), "true");
     assert_eq!(replay.text("task_id"), done.text("task_id"));
-    let late = ask(&service, Method::POST, &format!("{}/cancel", first.header("location")), "").await;
+    let late = ask(&service, Method::POST, &format!("{}/cancel", quick.header("location")), "").await;
     assert_eq!((late.status, late.text("code")), (409, "TASK_OVER"), "{late:?}");
 }
 
 #[tokio::test]
 async fn a_task_can_be_cancelled_retried_or_dead_lettered() {
     let service = Instance::start("submit", "submit", &[]).await;
-    let slow = submit(&service, "charge", r#"{"work_ms": 60000}"#, "charge").await;
+    let slow = submit(&service, "charge", r#"{"work_ms": 600000}"#, "charge").await;
     let flaky = submit(&service, "flaky", "{}", "flaky").await;
     let poison = submit(&service, "poison", "{}", "poison").await;
     let cancelled = ask(&service, Method::POST, &format!("{}/cancel", slow.header("location")), "").await;

@@ -12,6 +12,7 @@ mod doctor;
 mod error_types;
 mod examples;
 mod existing_app;
+mod leases;
 mod orders;
 mod publish;
 mod recover;

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use axum::{Router, routing::post};
 use functional::client;
@@ -12,7 +12,7 @@ use functional::process::{Process, free_port, rerun};
 use functional::pubsub::{Message, PubSub, Push};
 use functional::sql::TestDb;
 use functional::temp_dir::TempDir;
-use functional::wait;
+use functional::wait::{self, DEADLINE};
 use pushonce::publish::{Publisher, Topic};
 use pushonce::{Ack, IdempotentLayer, Lease, Outcome, Store};
 use pushonce_sql::{CommitExt as _, Sql};
@@ -21,10 +21,12 @@ use pushonce_testing::support::fake_topic::FakeTopic;
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::{AssertSqlSafe, PgPool, Postgres};
 
+use crate::leases::{LONG_LEASE, expire_claims};
+
 const TEST: &str = "save_and_publish::each_order_is_saved_and_shipped_once";
 /// Set in a child process: its role, port, table, topic and folder of kills.
 const CHILD: &str = "PUSHONCE_TEST_OUTBOX";
-const LIMIT: Duration = Duration::from_secs(300);
+const POLL: Duration = Duration::from_millis(100);
 /// Each order is named after the point at which it kills its service, once.
 const POINTS: [&str; 9] = [
     "before-save",
@@ -60,15 +62,13 @@ async fn serve(role: &str, port: u16, table: &str, topic: &str, kills: Kills) {
     });
     let topic = Topic::new(killing, topic).unwrap();
     let (is_shipping, hook) = (role == "shipped", kills.clone());
-    let layer = IdempotentLayer::new(role, store).strict().lease(Duration::from_secs(3)).on(
-        Outcome::Ran,
-        move |report| {
+    let layer =
+        IdempotentLayer::new(role, store).strict().lease(LONG_LEASE).on(Outcome::Ran, move |report| {
             if !is_shipping {
                 hook.at("before-ack", &report.delivery.unwrap().json::<String>()?);
             }
             Ok(())
-        },
-    );
+        });
     let statement = format!("INSERT INTO {table}_rows VALUES ('{role}', $1)");
     let handler =
         async move |lease: Lease, pushonce::PubSub(order): pushonce::PubSub<String>| -> pushonce::Result {
@@ -95,16 +95,27 @@ async fn serve(role: &str, port: u16, table: &str, topic: &str, kills: Kills) {
     axum::serve(listener, Router::new().route("/", post(handler).layer(layer))).await.unwrap();
 }
 
-/// Restarts the service after each kill.
-async fn supervise(settings: String) -> std::convert::Infallible {
+/// Restarts the service after each kill, and expires the leases that it has left.
+async fn supervise(store: Store, role: &str, settings: String) -> std::convert::Infallible {
     loop {
         let mut command = rerun(TEST);
         command.env(CHILD, &settings);
         for name in ["PUSHONCE_TEST_POSTGRES", "PUBSUB_EMULATOR_HOST"] {
             command.env(name, std::env::var(name).unwrap());
         }
+        let started = SystemTime::now();
         let mut child = Process::start("the service", command);
-        let status = child.ended(LIMIT).await;
+        // Again and again, because a claim of the killed process may still be on its way.
+        let expire = async {
+            loop {
+                expire_claims(&store, &format!("{role}:"), started).await;
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        let status = tokio::select! {
+            status = child.ended(DEADLINE) => status,
+            () = expire => unreachable!(),
+        };
         assert_eq!(status.code(), None, "{}", child.last_words().await);
     }
 }
@@ -126,7 +137,8 @@ async fn each_order_is_saved_and_shipped_once() {
         pubsub.topic(topic).await;
         pubsub.push(role, topic, &format!("http://127.0.0.1:{port}/"), Push::new()).await;
         let (events, folder) = (pubsub.resource("topics", "events"), kills.path().display());
-        services.push(supervise(format!("{role} {port} {} {events} {folder}", db.table)));
+        let settings = format!("{role} {port} {} {events} {folder}", db.table);
+        services.push(supervise(Store::new(db.store()), role, settings));
     }
     pubsub.pull_from("copies", "events").await;
     pubsub.publish_all("orders", POINTS.map(|order| Message::new(format!("{order:?}"))).into()).await;
@@ -140,7 +152,7 @@ async fn each_order_is_saved_and_shipped_once() {
     let is_finished =
         async || count(done.clone()).await >= 18 && kills.path().read_dir().unwrap().count() >= POINTS.len();
     let has_finished = tokio::select! {
-        finished = wait::until(LIMIT, Duration::from_millis(100), is_finished) => finished,
+        finished = wait::until(DEADLINE, POLL, is_finished) => finished,
         (never, ..) = futures_util::future::select_all(services.into_iter().map(Box::pin)) => match never {},
     };
     assert!(has_finished, "not every order is shipped");
@@ -150,7 +162,7 @@ async fn each_order_is_saved_and_shipped_once() {
     let mut ids = std::collections::BTreeMap::new();
     let mut copies = 0;
     while ids.len() < POINTS.len() || copies <= POINTS.len() {
-        let copy = pubsub.pull("copies", LIMIT).await;
+        let copy = pubsub.pull("copies", DEADLINE).await;
         let id = copy["attributes"]["pushonce-event-id"].as_str().unwrap().to_owned();
         assert_eq!(*ids.entry(copy["data"].to_string()).or_insert(id.clone()), id);
         copies += 1;

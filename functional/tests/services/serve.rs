@@ -11,6 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use functional::process::Instance;
 use functional::supplier::Supplier;
+use functional::wait::DEADLINE;
 use http::StatusCode;
 use pushonce::store::Memory;
 use pushonce::{Delivery, IdempotentLayer, PubSub, serve};
@@ -18,9 +19,6 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
-
-/// Generous, because the machine may be busy.
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// A running server. It is aborted at the end, because a shutdown would drain the whole test process.
 struct Running {
@@ -63,7 +61,7 @@ fn head(headers: &str, length: usize) -> String {
 /// Reads until the connection is closed.
 async fn answer(stream: &mut TcpStream) -> String {
     let mut text = Vec::new();
-    tokio::time::timeout(LIMIT, stream.read_to_end(&mut text))
+    tokio::time::timeout(DEADLINE, stream.read_to_end(&mut text))
         .await
         .expect("the connection is closed")
         .unwrap();
@@ -218,7 +216,7 @@ async fn start_orders() -> (Instance, Supplier) {
 async fn begin_push(orders: &Instance, supplier: &Supplier) -> TcpStream {
     let body = r#"{"message":{"messageId":"m"}}"#;
     let stream = open(orders.address(), head("", body.len()) + body).await;
-    supplier.await_effects(LIMIT, |effects| !effects.is_empty()).await;
+    supplier.await_effects(DEADLINE, |effects| !effects.is_empty()).await;
     stream
 }
 
@@ -228,11 +226,11 @@ async fn at_sigterm_running_work_ends_and_is_answered() {
     let mut idle = TcpStream::connect(orders.address()).await.unwrap();
     let mut pushed = begin_push(&orders, &supplier).await;
     orders.process.term();
-    orders.await_closed(LIMIT, Duration::from_millis(5)).await;
+    orders.await_closed(DEADLINE, Duration::from_millis(5)).await;
     assert_eq!(answer(&mut idle).await, "");
     supplier.release();
     assert_eq!(status_and_outcome(&answer(&mut pushed).await), (200, "ran"));
-    assert!(orders.process.ended(LIMIT).await.success());
+    assert!(orders.process.ended(DEADLINE).await.success());
 }
 
 #[tokio::test]
@@ -242,7 +240,10 @@ async fn at_sigterm_endless_work_is_nacked_before_the_kill() {
     let began = Instant::now();
     orders.process.term();
     assert_eq!(status_and_outcome(&answer(&mut pushed).await), (503, "unavailable"));
-    assert!(orders.process.ended(LIMIT).await.success());
+    assert!(orders.process.ended(DEADLINE).await.success());
     let took = began.elapsed();
-    assert!((Duration::from_secs(6)..Duration::from_secs(10)).contains(&took), "{took:?}");
+    assert!(took >= Duration::from_secs(6), "{took:?}");
+    // Cloud Run kills the process after ten seconds. Tests on a paused clock show that a drain keeps to its limit.
+    let log = orders.process.last_words().await;
+    assert!(log.contains(r#""limit":"8s""#), "{log}");
 }

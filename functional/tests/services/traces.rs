@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use functional::wait;
+use functional::wait::{self, DEADLINE};
 use opentelemetry::trace::{SpanId, TracerProvider as _};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
@@ -50,7 +50,7 @@ impl Exported {
             let mut spans = self.0.lock().unwrap();
             spans.iter().position(|span| span.name == name).map(|at| spans.remove(at))
         };
-        let ended = wait::poll(Duration::from_secs(30), Duration::from_millis(5), find).await;
+        let ended = wait::poll(DEADLINE, Duration::from_millis(5), find).await;
         ended.unwrap_or_else(|| panic!("no span {name}"))
     }
 }

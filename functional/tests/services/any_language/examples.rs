@@ -2,19 +2,19 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use functional::client;
 use functional::process::{Instance, Process, free_port, plain};
 use functional::supplier::{Effect, Supplier};
+use functional::wait::DEADLINE;
 use pushonce::key::IntoKey as _;
 use pushonce_testing::Push;
 use serde_json::json;
 
-use super::{LIMIT, outcome, push_to, send, start_proxy};
+use super::{outcome, push_to, send, start_proxy};
+use crate::leases::{LONG_LEASE_VARIABLE, expire_claims};
 
-/// Short, so that a crashed message soon runs again.
-const LEASE: &str = "lease = '2s'\n";
 const JAVA_CLASSES: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/java-example");
 
 /// An example, the proxy in front of it, and the vendor that it calls.
@@ -42,7 +42,10 @@ impl Example {
         self.service = service(self.language, &self.interpreter, &self.vendor, self.port);
     }
 
+    /// Also expires the lease that the killed proxy has left.
     async fn restart_proxy(&mut self) {
+        let store = pushonce::store::connect(&self.store).unwrap();
+        expire_claims(&store, "orders:", SystemTime::now()).await;
         self.proxy = proxy(self.language, self.port, &self.store).await;
     }
 
@@ -53,7 +56,7 @@ impl Example {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         };
-        tokio::time::timeout(LIMIT, acked).await.expect("the order is acked");
+        tokio::time::timeout(DEADLINE, acked).await.expect("the order is acked");
     }
 
     /// Delivers the order, and returns while the service waits for the answer to its mail.
@@ -62,7 +65,7 @@ impl Example {
         self.vendor.answer(200, 1);
         self.vendor.hold();
         let push = client::send_in_background(client::local(self.proxy.port), push_to("/orders", order));
-        self.vendor.await_effects(LIMIT, |effects| effects.len() == before + 2).await;
+        self.vendor.await_effects(DEADLINE, |effects| effects.len() == before + 2).await;
         push
     }
 }
@@ -116,9 +119,9 @@ fn service(language: &str, interpreter: &Path, vendor: &Supplier, port: u16) -> 
 }
 
 async fn proxy(language: &str, port: u16, store: &str) -> Instance {
-    let routes = std::fs::read_to_string(folder(language).join("routes.toml")).unwrap() + LEASE;
+    let routes = std::fs::read_to_string(folder(language).join("routes.toml")).unwrap();
     let to = format!("http://127.0.0.1:{port}");
-    start_proxy(&to, &[("PUSHONCE_STORE", store), ("PUSHONCE_ROUTES", &routes)]).await
+    start_proxy(&to, &[("PUSHONCE_STORE", store), ("PUSHONCE_ROUTES", &routes), LONG_LEASE_VARIABLE]).await
 }
 
 fn order(id: &str) -> Push {

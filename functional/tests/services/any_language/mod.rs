@@ -38,12 +38,12 @@ use bytes::Bytes;
 use functional::client;
 use functional::local_server::LocalServer;
 use functional::process::{Instance, free_port};
+use functional::wait::DEADLINE;
 use http::{Request, StatusCode};
 use http_body_util::BodyExt as _;
 use pushonce_testing::Push;
 use serde_json::Value;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const ORDERS: (&str, &str) =
     ("PUSHONCE_ROUTES", "[[route]]\npath = '/orders'\nconsumer = 'orders'\nkey = '/id'");
 const PASS_THROUGH: (&str, &str) = ("PUSHONCE_PASS_THROUGH", "1");
@@ -111,7 +111,7 @@ impl Pair {
     }
 
     async fn await_log(&self, text: &str) {
-        self.proxy.process.await_log(LIMIT, text).await;
+        self.proxy.process.await_log(DEADLINE, text).await;
     }
 }
 
@@ -171,7 +171,7 @@ async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(LIMIT, poll).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
+    tokio::time::timeout(DEADLINE, poll).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
 /// The status and the outcome of an answer.

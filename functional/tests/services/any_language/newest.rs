@@ -4,6 +4,7 @@ use functional::site::Site;
 
 use super::{Pair, header, outcome, request, status};
 use crate::command::fixture::Asked;
+use crate::leases::expire;
 
 functional::on_servers! {
     [sqlite postgres mariadb redis datastore_emulator firestore_native] {
@@ -50,13 +51,16 @@ async fn a_late_cloudevent_is_stale_until_the_operator_overrides_or_resets(site:
 #[tokio::test]
 async fn a_stale_event_whose_handler_may_have_survived_the_proxy_is_listed() {
     let asked = Asked::sqlite().await;
-    let routes = "[[route]]\nconsumer = 'c'\nkey = '/id'\nserialize = '/user'\nnewest = '/id'\nlease = 3";
+    let routes = "[[route]]\nconsumer = 'c'\nkey = '/id'\nserialize = '/user'\nnewest = '/id'\nlease = 600";
     let variables = asked.env(&[("PUSHONCE_ROUTES", routes)]);
     let event = |id: u8| request("POST", "/", &[], &format!(r#"{{"id":{id},"user":"ada"}}"#));
     let mut crashing = Pair::start(&variables, |_| std::future::pending()).await;
     let _sent = crashing.send_in_background(event(1));
     super::wait_until("the service has the event", async || !crashing.seen().is_empty()).await;
     crashing.proxy.process.kill_9().await;
+    for key in ["c:1", "pushonce-serialize:1.c|3.ada"] {
+        expire(&asked.store, key).await;
+    }
     let pair = Pair::responding(200, &variables).await;
     for (id, expected) in [(2, "ran"), (1, "dead-lettered"), (0, "stale")] {
         assert_eq!(outcome(&pair.send(event(id)).await).1, expected);

@@ -10,14 +10,15 @@ use serde_json::{Value, json};
 
 use super::{Pair, call, header, outcome, request, status, wait_until};
 use crate::command::fixture::{Asked, assert_fields, column};
+use crate::leases::expire;
 
 const RUNBOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/runbook.md");
 const ROUTES: &str = "\
-[[route]]\npath = '/payments'\nconsumer = 'payments'\nsender = 'header:x-id'\nkeep-requests = true\nlease = 3\n\
+[[route]]\npath = '/payments'\nconsumer = 'payments'\nsender = 'header:x-id'\nkeep-requests = true\nlease = 600\n\
 [[route]]\npath = '/orders'\nconsumer = 'orders'\nsender = 'header:x-id'\nkey = '/id'\nmax-failures = 1\n\
 [[route]]\npath = '/plain'\nconsumer = 'plain'\nkey = '/id'\n\
 [[route]]\npath = '/trials'\nconsumer = 'trials'\nkey = '/id'\ntimers = true\n\
-[[route]]\npath = '/reused'\nconsumer = 'reused'\nsender = 'header:x-id'\nkey = '/id'\nmax-failures = 1\ntimers = true\nlease = 1\nttl = 2\n\
+[[route]]\npath = '/reused'\nconsumer = 'reused'\nsender = 'header:x-id'\nkey = '/id'\nmax-failures = 1\ntimers = true\nttl = 2\n\
 [[route]]\npath = '/sync'\nconsumer = 'sync'\nkey = '/id'\nkeep-requests = true\nserialize = '/sub'\nnewest = '/created'";
 
 /// A service that charges, may sleep, and sends a receipt. Until it is fixed, that fails.
@@ -134,7 +135,8 @@ async fn the_runbook_shows_a_real_incident() {
     wait_until("the last charge", async || shop.charges().len() == 4).await;
     pair.proxy.process.kill_9().await;
     hung.answer().await.unwrap_err();
-    wait_until("the crash is listed", async || status_of(&asked, "evt_4").await == "stuck").await;
+    expire(&asked.store, "payments:evt_4").await;
+    assert_eq!(status_of(&asked, "evt_4").await, "stuck");
     shop.is_fixed.store(true, SeqCst);
     let _pair = shop.deploy(&mut asked).await;
 

@@ -4,11 +4,12 @@ use functional::process::plain;
 use functional::programs::program;
 use functional::pubsub::{Message, PubSub, Push};
 use functional::sql::TestDb;
+use functional::wait::DEADLINE;
 use pushonce_testing::support::hmac::signed;
 use serde_json::Value;
 use sqlx::Sqlite;
 
-use super::{LIMIT, Pair, call_steps, request, status, wait_until};
+use super::{Pair, call_steps, request, status, wait_until};
 
 #[tokio::test]
 async fn an_enqueued_webhook_runs_once_on_the_worker_route() {
@@ -75,7 +76,7 @@ async fn a_step_publishes_to_a_topic_of_its_route() {
     };
     let pair = Pair::start(&[("PUSHONCE_ROUTES", &routes)], service).await;
     assert_eq!(pair.send(request("POST", "/", &[("traceparent", TRACE)], r#"{"id":1}"#)).await.status(), 200);
-    let message = pubsub.pull("events", LIMIT).await;
+    let message = pubsub.pull("events", DEADLINE).await;
     assert_eq!((&message["data"], &message["orderingKey"]), (&"MS4xMA==".into(), &"o1".into()));
     assert_eq!(
         message["attributes"],

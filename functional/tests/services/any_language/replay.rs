@@ -6,9 +6,10 @@ use serde_json::json;
 
 use super::{Pair, call, header, outcome, request, status, wait_until};
 use crate::command::fixture::{Asked, assert_fields};
+use crate::leases::expire;
 
 const GITHUB: &str = "[[route]]\npath = '/github'\nconsumer = 'deploys'\nsender = 'github'\nsecret-from = 'SECRET'\n\
-                      keep-requests = true\noriginal-body = true\nlease = 3";
+                      keep-requests = true\noriginal-body = true\nlease = 600";
 const SECRET: (&str, &str) = ("SECRET", "whsec_c2VjcmV0");
 
 #[tokio::test]
@@ -33,7 +34,8 @@ async fn an_event_of_github_survives_a_kill_and_is_replayed_with_its_signed_byte
         asked.lines(&["show", stored["id"].as_str().unwrap()]).await[0]["request"]["route"],
         "POST /github"
     );
-    wait_until("the lease expires", async || asked.listed("stuck").await.len() == 1).await;
+    expire(&asked.store, "deploys:d-1").await;
+    assert_eq!(asked.listed("stuck").await.len(), 1);
     let fixed = Pair::responding(200, &variables).await;
     assert_eq!(asked.replay(&fixed.url(), &["--all", "--scan"]).await[0]["outcome"], "succeeded");
     let [run] = &fixed.seen()[..] else { panic!("one run") };

@@ -216,7 +216,7 @@ async fn each_wait_ends_on_one_branch_despite_kills() {
     functional::report::test(site.name, "the storm of signals");
 }
 
-/// Three waits of a second, with a slow reminder after the first two. Each approval comes at a random moment.
+/// Three waits of a second, with a slow reminder after the first two. The approvals are spread over five seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_approval_across_three_waits_is_taken_or_late_despite_kills() {
     const ROUTES: &str = "[[route]]\nconsumer = 'trials'\nkey = '/id'\nlease = 3\nwait = 0\ntimers = true";
@@ -250,7 +250,7 @@ async fn each_approval_across_three_waits_is_taken_or_late_despite_kills() {
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        tokio::time::sleep(Duration::from_millis(pushonce_core::random::number() % 5000)).await;
+        tokio::time::sleep(Duration::from_millis(id as u64 * 7919 % 5000)).await;
         for attempt in id.. {
             if let Some(result) = signal(fleet.local_port(attempt), &key, &json!(id)).await {
                 assert!(

@@ -1,9 +1,10 @@
 //! The steps, as a service asks for them over HTTP.
 
+use functional::wait::DEADLINE;
 use pushonce_testing::Push;
 
+use super::outcome;
 use super::steered::{NO_GRACE, Steered};
-use super::{LIMIT, outcome};
 
 #[tokio::test]
 async fn a_retry_gets_the_value_of_a_finished_step() {
@@ -85,7 +86,7 @@ async fn a_running_message_ends_after_sigterm() {
     assert_eq!(run.ask("POST", "charge", "").await.0, 201);
     assert_eq!(run.ask("PUT", "charge", "1").await.0, 204);
     assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
-    assert!(service.pair.proxy.process.ended(LIMIT).await.success());
+    assert!(service.pair.proxy.process.ended(DEADLINE).await.success());
 }
 
 #[tokio::test]

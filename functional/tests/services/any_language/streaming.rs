@@ -8,13 +8,14 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use functional::client;
+use functional::wait::DEADLINE;
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::{LIMIT, ORDERS, PASS_THROUGH, Pair};
+use super::{ORDERS, PASS_THROUGH, Pair};
 
 async fn start(variables: &[(&str, &str)]) -> Pair {
     let events = async || {
@@ -63,7 +64,7 @@ impl Connection {
     async fn read_until(&mut self, end: &str) -> String {
         let mut text = String::new();
         while !text.ends_with(end) {
-            let byte = tokio::time::timeout(LIMIT, self.0.read_u8()).await.ok().and_then(Result::ok);
+            let byte = tokio::time::timeout(DEADLINE, self.0.read_u8()).await.ok().and_then(Result::ok);
             text.push(byte.unwrap_or_else(|| panic!("no {end:?} after {text:?}")).into());
         }
         text
@@ -98,7 +99,7 @@ async fn a_large_transfer_takes_little_memory() {
             tokio::io::copy(&mut reader, &mut download)
         )
     };
-    let (_, received) = tokio::time::timeout(2 * LIMIT, transfer).await.unwrap().unwrap();
+    let (_, received) = tokio::time::timeout(DEADLINE, transfer).await.unwrap().unwrap();
     let growth = pair.proxy.process.memory()[1].saturating_sub(before);
     assert!(received > LENGTH && growth < 32 * MIB, "received {received} bytes, grew by {growth}");
 }
@@ -111,7 +112,7 @@ async fn events_arrive_at_once_and_end_at_shutdown() {
     pair.proxy.process.term();
     // A drain that gives up would close the connection without the last chunk.
     connection.read_until("0\r\n\r\n").await;
-    assert!(pair.proxy.process.ended(LIMIT).await.success());
+    assert!(pair.proxy.process.ended(DEADLINE).await.success());
 }
 
 #[tokio::test]

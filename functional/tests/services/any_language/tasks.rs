@@ -7,10 +7,11 @@ use axum::response::IntoResponse as _;
 use functional::client;
 use functional::process::free_port;
 use functional::pubsub::{Message, PubSub, Push};
+use functional::wait::DEADLINE;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{LIMIT, Pair, request, status};
+use super::{Pair, request, status};
 
 #[tokio::test]
 async fn a_submitted_task_runs_once_and_shows_its_result() {
@@ -35,7 +36,7 @@ async fn a_submitted_task_runs_once_and_shows_its_result() {
     let (code, task) = submit().await;
     assert_eq!(code, 202, "{task}");
     let path = format!("/tasks/{}", task["task_id"].as_str().unwrap());
-    let done = tokio::time::timeout(LIMIT, async {
+    let done = tokio::time::timeout(DEADLINE, async {
         loop {
             let (_, task) = client::json(client::local(port), Method::GET, &path, None).await.unwrap();
             if task["state"] == "completed" {
@@ -67,6 +68,6 @@ async fn a_rejected_message_becomes_a_dead_letter() {
     let pair = Pair::start(&[("PUSHONCE_ROUTES", &routes)], answer).await;
     pubsub.push("orders", "orders", &pair.proxy.url("/"), Push::new()).await;
     pubsub.publish("orders", Message::new("an order")).await;
-    let dead = pubsub.pull("dead", LIMIT).await;
+    let dead = pubsub.pull("dead", DEADLINE).await;
     assert!(dead.to_string().contains("no such item"), "{dead}");
 }

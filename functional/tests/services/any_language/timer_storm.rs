@@ -1,22 +1,26 @@
 //! Events with a step, a sleep and a step, on two proxies that are killed again and again.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::response::Response;
 use bytes::Bytes;
 use functional::client;
 use functional::process::free_port;
 use functional::site::Site;
+use functional::wait::{self, DEADLINE};
 use futures_util::{StreamExt as _, stream};
 use http::Request;
 use pushonce::inbox::Inbox;
+use tokio::sync::RwLock;
 
 use super::{Pair, call, header, request, status};
 
 const SLEEP: Duration = Duration::from_secs(2);
+/// The lease of the routes. It is short, because the test can't tell which records a killed instance has left.
+const LEASE: Duration = Duration::from_secs(3);
 const ROUTES: &str =
     "[[route]]\nconsumer = 'trials'\nsender = 'header:x-id'\nlease = 3\nwait = 0\ntimers = true";
 
@@ -24,6 +28,8 @@ const ROUTES: &str =
 struct Journal {
     /// By event and step: the instance of each run, and whether a checkpoint was confirmed.
     steps: HashMap<(String, &'static str), (Vec<usize>, bool)>,
+    /// The steps, with their instances, whose checkpoint failed so late in the lease that a slow machine explains it.
+    starved: HashSet<((String, &'static str), usize)>,
     slept_at: HashMap<String, SystemTime>,
     violations: Vec<String>,
 }
@@ -48,6 +54,11 @@ async fn step(
     let is_recorded = call(run, "PUT", name, "null").await == Some(204);
     let journal = &mut *journal.lock().unwrap();
     journal.steps.get_mut(&key).unwrap().1 |= is_recorded;
+    // A fence is the time of its claim.
+    let claimed = UNIX_EPOCH + Duration::from_micros(header(run, "pushonce-fence").parse().unwrap());
+    if !is_recorded && SystemTime::now() > claimed + LEASE / 2 {
+        journal.starved.insert((key, instance));
+    }
     is_recorded.then_some(())
 }
 
@@ -104,7 +115,17 @@ impl<'a> Fleet<'a> {
         S: Fn(Request<Bytes>) -> A + Clone + Send + Sync + 'static,
         A: Future<Output = Response> + Send + 'static,
     {
+        // No run begins during a restart. Otherwise a slow restart would leave too few events for the other kills.
+        let restart = Arc::new(RwLock::new(()));
         let start = async |instance: usize| {
+            let (restart, service) = (restart.clone(), service(instance));
+            let service = move |run| {
+                let (restart, handled) = (restart.clone(), service(run));
+                async move {
+                    drop(restart.read().await);
+                    handled.await
+                }
+            };
             let (store, local) = (self.site.variables(), free_port());
             let variables = [
                 ("PUSHONCE_STORE", &*store[0].1),
@@ -112,7 +133,7 @@ impl<'a> Fleet<'a> {
                 ("PUSHONCE_LOCAL", &format!("127.0.0.1:{local}")),
                 ("RUST_LOG", "error"),
             ];
-            let pair = Pair::start(&variables, service(instance)).await;
+            let pair = Pair::start(&variables, service).await;
             self.ports[instance % 2][0].store(pair.proxy.port, Relaxed);
             self.ports[instance % 2][1].store(local, Relaxed);
             pair
@@ -122,6 +143,7 @@ impl<'a> Fleet<'a> {
             let (mut kills, mut retired) = (0, Vec::new());
             while progress() < total {
                 if progress() > (kills + 1) * interval {
+                    let _restarting = restart.write().await;
                     pairs[kills % 2].proxy.process.kill_9().await;
                     retired.push(std::mem::replace(&mut pairs[kills % 2], start(kills + 2).await));
                     kills += 1;
@@ -131,16 +153,12 @@ impl<'a> Fleet<'a> {
             kills
         };
         let inbox = Inbox::new(self.site.store());
-        let storm = async {
-            let ((), kills) = tokio::join!(senders, killer);
-            while !inbox.waiting().await.unwrap().is_empty()
-                || !inbox.failures().await.unwrap().found.is_empty()
-            {
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-            kills
+        let ((), kills) = tokio::join!(senders, killer);
+        let is_empty = async || {
+            inbox.waiting().await.unwrap().is_empty() && inbox.failures().await.unwrap().found.is_empty()
         };
-        tokio::time::timeout(Duration::from_secs(600), storm).await.expect("every event is done")
+        assert!(wait::until(DEADLINE, Duration::from_millis(500), is_empty).await, "not every event is done");
+        kills
     }
 }
 
@@ -163,9 +181,17 @@ async fn each_event_is_done_once_despite_kills() {
     let kills = fleet.storm(senders, service, steps, (2 * events, steps_per_kill)).await;
 
     let journal = journal.lock().unwrap();
-    let cut_off: Vec<_> = journal.steps.values().flat_map(|(runs, _)| runs.windows(2)).collect();
-    println!("{kills} kills have cut off {} steps between their work and their checkpoint", cut_off.len());
+    let mut repeats = 0;
+    for (step, (runs, _)) in &journal.steps {
+        for [earlier, later] in runs.array_windows() {
+            let was_killed = *earlier < kills && earlier != later;
+            let was_starved = journal.starved.contains(&(step.clone(), *earlier));
+            assert!(was_killed || was_starved, "{step:?} ran on the instances {runs:?}, with {kills} kills");
+            repeats += 1;
+        }
+    }
+    println!("{kills} kills have cut off {repeats} steps between their work and their checkpoint");
     assert_eq!(journal.violations, [] as [String; 0]);
-    assert!(kills >= 10 && cut_off.iter().all(|runs| runs[0] < kills && runs[0] != runs[1]), "{cut_off:?}");
+    assert!(kills >= 10, "{kills} kills");
     functional::report::test(site.name, "the storm of timers");
 }

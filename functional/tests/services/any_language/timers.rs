@@ -8,12 +8,14 @@ use bytes::Bytes;
 use functional::client;
 use functional::process::{Process, free_port, plain};
 use functional::programs::program;
+use functional::pubsub::fresh;
 use functional::site::Site;
+use functional::wait::DEADLINE;
 use http::{Method, Request, Uri};
 use pushonce::__private::letters::GRANT_HEADER;
 use serde_json::{Value, json};
 
-use super::{LIMIT, Pair, call, header, outcome, post, request, status, wait_until};
+use super::{Pair, call, header, outcome, post, request, status, wait_until};
 use crate::command::fixture::Asked;
 
 pub(super) const TIMERS: (&str, &str) =
@@ -95,7 +97,7 @@ async fn a_timer_that_cannot_work_fails_the_start() {
         command.args(["proxy", "--to", "http://127.0.0.1:1", "--store", "redis://127.0.0.1:1"]);
         command.envs([TIMERS, ("PORT", "0")]).envs(variables);
         let mut proxy = Process::start("the proxy", command);
-        assert!(!proxy.ended(LIMIT).await.success());
+        assert!(!proxy.ended(DEADLINE).await.success());
         assert!(proxy.last_words().await.contains(remedy), "{}", proxy.log());
     }
 }
@@ -122,8 +124,9 @@ impl WithQueue {
         let emulator =
             std::env::var("CLOUD_TASKS_EMULATOR_HOST").expect("run it with functional/with-servers");
         let port = free_port().to_string();
-        let (queue, url) =
-            (format!("projects/p/locations/l/queues/q{port}"), format!("http://127.0.0.1:{port}"));
+        // The emulator keeps the queues of earlier tests, which may have had the same port.
+        let queue = format!("projects/p/locations/l/queues/{}", fresh("q"));
+        let url = format!("http://127.0.0.1:{port}");
         let (shared, own) = if is_own {
             (format!("{queue}-shared"), format!("trials={queue},typo={queue}"))
         } else {

@@ -1,8 +1,7 @@
 //! Tests the commands for a received dead letter: show, redrive to the real emulator, and discard.
 
-use std::time::Duration;
-
 use functional::listing::all_pages;
+use functional::wait::DEADLINE;
 use pushonce::inbox::Inbox;
 use pushonce_submit::Tasks;
 use pushonce_submit::dead_letter::receiver;
@@ -14,7 +13,6 @@ use crate::command::program::{Ran, run_with};
 use crate::command::pubsub::PubSub;
 use crate::command::site::Site;
 
-const LIMIT: Duration = Duration::from_secs(30);
 const DATA: &[u8] = b"{\"card\":\"visa\"}\x1b[31m\xff";
 
 /// A dead letter of the subscription `orders-push`.
@@ -139,7 +137,7 @@ pub(crate) async fn a_redrive_publishes_once_and_moves_the_task(site: &Site) {
     let out = asked.stdout(&redrive).await;
     assert!(out.contains(&format!("\n{id}: published to {topic} as message ")), "{out}");
     assert_eq!(state().await, "processing");
-    let pulled = pubsub.pull("s", LIMIT).await;
+    let pulled = pubsub.pull("s", DEADLINE).await;
     assert_fields(&pulled["attributes"], &json!({ "po_id": "po\u{1b}[31m", "task-id": task }));
 
     let (code, again) = asked.json(&redrive).await;

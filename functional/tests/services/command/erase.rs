@@ -10,6 +10,7 @@ use axum::routing::post;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use functional::listing::all_pages;
+use functional::wait::DEADLINE;
 use http::{Request, StatusCode};
 use pushonce::__private::letters::store_letter;
 use pushonce::key::{IntoKey as _, json_pointer};
@@ -131,7 +132,7 @@ async fn receive_dead_letter(store: &Store, order: &str) {
 
 async fn await_absence(store: &Store, text: &str) {
     let is_gone = async { while dump(store).await.contains(text) {} };
-    if tokio::time::timeout(Duration::from_secs(60), is_gone).await.is_err() {
+    if tokio::time::timeout(DEADLINE, is_gone).await.is_err() {
         let all = dump(store).await;
         let at = all.find(text).unwrap();
         panic!("the store has {:?}", all.as_bytes()[at.saturating_sub(300)..at + 50].escape_ascii());

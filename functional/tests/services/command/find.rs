@@ -2,6 +2,7 @@
 
 use axum::Router;
 use axum::routing::post;
+use functional::wait::DEADLINE;
 use http::StatusCode;
 use pushonce::key::Key;
 use pushonce::{Delivery, IdempotentLayer};
@@ -30,7 +31,7 @@ async fn start_proxy(site: &Site) -> Pair {
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(150), is_registered).await.unwrap();
+    tokio::time::timeout(DEADLINE, is_registered).await.unwrap();
     pair
 }
 

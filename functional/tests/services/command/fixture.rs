@@ -1,5 +1,6 @@
 //! Runs the program `pushonce` on a store, and fills that store with keys, tasks and dead letters.
 
+use functional::wait::DEADLINE;
 use pushonce::Store;
 use std::time::Duration;
 
@@ -103,7 +104,7 @@ impl Asked {
     /// Waits until this many failures are open, because a response doesn't wait long for the index.
     pub(crate) async fn await_failures(&self, count: usize) {
         let listed = async { while self.failed().await.len() != count {} };
-        tokio::time::timeout(Duration::from_secs(60), listed).await.expect("the number of failures");
+        tokio::time::timeout(DEADLINE, listed).await.expect("the number of failures");
     }
 
     pub(crate) async fn done(&self, consumer: &str, text: &str) {

@@ -3,11 +3,9 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
-use std::time::Duration;
 
+use functional::wait::DEADLINE;
 use rustix::process::{Pid, Signal, kill_process};
-
-const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(crate) struct Ran {
@@ -73,9 +71,9 @@ pub(crate) fn run_with(arguments: &[&str], variables: &[(&'static str, String)],
     let _ = child.stdin.take().expect("stdin is piped").write_all(stdin);
     let (pid, (ended, output)) = (Pid::from_child(&child), mpsc::channel());
     std::thread::spawn(move || ended.send(child.wait_with_output().expect("it ends")));
-    let output = output.recv_timeout(TIMEOUT).unwrap_or_else(|_| {
+    let output = output.recv_timeout(DEADLINE).unwrap_or_else(|_| {
         let _ = kill_process(pid, Signal::KILL);
-        panic!("`pushonce {}` has not ended within {TIMEOUT:?}", arguments.join(" "))
+        panic!("`pushonce {}` has not ended within {DEADLINE:?}", arguments.join(" "))
     });
     let text = |bytes| String::from_utf8(bytes).expect("text");
     Ran { code: output.status.code().expect("no signal"), out: text(output.stdout), err: text(output.stderr) }

@@ -1,16 +1,13 @@
 //! `pushonce replay`.
 
-use std::time::Duration;
-
 use functional::process::{Process, plain};
 use functional::programs::program;
+use functional::wait::DEADLINE;
 use serde_json::{Value, json};
 
 use crate::command::fixture::{Asked, column};
 use crate::command::site::Site;
 use crate::command::webhook_shop::{Mail, WebhookShop};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// A shop in which these events have failed.
 async fn incident(asked: Asked, ids: &[&str]) -> (Asked, WebhookShop) {
@@ -84,7 +81,7 @@ async fn a_killed_replay_finishes_its_run_and_leaves_the_rest() {
     command.args(["replay", "--all", "--rate", "0.001", "--url", &shop.url]).envs(asked.variables.clone());
     let mut replay = Process::start("replay", command);
     let mut begun = shop.ledger.mails_begun.subscribe();
-    tokio::time::timeout(LIMIT, begun.wait_for(|count| *count == 4)).await.unwrap().unwrap();
+    tokio::time::timeout(DEADLINE, begun.wait_for(|count| *count == 4)).await.unwrap().unwrap();
     replay.kill_9().await;
     shop.ledger.mail.send_replace(Mail::Works);
     asked.await_failures(2).await;

@@ -3,16 +3,14 @@
 use std::fs::{File, OpenOptions};
 use std::io::Read as _;
 use std::process::Stdio;
-use std::time::Duration;
 
+use functional::wait::DEADLINE;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use crate::command::fixture::Asked;
 use crate::command::program::program;
 
 const BOLD: &str = "\u{1b}[1m";
-/// The time limit of a run.
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs the program with a terminal as stdout, stderr or both. Returns the output of the terminal and of the pipes.
 async fn shown(asked: &Asked, arguments: &[&str], out: bool, err: bool, no_color: bool) -> (String, String) {
@@ -38,9 +36,9 @@ async fn shown(asked: &Asked, arguments: &[&str], out: bool, err: bool, no_color
         String::from_utf8(bytes).unwrap()
     });
     let ended = tokio::task::spawn_blocking(|| child.wait_with_output().unwrap());
-    let ended = tokio::time::timeout(LIMIT, ended).await.expect("it ends").unwrap();
+    let ended = tokio::time::timeout(DEADLINE, ended).await.expect("it ends").unwrap();
     assert_eq!(ended.status.code(), Some(0), "{}", String::from_utf8_lossy(&ended.stderr));
-    let terminal = tokio::time::timeout(LIMIT, reader).await.expect("the terminal ends").unwrap();
+    let terminal = tokio::time::timeout(DEADLINE, reader).await.expect("the terminal ends").unwrap();
     let piped = [ended.stdout, ended.stderr].concat();
     (terminal, String::from_utf8(piped).unwrap())
 }

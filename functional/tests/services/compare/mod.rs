@@ -1,6 +1,7 @@
 //! Tests the parts of `make compare`: the hand-written handler and the load generator.
 
 use functional::local_server::serve;
+use functional::wait::DEADLINE;
 use functional::{by_hand, load, report};
 
 use std::collections::BTreeSet;
@@ -59,7 +60,7 @@ async fn the_load_sends_each_message_once_and_counts_refusals() {
         let ids = Arc::new(Mutex::new(Vec::new()));
         let port = serve(counting(ids.clone())).await.port();
 
-        let loaded = Load { port, in_flight, messages: 400, time: Duration::from_secs(60) }.send().await;
+        let loaded = Load { port, in_flight, messages: 400, time: DEADLINE }.send().await;
 
         let ids = ids.lock().unwrap();
         assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), 400, "an id was sent twice");
@@ -81,7 +82,7 @@ async fn the_load_ends_when_its_time_is_over() {
         !load.send().await.latencies.is_empty()
     };
 
-    assert!(functional::wait::until(Duration::from_secs(60), Duration::ZERO, has_sent).await);
+    assert!(functional::wait::until(DEADLINE, Duration::ZERO, has_sent).await);
 }
 
 #[tokio::test]

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use functional::client;
+use functional::wait::DEADLINE;
 use http::Request;
-
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The status of a probe, if the port is open.
 pub(crate) async fn probe(port: u16, path: &str) -> Option<u16> {
@@ -20,7 +19,7 @@ pub(crate) async fn await_probe(port: u16, path: &str) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, passed).await.unwrap_or_else(|_| panic!("{path} never returned 200"));
+    tokio::time::timeout(DEADLINE, passed).await.unwrap_or_else(|_| panic!("{path} never returned 200"));
 }
 
 /// Runs a command that must succeed, and returns its stdout.

@@ -16,12 +16,13 @@ use functional::process::{Instance, Process, free_port};
 use functional::programs::program;
 use functional::pubsub::{Message, PubSub, Push, fresh};
 use functional::supplier::Supplier;
+use functional::wait::DEADLINE;
 use functional::{client, report, root};
 use pushonce_testing::{Claims, KeyServer};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::helpers::{TIMEOUT, await_probe, probe, stdout};
+use super::helpers::{await_probe, probe, stdout};
 
 struct Plan {
     containers: Value,
@@ -39,6 +40,8 @@ fn container(spec: &Value, program: &Path, overrides: &[(&str, String)]) -> Comm
     variables.extend(overrides.iter().map(|(name, value)| (*name, value.as_str())));
     let mut command = Command::new(program);
     command.env_clear().envs(variables).env("PUSHONCE_BIND", "127.0.0.1");
+    // A proxy registers in its working directory, where the commands of other tests would find it.
+    command.current_dir(env!("CARGO_TARGET_TMPDIR"));
     command
 }
 
@@ -121,7 +124,7 @@ impl Plan {
                 pubsub.topic(name).await;
                 self.subscribe(&pubsub, name, &front).await;
                 pubsub.publish(name, Message::new(json!({ "id": name }).to_string())).await;
-                let first = front.await_answers(TIMEOUT, |all| !all.is_empty()).await.remove(0);
+                let first = front.await_answers(DEADLINE, |all| !all.is_empty()).await.remove(0);
                 pubsub.delete(name).await;
                 let again = if first.acks() { Some(front.repeat_last().await) } else { None };
                 (format!("{} {}", first.status, first.outcome), again)
@@ -161,7 +164,7 @@ async fn orders_run_once_behind_the_modules_sidecar() {
         .env("PYTHONPATH", root().join("packages/python"));
     app.args(["-B", "-m", "flask", "run", "--port", &port.to_string()]);
     let app = Process::start("the app", app);
-    app.await_log(TIMEOUT, &client::local(port).to_string()).await;
+    app.await_log(DEADLINE, &client::local(port).to_string()).await;
     let to = variable(&plan.containers[0], "PUSHONCE_TO").replace(planned_port, &port.to_string());
     plan.run_main_job(&["pushonce", "proxy"], ("PUSHONCE_TO", to), &vendor, 2).await;
     report::test("pubsub-emulator", "orders_run_once_behind_the_modules_sidecar");

@@ -6,8 +6,9 @@ use functional::process::Instance;
 use functional::proxy::{Proxy, Speech};
 use functional::pubsub::fresh;
 use functional::supplier::Supplier;
+use functional::wait::DEADLINE;
 
-use super::helpers::{TIMEOUT, await_probe, probe};
+use super::helpers::{await_probe, probe};
 
 const ROUTES: (&str, &str) = ("PUSHONCE_ROUTES", "[[route]]\nconsumer = 'orders'");
 
@@ -28,7 +29,7 @@ async fn startup_passes_once_the_store_has_responded() {
         assert_eq!(probe(port, "/healthz?startup").await, Some(503));
         assert_eq!(probe(port, "/healthz%3Fstartup").await, Some(503));
         assert_eq!(probe(port, "/healthz/startup").await, Some(503));
-        process.await_log(TIMEOUT, "the startup probe fails until the store responds").await;
+        process.await_log(DEADLINE, "the startup probe fails until the store responds").await;
         let log = process.log();
         for message in ["starting without the store", "the startup probe fails"] {
             let line = log.lines().find(|line| line.contains(message)).expect(message);
@@ -60,7 +61,7 @@ async fn a_fresh_grant_is_waited_out_on_cloud_run() {
         ("AWS_SECRET_ACCESS_KEY", "test"),
     ];
     let instance = Instance::start("orders", "orders", &variables).await;
-    instance.process.await_log(TIMEOUT, "a new IAM grant can take minutes").await;
+    instance.process.await_log(DEADLINE, "a new IAM grant can take minutes").await;
     await_probe(instance.port, "/healthz?startup").await;
     assert!(!instance.process.log().contains(r#""event":"unavailable""#), "{}", instance.process.log());
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use functional::fake_gcs::{BUCKET, FakeGcs};
 use functional::listing::all_pages;
-use functional::process::{built, plain};
+use functional::process::plain;
+use functional::programs::program;
 use functional::redis_server::{RedisCluster, RedisServer};
 use functional::site::Site;
 use functional::sql::{self, Server, TestDb};
+use functional::wait::DEADLINE;
 use pushonce::store::Filter;
 use serde_json::{Value, json};
 use sqlx::{MySql, Postgres};
@@ -96,7 +98,7 @@ async fn unsafe_postgres_settings_are_reported() {
 
 /// Hands an event to a function's child, as a client does.
 async fn assert_function_runs_and_logs(store: &str, error: &str) {
-    let mut command = plain(&built("pushonce").await);
+    let mut command = plain(&program("pushonce"));
     command.arg("function").env("PUSHONCE_STORE", store).kill_on_drop(true);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -114,7 +116,7 @@ async fn assert_function_runs_and_logs(store: &str, error: &str) {
     assert_eq!(status, "HTTP/1.1 201 Created");
     let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
     let logged = async { while !log.next_line().await.unwrap().unwrap().contains(error) {} };
-    tokio::time::timeout(Duration::from_secs(60), logged).await.unwrap();
+    tokio::time::timeout(DEADLINE, logged).await.unwrap();
 }
 
 #[tokio::test]

@@ -4,9 +4,10 @@ mod fake_services;
 mod guide;
 mod shop;
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use functional::client;
+use functional::wait::DEADLINE;
 use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::json;
@@ -14,7 +15,8 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use self::fake_services::FakeServices;
-use self::shop::{Shop, TIMEOUT, deliver, order};
+use self::shop::{Shop, deliver, order};
+use crate::leases::{LONG_LEASE_VARIABLE, expire_claims};
 
 const SHIPPED: &[&str] = &["charges", "shipments", "emails", "statuses"];
 const REFUNDED: &[&str] = &["charges", "shipments", "refunds", "emails", "statuses"];
@@ -39,17 +41,16 @@ async fn crash_during(held: &'static str, first_shipment: StatusCode, services: 
     let shop = Shop::new(FakeServices { held, first_shipment, ..FakeServices::default() }).await;
     let silent_pubsub = TcpListener::bind(client::local(0)).await.unwrap();
     let silent_host = silent_pubsub.local_addr().unwrap().to_string();
-    let mut variables = vec![("PUSHONCE_LEASE_SECONDS", "3")];
+    let mut variables = vec![LONG_LEASE_VARIABLE];
     variables.extend((held == PUBLISH).then_some(("PUBSUB_EMULATOR_HOST", &*silent_host)));
     let mut killed = shop.start(&variables).await;
-    // On a busy machine, the short lease can fail a delivery.
-    let deliveries = async { while deliver(&killed, order("acme", 1999)).await == "failed" {} };
     let _connection = tokio::select! {
         () = shop.services.await_held_call() => None,
         connection = silent_pubsub.accept() => Some(connection),
-        _ = timeout(TIMEOUT, deliveries) => panic!("the app never called {held}"),
+        outcome = deliver(&killed, order("acme", 1999)) => panic!("the app never called {held}: {outcome}"),
     };
     killed.process.kill_9().await;
+    expire_claims(&shop.site.store(), "orders:", SystemTime::now()).await;
 
     let app = shop.start(&[]).await;
     assert_eq!(deliver(&app, order("acme", 1999)).await, "ran", "{held}");
@@ -73,17 +74,17 @@ async fn sigterm_lets_an_order_finish_even_if_its_request_was_dropped() {
         let shop = Shop::new(FakeServices { held: "charges", ..FakeServices::default() }).await;
         let mut app = shop.start(&[]).await;
         let mut request = Some(client::send_in_background(app.address(), order("acme", 1999)));
-        timeout(TIMEOUT, shop.services.await_held_call()).await.unwrap();
+        timeout(DEADLINE, shop.services.await_held_call()).await.unwrap();
         if let Some(request) = request.take_if(|_| disconnects) {
             request.hang_up().await;
         }
         app.process.term();
-        app.await_closed(TIMEOUT, Duration::from_millis(20)).await;
+        app.await_closed(DEADLINE, Duration::from_millis(20)).await;
         shop.services.resume.notify_one();
         if let Some(request) = request {
             assert_eq!(request.answer().await.unwrap().status(), 200);
         }
-        assert!(app.process.ended(TIMEOUT).await.success());
+        assert!(app.process.ended(DEADLINE).await.success());
         assert_eq!(deliver(&shop.start(&[]).await, order("acme", 1999)).await, "duplicate");
         assert_eq!(shop.services.called(), SHIPPED);
     }

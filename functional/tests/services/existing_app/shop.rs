@@ -1,27 +1,24 @@
 //! What `examples/existing-app` runs on: a store, the Pub/Sub emulator and its downstream services.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use functional::process::Instance;
 use functional::pubsub::PubSub;
 use functional::site::Site;
-use functional::wait;
+use functional::wait::DEADLINE;
 use http::Request;
 use pushonce_testing::Push;
 use serde_json::{Value, json};
 
 use super::fake_services::FakeServices;
 
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-
 pub(super) struct Shop {
     pub(super) services: Arc<FakeServices>,
     pubsub: PubSub,
     variables: Vec<(&'static str, String)>,
-    _site: Site,
+    pub(super) site: Site,
 }
 
 impl Shop {
@@ -35,7 +32,7 @@ impl Shop {
             pubsub.pull_from(topic, topic).await;
             variables.push((variable, pubsub.resource("topics", topic)));
         }
-        Self { services, pubsub, variables, _site: site }
+        Self { services, pubsub, variables, site }
     }
 
     pub(super) async fn start(&self, more: &[(&str, &str)]) -> Instance {
@@ -47,7 +44,7 @@ impl Shop {
 
     /// The data of the topic's message. Fails if it has another one.
     pub(super) async fn only_message(&self, topic: &str) -> Value {
-        let message = self.pubsub.pull(topic, TIMEOUT).await;
+        let message = self.pubsub.pull(topic, DEADLINE).await;
         assert_eq!(self.pubsub.left(topic).await, [Value::Null; 0]);
         serde_json::from_slice(&BASE64_STANDARD.decode(message["data"].as_str().unwrap()).unwrap()).unwrap()
     }
@@ -57,8 +54,7 @@ pub(super) fn order(tenant: &str, cents: u32) -> Request<Bytes> {
     Push::json(&json!({ "id": "1", "cents": cents })).path(format!("/t/{tenant}/orders")).request()
 }
 
-/// Delivers until the key is free and the store responds, and returns the outcome.
+/// Returns the outcome.
 pub(super) async fn deliver(app: &Instance, request: Request<Bytes>) -> String {
-    let attempt = async || Some(app.push(request.clone()).await).filter(|(status, _)| *status != 503);
-    wait::poll(TIMEOUT, Duration::from_millis(100), attempt).await.expect("the key stays blocked").1
+    app.push(request).await.1
 }

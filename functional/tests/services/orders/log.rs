@@ -2,10 +2,10 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::time::Duration;
 
 use functional::process::{Instance, plain};
 use functional::programs::program;
+use functional::wait::DEADLINE;
 use pushonce_testing::Push;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
@@ -37,7 +37,7 @@ async fn every_entry_of_a_push_joins_its_trace() {
         (plain("5").header("traceparent", "00-0"), "5", None),
     ] {
         assert_eq!(service.push(message.request()).await, (200, "ran".to_owned()));
-        service.process.await_log(Duration::from_secs(30), &format!("\"message\":\"ran orders:{id}\"")).await;
+        service.process.await_log(DEADLINE, &format!("\"message\":\"ran orders:{id}\"")).await;
         let entries = entries(&service);
         let entries: Vec<_> = entries.iter().filter(|entry| entry["message_id"] == id).collect();
         // One of the handler, one of the layer.
@@ -62,7 +62,7 @@ async fn a_filtered_log_keeps_failures_and_their_trace() {
         orders(&[("RUST_LOG", "warn"), ("SUPPLIER_URL", "http://u:4111-1111-1111-1111@127.0.0.1:1/")]).await;
     let message = Push::bytes(SECRET).header("traceparent", &format!("00-{ID}-00f067aa0ba902b7-00"));
     assert_eq!(service.push(message.request()).await, (500, "failed".to_owned()));
-    service.process.await_log(Duration::from_secs(30), "\"event\":\"failed\"").await;
+    service.process.await_log(DEADLINE, "\"event\":\"failed\"").await;
     let entries = entries(&service);
     let failed = entries.iter().find(|entry| entry["event"] == "failed").expect("an entry");
     assert_eq!(
@@ -96,7 +96,7 @@ async fn on_a_terminal(variables: &'static [(&'static str, &'static str)]) -> St
         child.wait().unwrap();
         text.lines().find(|line| line.contains("listening")).unwrap().to_owned()
     });
-    tokio::time::timeout(Duration::from_secs(60), read).await.expect("it listens").unwrap()
+    tokio::time::timeout(DEADLINE, read).await.expect("it listens").unwrap()
 }
 
 #[tokio::test]

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
-use functional::process::{Instance, built, plain};
+use functional::process::{Instance, plain};
+use functional::programs::program;
+use functional::wait::DEADLINE;
 use pushonce_testing::Push;
 
 use super::{get, orders};
@@ -21,7 +22,7 @@ async fn refused(program: &Path, variables: &[(&str, &str)], because: &str) {
         command.envs([MEMORY]);
     }
     command.env("PORT", "0").envs(variables.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(Duration::from_secs(60), command.output()).await;
+    let output = tokio::time::timeout(DEADLINE, command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("{variables:?} did not end")).expect("it starts");
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!((output.status.code(), error.lines().count()), (Some(1), 1), "{variables:?}: {error}");
@@ -32,7 +33,7 @@ async fn refused(program: &Path, variables: &[(&str, &str)], because: &str) {
 
 #[tokio::test]
 async fn a_wrong_setting_ends_the_start_with_one_line() {
-    let orders = built("orders").await;
+    let orders = program("orders");
     let verify = ("PUSHONCE_PUSH_AUTH", "verify");
     let cases: &[(&[(&str, &str)], &str)] = &[
         (
@@ -99,7 +100,7 @@ async fn good_settings_start_without_a_warning() {
 async fn doubtful_settings_start_with_a_warning() {
     let open = [CLOUD_RUN, MEMORY, ("PUSHONCE_PUSH_AUTH", "none")];
     let misspelt = [("PUSHONCE_STORE", ""), ("PUSHONCE_STROE", "redis://127.0.0.1")];
-    let program = built("orders").await;
+    let program = program("orders");
     // Without a store, the service creates a file in its folder.
     let in_a_folder = || {
         let mut command = plain(&program);

@@ -1,8 +1,8 @@
 //! Tests `CloudPubSub` with the real emulator: the received messages, also after a lost answer.
 
 use std::env;
-use std::time::Duration;
 
+use functional::wait::DEADLINE;
 use futures_util::future::join_all;
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce_submit::publish::CloudPubSub;
@@ -11,8 +11,6 @@ use serde_json::Value;
 use crate::publish::proxy::{Proxy, Speech};
 use crate::publish::pubsub::PubSub;
 use crate::publish::report;
-
-const LIMIT: Duration = Duration::from_secs(30);
 
 /// A topic with an ordered pull subscription.
 struct Site {
@@ -32,7 +30,7 @@ impl Site {
     async fn pulled(&self, count: usize) -> Vec<Value> {
         let mut pulled = Vec::new();
         while pulled.len() < count {
-            pulled.push(self.pubsub.pull("s", LIMIT).await);
+            pulled.push(self.pubsub.pull("s", DEADLINE).await);
         }
         pulled
     }

@@ -1,17 +1,14 @@
 //! Tests the example `pull_worker` as a process with the real emulator.
 
 use std::path::Path;
-use std::time::Duration;
 
 use functional::process::{Process, plain};
 use functional::temp_dir::TempDir;
+use functional::wait::DEADLINE;
 
 use crate::publish::pubsub::{Message, PubSub};
 use crate::publish::report;
 use functional::programs::program;
-
-/// The time limit of each wait.
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// A topic with a subscription, and a folder for the files of the workers.
 struct Site {
@@ -63,13 +60,13 @@ impl Worker {
             let unread = log.lines().enumerate().skip(self.lines_read);
             unread.filter(|(_, line)| line.contains(what)).nth(times - 1).map(|(index, _)| index + 1)
         };
-        self.lines_read = self.process.search_log(LIMIT, what, find).await;
+        self.lines_read = self.process.search_log(DEADLINE, what, find).await;
     }
 
     /// Waits for the worker's end and returns its log.
     async fn ends(mut self) -> String {
         self.says("stopped", 1).await;
-        let (status, log) = (self.process.ended(LIMIT).await, self.process.log());
+        let (status, log) = (self.process.ended(DEADLINE).await, self.process.log());
         assert!(status.success() && log.contains("acks_sent=true"), "{status}");
         log
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use functional::wait::{self, DEADLINE};
 use gcloud_sdk::tonic::Code;
 use pushonce::publish::{Message, PublishError, Publisher};
 use pushonce::{IdempotentLayer, Store};
@@ -16,7 +17,6 @@ use crate::publish::fake_pubsub::{Answer, FakePubSub};
 use crate::publish::proxy::{Proxy, Speech};
 
 const TOPIC: &str = "projects/p/topics/t";
-const LIMIT: Duration = Duration::from_secs(60);
 
 fn publisher(fake: &FakePubSub) -> CloudPubSub {
     CloudPubSub::builder().emulator(fake.host()).build().unwrap()
@@ -77,12 +77,26 @@ async fn a_reset_stream_is_unanswered_after_one_attempt() {
     assert!(error.may_have_published() && error.is_transient());
 }
 
+/// Publishes, and moves the clock to the publisher's timeout once the request has arrived.
+async fn time_out(
+    publisher: &CloudPubSub,
+    data: &'static str,
+    has_arrived: impl Fn() -> bool,
+) -> PublishError {
+    let skip_to_timeout = async {
+        assert!(wait::until(DEADLINE, Duration::from_millis(5), async || has_arrived()).await);
+        tokio::time::pause();
+        tokio::time::advance(DEADLINE).await;
+        tokio::time::resume();
+    };
+    tokio::join!(async { publisher.publish(TOPIC, &message(data)).await }, skip_to_timeout).0.unwrap_err()
+}
+
 #[tokio::test]
 async fn a_publish_without_an_answer_ends_at_its_deadline() {
     let fake = FakePubSub::start([Answer::Silence]).await;
-    let publisher =
-        CloudPubSub::builder().emulator(fake.host()).timeout(Duration::from_millis(300)).build().unwrap();
-    let error = publisher.publish(TOPIC, &message("once")).await.unwrap_err();
+    let publisher = CloudPubSub::builder().emulator(fake.host()).timeout(DEADLINE).build().unwrap();
+    let error = time_out(&publisher, "once", || !fake.asked().is_empty()).await;
     let asked = fake.asked();
     assert_eq!((kind(&error), asked.len()), ("unanswered", 1), "{error:?}");
     assert!(asked[0].headers.contains_key("grpc-timeout"), "{:?}", asked[0].headers);
@@ -94,10 +108,10 @@ async fn a_publish_without_an_answer_ends_at_its_deadline() {
 async fn the_next_publish_replaces_a_silent_connection() {
     let fake = FakePubSub::start([]).await;
     let proxy = Proxy::start(&fake.host(), Speech::Streams).await.unwrap();
-    let google = CloudPubSub::builder().emulator(proxy.address()).timeout(Duration::from_secs(2));
+    let google = CloudPubSub::builder().emulator(proxy.address()).timeout(DEADLINE);
     let publisher = google.build().unwrap();
     proxy.hold("unheard");
-    let error = publisher.publish(TOPIC, &message("unheard")).await.unwrap_err();
+    let error = time_out(&publisher, "unheard", || !proxy.is_waiting()).await;
     assert_eq!(kind(&error), "unanswered", "{error:?}");
     publisher.publish(TOPIC, &message("next")).await.unwrap();
     publisher.publish(TOPIC, &message("the same way")).await.unwrap();
@@ -220,7 +234,7 @@ async fn a_misspelt_topic_is_found_at_start() {
         let submitter = Submitter::new(Store::memory(), publisher.clone(), topic).checked();
         let errors = [
             layer().dead_letters(publisher.clone(), topic).check().err().map(|error| error.to_string()),
-            layer().slices(LIMIT, publisher.clone(), topic).check().err().map(|error| error.to_string()),
+            layer().slices(DEADLINE, publisher.clone(), topic).check().err().map(|error| error.to_string()),
             submitter.err().map(|error| error.to_string()),
         ];
         for error in errors {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use functional::pubsub::{Message, PubSub, Push};
 use functional::report;
 use functional::supplier::Supplier;
+use functional::wait::DEADLINE;
 use futures_util::future::join_all;
 use pushonce::sizing::Sizing;
 
@@ -20,10 +21,10 @@ async fn measure_pauses(sizing: &Sizing) -> Vec<Duration> {
     let (pubsub, endpoint) = (PubSub::from_env("backoff").await, Supplier::start().await);
     endpoint.answer(500, PAUSES);
     pubsub.topic("orders").await;
-    let options = Push::new().ack_deadline(600).retry(sizing.min_backoff, sizing.max_backoff);
+    let options = Push::new().retry(sizing.min_backoff, sizing.max_backoff);
     pubsub.push("push", "orders", &endpoint.url("/"), options).await;
     pubsub.publish("orders", Message::new("order")).await;
-    let pushes = endpoint.await_effects(Duration::from_secs(180), |pushes| pushes.len() > PAUSES).await;
+    let pushes = endpoint.await_effects(DEADLINE, |pushes| pushes.len() > PAUSES).await;
     pubsub.delete("push").await;
     pushes.windows(2).map(|pair| pair[1].at - pair[0].at).collect()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::post;
 use functional::local_server;
+use functional::wait::DEADLINE;
 use http::StatusCode;
 use pushonce::publish::Publisher;
 use pushonce::store::record::{Progress, State};
@@ -14,7 +15,7 @@ use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::Value;
 
 use crate::scenarios::pubsub::{Message, PubSub, Push};
-use crate::scenarios::stage::{SOON, Stage, key, scenarios};
+use crate::scenarios::stage::{Stage, key, scenarios};
 
 scenarios! {
     on one:
@@ -56,8 +57,8 @@ async fn a_handlers_dead_letter_looks_like_pubsubs_own(stage: &Stage) {
     let message = Message::new(b"\xff order").attribute("po_id", "po-1");
     let id = stage.pubsub.publish("orders", message).await;
 
-    let one = stage.pubsub.pull("dead-pull", SOON).await;
-    let other = stage.pubsub.pull("dead-pull", SOON).await;
+    let one = stage.pubsub.pull("dead-pull", DEADLINE).await;
+    let other = stage.pubsub.pull("dead-pull", DEADLINE).await;
     let of_handler = |letter: &Value| letter["attributes"].get("pushonce-dead-letter-reason").is_some();
     let (handlers, policys) = if of_handler(&one) { (one, other) } else { (other, one) };
     assert!(!of_handler(&policys), "{policys}");

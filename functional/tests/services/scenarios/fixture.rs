@@ -7,17 +7,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use functional::temp_dir::TempDir;
+use functional::wait::{self, DEADLINE};
 use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::scenarios::process::Process;
 use crate::scenarios::pubsub::{Message, PubSub, Push};
+use crate::scenarios::stage::POLL;
 use crate::scenarios::supplier::Supplier;
 use crate::scenarios::{client, report};
-
-/// A push takes 100 ms on an idle machine, but the machine may be busy.
-const SOON: Duration = Duration::from_secs(30);
 
 /// Creates the topic `orders`, and the subscription `charge`, which pushes to this path of a supplier.
 async fn subscribe(test: &str, path: &str, options: Push) -> (PubSub, Supplier) {
@@ -39,7 +38,7 @@ async fn a_wrapped_push_has_both_spellings_of_its_fields() {
     let message = Message::new("{\"po\":\"€1\"}").attribute("po_id", "42").ordering_key("po-42");
     let id = pubsub.publish("orders", message).await;
 
-    let push = endpoint.await_effects(SOON, |effects| !effects.is_empty()).await.remove(0);
+    let push = endpoint.await_effects(DEADLINE, |effects| !effects.is_empty()).await.remove(0);
     assert_eq!(push.path, "/orders?token=abc");
     assert_eq!(push.header("content-type"), Some("application/json"));
     assert_eq!(push.header("authorization"), None);
@@ -69,7 +68,7 @@ async fn an_unwrapped_push_is_the_data_with_attributes_as_headers() {
     // The data is UTF-8, because in unwrapped pushes this emulator replaces other bytes with U+FFFD.
     let id = pubsub.publish("orders", Message::new("€\0").attribute("po_id", "42")).await;
 
-    let push = endpoint.await_effects(SOON, |effects| !effects.is_empty()).await.remove(0);
+    let push = endpoint.await_effects(DEADLINE, |effects| !effects.is_empty()).await.remove(0);
     assert_eq!(push.body, "€\0");
     assert_eq!(push.header("x-goog-pubsub-message-id"), Some(id.as_str()));
     assert_eq!(push.header("po_id"), Some("42"));
@@ -87,7 +86,7 @@ async fn a_message_nacked_five_times_is_dead_lettered() {
     endpoint.answer(500, 6);
     pubsub.publish("orders", Message::new("poison").attribute("po_id", "42")).await;
 
-    let dead = pubsub.pull("dead-pull", SOON).await;
+    let dead = pubsub.pull("dead-pull", DEADLINE).await;
     assert_eq!(dead["data"], STANDARD.encode("poison"));
     assert_eq!(dead["attributes"]["po_id"], "42");
     assert_eq!(dead["attributes"]["CloudPubSubDeadLetterSourceDeliveryCount"], "5");
@@ -102,7 +101,7 @@ async fn a_nacked_message_waits_for_the_retry_policy() {
     endpoint.answer(503, 2);
     pubsub.publish("orders", Message::new("again")).await;
 
-    let pushes = endpoint.await_effects(SOON, |effects| effects.len() == 3).await;
+    let pushes = endpoint.await_effects(DEADLINE, |effects| effects.len() == 3).await;
     // The emulator keeps to the minimum backoff from the second retry on.
     let pause = pushes[2].at - pushes[1].at;
     assert!(pause >= Duration::from_millis(1800), "the second retry came after {pause:?}");
@@ -115,7 +114,7 @@ async fn an_open_push_is_repeated_at_the_ack_deadline() {
     endpoint.hold();
     let id = pubsub.publish("orders", Message::new("slow")).await;
 
-    let pushes = endpoint.await_effects(SOON, |effects| effects.len() == 2).await;
+    let pushes = endpoint.await_effects(DEADLINE, |effects| effects.len() == 2).await;
     for push in &pushes {
         let body: Value = serde_json::from_slice(&push.body).expect("JSON");
         assert_eq!(body["message"]["messageId"], id);
@@ -129,7 +128,7 @@ async fn ordered_pushes_of_one_key_come_one_at_a_time() {
     let (pubsub, endpoint) = subscribe("ordered", "/", Push::new().ordered()).await;
     endpoint.hold();
     pubsub.publish("orders", Message::new("a1").ordering_key("a")).await;
-    endpoint.await_effects(SOON, |effects| effects.len() == 1).await;
+    endpoint.await_effects(DEADLINE, |effects| effects.len() == 1).await;
     pubsub.publish("orders", Message::new("a2").ordering_key("a")).await;
     pubsub.publish("orders", Message::new("b1").ordering_key("b")).await;
 
@@ -137,10 +136,10 @@ async fn ordered_pushes_of_one_key_come_one_at_a_time() {
         let body: Value = serde_json::from_slice(body).expect("JSON");
         STANDARD.decode(body["message"]["data"].as_str().expect("text")).expect("base64")
     };
-    let pushes = endpoint.await_effects(SOON, |effects| effects.len() == 2).await;
+    let pushes = endpoint.await_effects(DEADLINE, |effects| effects.len() == 2).await;
     assert_eq!(data(&pushes[1].body), b"b1");
     endpoint.release();
-    let pushes = endpoint.await_effects(SOON, |effects| effects.len() == 3).await;
+    let pushes = endpoint.await_effects(DEADLINE, |effects| effects.len() == 3).await;
     assert_eq!(data(&pushes[2].body), b"a2");
     passed(&pubsub, "ordered_pushes_of_one_key_come_one_at_a_time").await;
 }
@@ -161,7 +160,7 @@ async fn the_test_supplier_counts_holds_and_fails_on_request() {
     assert_eq!(failed.status(), StatusCode::INTERNAL_SERVER_ERROR);
 
     let held = client::send_in_background(to, effect("e-1").expect("a request"));
-    supplier.await_effects(SOON, |effects| effects.len() == 2).await;
+    supplier.await_effects(DEADLINE, |effects| effects.len() == 2).await;
     let other = client::send(to, effect("e-2").expect("a request")).await.expect("an answer");
     assert_eq!(other.status(), StatusCode::OK);
     supplier.release();
@@ -172,34 +171,33 @@ async fn the_test_supplier_counts_holds_and_fails_on_request() {
     // An effect counts even if its caller hangs up.
     supplier.hold();
     let held = client::send_in_background(to, effect("e-3").expect("a request"));
-    supplier.await_effects(SOON, |effects| effects.len() == 4).await;
+    supplier.await_effects(DEADLINE, |effects| effects.len() == 4).await;
     held.hang_up().await;
     assert_eq!(supplier.count("e-3"), 1);
 }
 
 #[tokio::test]
 async fn a_test_process_can_be_stopped_continued_and_killed() {
+    let folder = TempDir::new("ticks");
     let mut ticking = Command::new("sh");
-    ticking.args(["-c", "n=0; while :; do n=$((n+1)); echo tick $n.; sleep 0.1; done"]);
+    // Unlike the log, the file never lags behind the process.
+    ticking.args(["-c", "while :; do echo >>ticks; echo tick; sleep 0.05; done"]).current_dir(folder.path());
+    let ticks = || std::fs::metadata(folder.path().join("ticks")).unwrap().len();
     let mut process = Process::start("ticking", ticking);
-    process.await_log(SOON, "tick 2.").await;
+    process.await_log(DEADLINE, "tick").await;
     process.stop().await;
-    let stood_at = process.log();
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    // One line may still have been in the pipe.
-    assert!(
-        process.log().lines().count() <= stood_at.lines().count() + 1,
-        "the process went on while stopped"
-    );
+    let stopped_at = ticks();
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(ticks(), stopped_at, "the process ran while it was stopped");
     process.cont();
-    process.await_log(SOON, "tick 5.").await;
+    assert!(wait::until(DEADLINE, POLL, async || ticks() > stopped_at).await, "the process does not resume");
     process.term();
-    assert_eq!(process.ended(SOON).await.signal(), Some(15));
+    assert_eq!(process.ended(DEADLINE).await.signal(), Some(15));
 
     let mut stubborn = Command::new("sh");
     stubborn.args(["-c", "trap '' TERM; echo ready; while :; do sleep 0.1; done"]);
     let mut process = Process::start("stubborn", stubborn);
-    process.await_log(SOON, "ready").await;
+    process.await_log(DEADLINE, "ready").await;
     process.term();
     process.kill_9().await;
 }
@@ -207,32 +205,24 @@ async fn a_test_process_can_be_stopped_continued_and_killed() {
 #[tokio::test]
 async fn the_summary_fails_if_a_server_was_not_tested() {
     let folder = TempDir::new("summary");
-    let ran = "memory\tlaw\ta\nmemory\tlaw\ta\nmemory\tlaw\tb\ndatastore-emulator\tlaw\ta\n\
-               firestore-emulator\tlaw\ta\n";
-    std::fs::write(folder.path().join("versions"), "datastore-emulator\t2.3.1\n").expect("written");
+    std::fs::write(folder.path().join("versions"), "pubsub-emulator\t0.8\n").expect("written");
     let summarize = async |ran: &str| {
         std::fs::write(folder.path().join("ran"), ran).expect("written");
         let mut summary = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/summary"));
-        let output = summary.env("PUSHONCE_TEST_REPORT", folder.path()).output().await.expect("it runs");
+        summary.arg("memory").env("PUSHONCE_TEST_REPORT", folder.path());
+        let output = summary.output().await.expect("it runs");
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    let (has_passed, text) = summarize(ran).await;
-    assert!(!has_passed, "{text}");
-    assert!(text.contains("nothing ran against it"), "{text}");
+    let laws = "memory\tlaw\ta\nmemory\tlaw\ta\nmemory\tlaw\tb\n";
+    let (has_passed, text) = summarize(laws).await;
+    assert!(!has_passed && text.contains("nothing ran against it"), "{text}");
 
-    // A store whose laws did not run counts as not tested.
-    let named = text.lines().filter_map(|line| line.split_whitespace().next());
-    let others = named.filter(|name| !ran.contains(name));
-    let rest: String = others
-        .map(|name| format!("{name}\t{}\ta\n", if name == "pubsub-emulator" { "test" } else { "law" }))
-        .collect();
-    let all = format!("{ran}{rest}");
-    let (has_passed, text) =
-        summarize(&all.replace("firestore-emulator\tlaw", "firestore-emulator\ttest")).await;
+    let all = format!("{laws}pubsub-emulator\ttest\ta\n");
+    let (has_passed, text) = summarize(&all.replace("law", "test")).await;
     assert!(!has_passed && text.contains("no law ran against it"), "{text}");
 
     let (has_passed, text) = summarize(&all).await;
     assert!(has_passed, "{text}");
     let first: Vec<_> = text.lines().next().expect("a line").split_whitespace().collect();
-    assert_eq!(first, ["memory", "in", "process", "2", "laws", "0", "tests"]);
+    assert_eq!(first, ["memory", "2", "laws", "0", "tests"]);
 }

@@ -37,7 +37,7 @@ fn fresh(mut document: Value) -> Value {
 }
 
 async fn records_of_the_first_version_are_understood(stage: &Stage) {
-    let a = stage.instance("a", 30).await;
+    let a = stage.instance("a").await;
     for (name, status, outcome, history) in [
         ("done", 204, "duplicate", None),
         ("claimed", 503, "in-progress", None),
@@ -57,7 +57,7 @@ async fn records_of_the_first_version_are_understood(stage: &Stage) {
 }
 
 async fn unknown_fields_of_a_newer_minor_survive_a_run(stage: &Stage) {
-    let a = stage.instance("a", 30).await;
+    let a = stage.instance("a").await;
     let key = key("messages", "m-1");
     let newer = golden("newer_minor");
     plant(stage, &key, &newer).await;
@@ -71,7 +71,7 @@ async fn unknown_fields_of_a_newer_minor_survive_a_run(stage: &Stage) {
 }
 
 async fn a_record_of_a_newer_major_is_never_changed(stage: &Stage) {
-    let a = stage.instance("a", 30).await;
+    let a = stage.instance("a").await;
     let key = key("messages", "m-1");
     plant(stage, &key, &golden("newer_major")).await;
     let before = stage.site.emulator().raw_read(&key).await;

@@ -2,22 +2,20 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
 use functional::local_server::LocalServer;
 use functional::pubsub::{PubSub, Push};
 use functional::site::Site;
-use functional::{report, root, wait};
+use functional::wait::{self, DEADLINE};
+use functional::{report, root};
 use http::StatusCode;
 use pushonce::{Ack, IdempotentLayer, Lease, PubSub as Data};
 use serde_json::{Value, json};
 
 use super::stage::POLL;
 use super::terminal::Terminal;
-
-const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Without the times, the ids and the order of the lines, which differ in each run.
 fn normalize(output: &str) -> Vec<String> {
@@ -82,11 +80,11 @@ async fn the_manual_shows_a_real_incident() {
         async |id| run(&format!("push projects/pushonce/topics/shop '{}'", json!({ "id": id }))).await;
 
     publish("po-1").await;
-    assert!(wait::until(TIMEOUT, POLL, async || run("failures").await.contains("no such template")).await);
+    assert!(wait::until(DEADLINE, POLL, async || run("failures").await.contains("no such template")).await);
     is_down.store(true, SeqCst);
     publish("po-2").await;
     for _ in 0..2 {
-        pubsub.pull("watch", TIMEOUT).await;
+        pubsub.pull("watch", DEADLINE).await;
     }
     is_fixed.store(true, SeqCst);
     is_down.store(false, SeqCst);

@@ -2,20 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Duration;
 
 use functional::process::{Process, free_port, plain};
 use functional::pubsub::PubSub;
+use functional::report;
 use functional::supplier::Supplier;
-use functional::{report, wait};
+use functional::wait::{self, DEADLINE};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::TcpStream;
 
-use super::stage::{POLL, SOON};
+use super::stage::POLL;
 use super::terminal::Terminal;
-
-/// `make local` may have to wait for another test's build.
-const START: Duration = Duration::from_secs(300);
 
 /// Sends Ctrl-C's signal to a process group when it is dropped, so that a failing test leaves no emulator behind.
 struct Interrupt(Pid);
@@ -35,15 +32,15 @@ async fn make_local_runs_its_examples_and_stops_everything() {
         .process_group(0);
     make.env_remove("PUBSUB_EMULATOR_HOST").env_remove("DATASTORE_EMULATOR_HOST");
     let mut local = Process::start("make local", make);
-    let interrupt = Interrupt(Pid::from_raw(local.await_number(SOON, "group ").await).unwrap());
-    local.await_log(START, "Ctrl-C stops").await;
+    let interrupt = Interrupt(Pid::from_raw(local.await_number(DEADLINE, "group ").await).unwrap());
+    local.await_log(DEADLINE, "Ctrl-C stops").await;
     // The console prints its address after it has begun to listen.
     let find_ports = |log: &str| {
         let port = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u16>().ok();
         let ports: BTreeSet<_> = log.split("127.0.0.1:").skip(1).filter_map(port).collect();
         (ports.len() == 4).then_some(ports)
     };
-    let ports = local.search_log(SOON, "two emulators, the service and the console", find_ports).await;
+    let ports = local.search_log(DEADLINE, "two emulators, the service and the console", find_ports).await;
     let log = local.log();
     let lines: Vec<_> =
         log.lines().filter(|line| line.starts_with("  export ") || line.starts_with("  pushonce ")).collect();
@@ -55,10 +52,10 @@ async fn make_local_runs_its_examples_and_stops_everything() {
     let [publish, show, publish_bad, receive, list] = commands[..] else { panic!("{commands:?}") };
     terminal.expect(&script(publish), 0, "published").await;
     let is_done = async || terminal.run(&script(show)).await.1.contains("done: it has succeeded");
-    assert!(wait::until(SOON, POLL, is_done).await);
+    assert!(wait::until(DEADLINE, POLL, is_done).await);
     terminal.expect(&script(publish_bad), 0, "published").await;
     local
-        .search_log(START, "60 rejections", |log| {
+        .search_log(DEADLINE, "60 rejections", |log| {
             (log.lines().filter(|line| line.contains("the message has no key")).count() >= 60).then_some(())
         })
         .await;
@@ -71,9 +68,9 @@ async fn make_local_runs_its_examples_and_stops_everything() {
         assert!(is_open(*port).await);
     }
     drop(interrupt);
-    local.ended(SOON).await;
+    local.ended(DEADLINE).await;
     for port in ports {
-        assert!(wait::until(SOON, POLL, async || !is_open(port).await).await, "{port} is still open");
+        assert!(wait::until(DEADLINE, POLL, async || !is_open(port).await).await, "{port} is still open");
     }
     report::test("pubsub-emulator", "make_local_runs_its_examples_and_stops_everything");
 }
@@ -105,7 +102,7 @@ async fn a_topic_pushes_to_each_of_its_routes() {
         .await;
     terminal.expect(&format!("{publish} --id 7"), 2, "Pub/Sub chooses").await;
     terminal.expect(&publish, 0, "published as message").await;
-    let pushes = service.await_effects(SOON, |pushes| pushes.len() == 2).await;
+    let pushes = service.await_effects(DEADLINE, |pushes| pushes.len() == 2).await;
     let mut paths: Vec<_> = pushes.iter().map(|push| push.path.as_str()).collect();
     paths.sort_unstable();
     assert_eq!(paths, ["/charge", "/mail"]);

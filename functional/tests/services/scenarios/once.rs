@@ -1,11 +1,13 @@
 //! Checks that a message runs once: after redelivery, on two instances at once, and over two subscriptions.
 
+use functional::wait::DEADLINE;
 use pushonce::store::record::{Ended, Progress, State};
 
+use crate::leases::LONG_LEASE;
 use crate::scenarios::client;
 use crate::scenarios::front::{Answer, Front};
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{SOON, Stage, by_hand, finish, key, order, scenarios};
+use crate::scenarios::stage::{Stage, by_hand, finish, key, order, scenarios};
 
 scenarios! {
     on both: a_message_runs_once a_message_that_comes_twice_at_once_runs_once;
@@ -17,11 +19,11 @@ scenarios! {
 }
 
 async fn a_message_runs_once(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let front = Front::of([&a]).await;
     let id = stage.publish_to(&front, Push::new()).await;
 
-    let answers = front.await_answers(SOON, |answers| !answers.is_empty()).await;
+    let answers = front.await_answers(DEADLINE, |answers| !answers.is_empty()).await;
     assert_eq!(answers, [Answer { path: "/".into(), status: 200, outcome: "ran".into() }]);
     let effects = stage.supplier.effects();
     assert_eq!((effects.len(), effects[0].history()), (1, "Fresh"));
@@ -47,13 +49,13 @@ async fn a_message_runs_once(stage: &Stage) {
 }
 
 async fn a_message_that_comes_twice_at_once_runs_once(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let first = stage.begin(&a, by_hand("/", "m-1")).await;
 
     let second = b.send(by_hand("/", "m-1")).await;
     assert_eq!(client::status_and_outcome(&second), (503, "in-progress".into()));
     let wait: u64 = second.headers()["retry-after"].to_str().expect("text").parse().expect("seconds");
-    assert!((1..=31).contains(&wait), "{wait}");
+    assert!((1..=LONG_LEASE.as_secs() + 1).contains(&wait), "{wait}");
 
     stage.supplier.release();
     assert_eq!(finish(first).await, (200, "ran".into()));
@@ -62,12 +64,12 @@ async fn a_message_that_comes_twice_at_once_runs_once(stage: &Stage) {
 }
 
 async fn a_nacked_message_runs_once_more(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let front = Front::of([&a, &b]).await;
     stage.supplier.answer(500, 1);
     let id = stage.publish_to(&front, Push::new()).await;
 
-    let answers = front.await_answers(SOON, |answers| answers.iter().any(Answer::acks)).await;
+    let answers = front.await_answers(DEADLINE, |answers| answers.iter().any(Answer::acks)).await;
     let outcomes: Vec<_> = answers.iter().map(|answer| (answer.status, answer.outcome.as_str())).collect();
     assert_eq!(outcomes, [(500, "failed"), (200, "ran")]);
     let effects = stage.supplier.effects();
@@ -80,7 +82,7 @@ async fn a_nacked_message_runs_once_more(stage: &Stage) {
 }
 
 async fn two_subscriptions_of_one_consumer_run_a_message_once(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let front = Front::of([&a, &b]).await;
     stage.pubsub.topic("orders").await;
     stage.subscribe("first", "orders", &front.url("/?first"), Push::new()).await;
@@ -89,20 +91,20 @@ async fn two_subscriptions_of_one_consumer_run_a_message_once(stage: &Stage) {
 
     let acked = |answers: &[Answer], path| answers.iter().any(|answer| answer.path == path && answer.acks());
     let both = |answers: &[Answer]| acked(answers, "/?first") && acked(answers, "/?second");
-    let answers = front.await_answers(SOON, both).await;
+    let answers = front.await_answers(DEADLINE, both).await;
     assert_eq!(answers.iter().filter(|answer| answer.outcome == "ran").count(), 1, "{front}");
     assert_eq!(stage.supplier.effects().len(), 1);
 }
 
 async fn two_consumers_of_one_topic_each_run_a_message(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let front = Front::of([&a, &b]).await;
     stage.pubsub.topic("orders").await;
     stage.subscribe("messages", "orders", &front.url("/"), Push::new()).await;
     stage.subscribe("status", "orders", &front.url("/status"), Push::new()).await;
     let id = stage.pubsub.publish("orders", order("po-1")).await;
 
-    let answers = front.await_answers(SOON, |answers| answers.len() == 2).await;
+    let answers = front.await_answers(DEADLINE, |answers| answers.len() == 2).await;
     assert!(answers.iter().all(|answer| answer.outcome == "ran"), "{front}");
     let effects = stage.supplier.effects();
     assert_eq!(effects.len(), 2);
@@ -113,15 +115,15 @@ async fn two_consumers_of_one_topic_each_run_a_message(stage: &Stage) {
 }
 
 async fn an_order_published_twice_runs_once_under_its_business_key(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let front = Front::of([&a, &b]).await;
     stage.push_orders_to(&front.url("/orders"), Push::new()).await;
     let first = stage.pubsub.publish("orders", order("po-1")).await;
-    front.await_answers(SOON, |answers| answers.len() == 1).await;
+    front.await_answers(DEADLINE, |answers| answers.len() == 1).await;
     let second = stage.pubsub.publish("orders", order("po-1")).await;
     assert_ne!(first, second);
 
-    let answers = front.await_answers(SOON, |answers| answers.len() == 2).await;
+    let answers = front.await_answers(DEADLINE, |answers| answers.len() == 2).await;
     assert_eq!(answers[1], Answer { path: "/orders".into(), status: 204, outcome: "duplicate".into() });
     assert_eq!(stage.supplier.effects().len(), 1);
     let record = stage.record(&key("orders", "po-1")).await.record;

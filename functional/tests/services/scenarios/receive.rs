@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
 use functional::process::{Process, plain};
 use functional::programs::program;
 use functional::pubsub::{Message, PubSub, Push};
+use functional::report;
 use functional::site::Site;
-use functional::{report, wait};
+use functional::wait::{self, DEADLINE};
 use pushonce::inbox::Inbox;
 use pushonce::pubsub::dead_letter::{DELIVERY_COUNT, PUBLISH_TIME, SUBSCRIPTION, SUBSCRIPTION_PROJECT};
 use pushonce::{Ack, DeadLetter, Delivery, Failure, IdempotentLayer, Lease};
 use pushonce_testing::support::fake_topic::FakeTopic;
 
-use super::stage::{POLL, SOON};
+use super::stage::POLL;
 use super::terminal::Terminal;
 
 const LETTERS: usize = 250;
@@ -45,7 +45,7 @@ async fn a_kill_or_a_failing_store_loses_no_dead_letter() {
     let mut command = plain(&program("pushonce"));
     command.args(["receive", &name, "--emulator"]).envs(site.variables());
     let mut killed = Process::start("receive", command);
-    killed.await_log(Duration::from_secs(60), ": stored").await;
+    killed.await_log(DEADLINE, ": stored").await;
     killed.kill_9().await;
 
     // A busy emulator may take longer than one run to redeliver the messages of the killed one.
@@ -53,7 +53,7 @@ async fn a_kill_or_a_failing_store_loses_no_dead_letter() {
         terminal.expect(&receive, 0, "doesn't prove that the subscription is empty").await;
         Inbox::new(site.store()).failures().await.unwrap().found.len() == LETTERS
     };
-    assert!(wait::until(4 * SOON, POLL, is_complete).await);
+    assert!(wait::until(DEADLINE, POLL, is_complete).await);
     let redrive = "pushonce redrive --all --topic projects/p/topics/t --dry-run --emulator --subscription";
     terminal.expect(&format!("{redrive} orders-push"), 0, &format!("Never ran: {LETTERS}.")).await;
     terminal.expect(&format!("{redrive} orders"), 0, "It has some of orders-push").await;
@@ -83,7 +83,7 @@ async fn a_dry_run_or_a_typo_acks_nothing() {
             ids.extend(pubsub.left("dead").await.iter().map(|left| left["message"]["messageId"].to_string()));
             ids.len() == count
         };
-        assert!(wait::until(SOON, POLL, are_back).await, "{} of {count}", ids.len());
+        assert!(wait::until(DEADLINE, POLL, are_back).await, "{} of {count}", ids.len());
     }
     assert_eq!(Inbox::new(site.store()).failures().await.unwrap().found.len(), 0);
 

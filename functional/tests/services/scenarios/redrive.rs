@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use axum::Router;
 use axum::routing::post;
 use functional::listing::all_pages;
-use functional::{local_server, wait};
+use functional::local_server;
+use functional::wait::{self, DEADLINE};
 use pushonce::inbox::{Inbox, Redriven, Source, StoredRequest};
 use pushonce::publish::Publisher;
 use pushonce::{Ack, DeadLetter, Failure, IdempotentLayer};
@@ -16,7 +17,7 @@ use pushonce_submit::{Submitter, TaskId, TaskState, Tasks};
 use serde_json::json;
 
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{POLL, SOON, Stage, scenarios};
+use crate::scenarios::stage::{POLL, Stage, scenarios};
 
 scenarios! {
     on one:
@@ -79,14 +80,14 @@ impl<'a> World<'a> {
         let task =
             async || self.tasks.get(id).await.expect("the store answers").expect("the task has a record");
         assert!(
-            wait::until(SOON, POLL, async || task().await.state == state).await,
+            wait::until(DEADLINE, POLL, async || task().await.state == state).await,
             "the task is not {state}"
         );
     }
 
     /// Waits for the only dead letter, which can arrive after its task has failed.
     async fn only(&self) -> StoredRequest {
-        let listed = wait::poll(SOON, POLL, async || {
+        let listed = wait::poll(DEADLINE, POLL, async || {
             let list = async |page| self.letters.letters(&page).await.map(|it| (it.found, it.next)).unwrap();
             let listed = all_pages(list).await;
             let is_received =
@@ -112,7 +113,7 @@ impl<'a> World<'a> {
         assert!(matches!(redriven, Redriven::Published(_)), "{redriven:?}");
         self.await_task(id, TaskState::Completed).await;
         let is_deleted = async || self.letters.show(&entry.id).await.unwrap().is_none();
-        assert!(wait::until(SOON, POLL, is_deleted).await, "the copy's success has left the payload");
+        assert!(wait::until(DEADLINE, POLL, is_deleted).await, "the copy's success has left the payload");
         redrive().to(&self.publisher, &self.topic()).await.expect_err("nothing is left to redrive");
         assert_eq!(self.runs.load(Ordering::SeqCst), 1);
         entry

@@ -11,8 +11,9 @@ use base64::prelude::BASE64_STANDARD;
 use chrono::{TimeDelta, Utc};
 use functional::local_server::LocalServer;
 use functional::pubsub::{PubSub, Push};
+use functional::report;
 use functional::site::Site;
-use functional::{report, wait};
+use functional::wait::{self, DEADLINE};
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use pushonce::__private::letters::{self, Origins};
@@ -24,7 +25,7 @@ use pushonce_submit::dead_letter::receiver;
 use serde_json::json;
 use tokio::sync::RwLock;
 
-use super::stage::{POLL, SOON};
+use super::stage::POLL;
 use super::terminal::Terminal;
 
 type Effects = Arc<Mutex<BTreeMap<String, usize>>>;
@@ -136,7 +137,7 @@ impl Incident {
             }
             found.len() >= count
         };
-        assert!(wait::until(SOON, POLL, has_all).await, "{found:?}");
+        assert!(wait::until(DEADLINE, POLL, has_all).await, "{found:?}");
         found.into_values().collect()
     }
 }
@@ -175,13 +176,13 @@ async fn two_subscriptions_run_each_order_once() {
             assert_eq!(printed.matches("held back: it equals another").count(), held_back, "{printed}");
         }
     }
-    assert!(wait::until(SOON, POLL, async || it.effects.lock().unwrap().len() == 8).await);
+    assert!(wait::until(DEADLINE, POLL, async || it.effects.lock().unwrap().len() == 8).await);
     // The held-back letter stays listed, and `show` has what matches it to its key.
     let held_back = format!("id=$({} --json 2>/dev/null | cut -d'\"' -f4)", it.redrive("a"));
     let show = format!("{held_back}; pushonce show $id --emulator; pushonce discard $id --emulator");
     it.terminal.expect(&show, 0, ":01.250Z").await;
     let is_over = async || it.terminal.run("pushonce failures --emulator").await.1.contains("Nothing needs");
-    assert!(wait::until(SOON, POLL, is_over).await);
+    assert!(wait::until(DEADLINE, POLL, is_over).await);
     it.terminal.expect("pushonce list --status discarded --emulator", 0, " 3 discarded.").await;
     for route in ["a", "b"] {
         it.pubsub.delete(route).await;
@@ -316,7 +317,7 @@ async fn a_copy_that_was_stored_without_a_key_runs_once_by_replay_and_retry() {
     }
     it.forward("a", "po-1", 1, 101, "").await;
     it.terminal.expect(&it.redrive("a"), 0, "Never ran: 1.").await;
-    let copy = wait::poll(SOON, POLL, async || it.pubsub.left("tap").await.pop()).await.unwrap();
+    let copy = wait::poll(DEADLINE, POLL, async || it.pubsub.left("tap").await.pop()).await.unwrap();
     for route in ["a", "b"] {
         it.pubsub.delete(route).await;
     }

@@ -2,7 +2,6 @@
 //! up, the fix, and the commands of the runbook.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -12,17 +11,18 @@ use functional::front::Front;
 use functional::local_server::LocalServer;
 use functional::process::Instance;
 use functional::pubsub::{PubSub, Push};
+use functional::report;
 use functional::site::Site;
 use functional::supplier::{Effect, Supplier};
-use functional::{report, wait};
+use functional::wait::{self, DEADLINE};
 use http::{HeaderMap, Request, StatusCode, Uri};
 use serde_json::Value;
 
 use super::stage::POLL;
 use super::terminal::Terminal;
+use crate::leases::{LONG_LEASE, expire};
 
 const ATTEMPTS: usize = 12;
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Service {
@@ -77,7 +77,7 @@ async fn deploy(
     };
     let app = Router::new().fallback(handler).with_state([bank.url("/charge"), supplier.url("/supply")]);
     let (app, mut variables) = (LocalServer::start(app).await, site.variables());
-    variables.push(("PUSHONCE_LEASE_SECONDS", "8".to_owned()));
+    variables.push(("PUSHONCE_LEASE_SECONDS", LONG_LEASE.as_secs().to_string()));
     variables.extend(match service {
         Service::Orders => vec![("SUPPLIER_URL", supplier.url("/supply"))],
         Service::Proxied => vec![
@@ -115,14 +115,13 @@ async fn play(service: Service) {
     // The module's backoff is left out, because it would take hours.
     tokio::join!(pubsub.topic("orders"), pubsub.topic("orders-dead-letter"));
     pubsub.pull_from("orders-dead-letter", "orders-dead-letter").await;
-    let options =
-        Push::new().ack_deadline(600).dead_letter("orders-dead-letter", ATTEMPTS.try_into().unwrap());
+    let options = Push::new().dead_letter("orders-dead-letter", ATTEMPTS.try_into().unwrap());
     pubsub.push("orders-push", "orders", &front.url("/"), options).await;
     let publish =
         async |order| terminal.expect(&format!("pushonce push {topic} {order}"), 0, "published").await;
     let await_runs = async |count| {
         front
-            .await_answers(TIMEOUT, |all| {
+            .await_answers(DEADLINE, |all| {
                 all.iter().filter(|answer| answer.outcome == "ran").count() >= count
             })
             .await;
@@ -133,16 +132,19 @@ async fn play(service: Service) {
     assert_eq!(front.repeat_last().await, 204);
 
     supplier.hold();
-    publish("po-2").await;
-    supplier.await_effects(TIMEOUT, |effects| effects.len() == 2).await;
+    let published = publish("po-2").await;
+    let (_, rest) = published.split_once("published as message ").unwrap();
+    let id: String = rest.chars().take_while(char::is_ascii_digit).collect();
+    supplier.await_effects(DEADLINE, |effects| effects.len() == 2).await;
     front.turn_to([&second.0]);
     first.0.process.kill_9().await;
+    expire(&site.store(), &format!("messages:{id}")).await;
     await_runs(2).await;
 
     front.turn_to([&bad.0]);
     publish("po-3").await;
     publish("po-4").await;
-    broken.await_effects(TIMEOUT, |effects| effects.len() == 2 * ATTEMPTS).await;
+    broken.await_effects(DEADLINE, |effects| effects.len() == 2 * ATTEMPTS).await;
     let [receive, replay] = ["pushonce receive", "pushonce replay"].map(|name| commands(&pubsub, name));
     terminal.expect("pushonce failures --emulator", 0, "pushonce receive SUBSCRIPTION").await;
     terminal.expect(&receive, 0, "2 dead letters stored").await;
@@ -156,7 +158,7 @@ async fn play(service: Service) {
     let is_over = async || {
         terminal.run("pushonce failures --scan --emulator").await.1.contains("Nothing needs attention")
     };
-    assert!(wait::until(TIMEOUT, POLL, is_over).await);
+    assert!(wait::until(DEADLINE, POLL, is_over).await);
     terminal.expect(&replay, 0, "Nothing needs attention").await;
 
     // Only the kill repeats a request that has had its effect.

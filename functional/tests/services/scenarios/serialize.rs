@@ -3,12 +3,13 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use functional::wait::DEADLINE;
 use pushonce::store::record::State;
 
 use crate::scenarios::client;
 use crate::scenarios::front::{Answer, Front};
 use crate::scenarios::pubsub::Push;
-use crate::scenarios::stage::{SOON, Stage, finish, key, order, scenarios};
+use crate::scenarios::stage::{Stage, finish, key, order, scenarios};
 
 scenarios! {
     on one:
@@ -17,7 +18,7 @@ scenarios! {
 }
 
 async fn messages_of_one_order_run_one_at_a_time(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let front = Front::of([&a, &b]).await;
     stage.supplier.take_time(Duration::from_millis(300), 6);
     stage.push_orders_to(&front.url("/status"), Push::new()).await;
@@ -27,7 +28,7 @@ async fn messages_of_one_order_run_one_at_a_time(stage: &Stage) {
     }
 
     let acked = |answers: &[Answer]| answers.iter().filter(|answer| answer.acks()).count() == 6;
-    front.await_answers(SOON, acked).await;
+    front.await_answers(DEADLINE, acked).await;
     let effects = stage.supplier.effects();
     assert!(effects.iter().all(|effect| effect.alongside == 0), "{}", stage.supplier);
     assert_eq!(effects.len(), 6);
@@ -38,7 +39,7 @@ async fn messages_of_one_order_run_one_at_a_time(stage: &Stage) {
 }
 
 async fn messages_of_another_order_do_not_wait(stage: &Stage) {
-    let (a, b) = tokio::join!(stage.instance("a", 30), stage.instance("b", 30));
+    let (a, b) = tokio::join!(stage.instance("a"), stage.instance("b"));
     let update = |po_id, id| order(po_id).request("/status", id, 1);
     let first = stage.begin(&a, update("po-1", "m-1")).await;
     assert_eq!(b.push(update("po-2", "m-2")).await, (200, "ran".into()));

@@ -1,6 +1,6 @@
 //! The set-up of a scenario: a store, the Pub/Sub emulator, a supplier, and instances of the service.
 
-use functional::wait;
+use functional::wait::{self, DEADLINE};
 use pushonce::Store;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use pushonce::key::{IntoKey, Key};
 use pushonce::store::Stored;
 use pushonce::store::record::State;
 
+use crate::leases::LONG_LEASE;
 use crate::scenarios::client::InFlight;
 use crate::scenarios::front::Front;
 use crate::scenarios::process::Instance;
@@ -19,8 +20,6 @@ use crate::scenarios::site::Site;
 use crate::scenarios::supplier::Supplier;
 use crate::scenarios::{client, report};
 
-/// Generous, because the machine may be busy.
-pub(crate) const SOON: Duration = Duration::from_secs(30);
 pub(crate) const POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Stage {
@@ -47,13 +46,17 @@ impl Stage {
         }
     }
 
-    /// Starts an instance of the service with this lease.
-    pub(crate) async fn instance(&self, name: &str, lease_seconds: u32) -> Instance {
+    /// Starts an instance of the service, whose leases expire only when they are aged.
+    pub(crate) async fn instance(&self, name: &str) -> Instance {
+        self.instance_with_lease(name, LONG_LEASE).await
+    }
+
+    pub(crate) async fn instance_with_lease(&self, name: &str, lease: Duration) -> Instance {
         let mut variables = self.site.variables();
         variables.extend([
             ("SUPPLIER_URL", self.supplier.url("/supply")),
-            ("PUSHONCE_LEASE_SECONDS", lease_seconds.to_string()),
-            ("PUSHONCE_TTL_SECONDS", "600".to_owned()),
+            ("PUSHONCE_LEASE_SECONDS", lease.as_secs().to_string()),
+            ("PUSHONCE_TTL_SECONDS", "3600".to_owned()),
             // The tests search the logs.
             ("NO_COLOR", "1".to_owned()),
         ]);
@@ -83,18 +86,18 @@ impl Stage {
     pub(crate) async fn begin(&self, on: &Instance, request: Request<Bytes>) -> InFlight {
         self.supplier.hold();
         let pushed = client::send_in_background(on.address(), request);
-        self.supplier.await_effects(SOON, |effects| effects.len() == 1).await;
+        self.supplier.await_effects(DEADLINE, |effects| effects.len() == 1).await;
         pushed
     }
 
     /// Waits until the key's record has this state, and returns it.
     pub(crate) async fn await_state(&self, key: &Key, state: State) -> Stored {
         let mut last = None;
-        let reached = wait::poll(SOON, POLL, async || {
+        let reached = wait::poll(DEADLINE, POLL, async || {
             last = self.store.read(key).await.expect("the store answers");
             last.clone().filter(|stored| stored.record.state == state)
         });
-        reached.await.unwrap_or_else(|| panic!("{key} is not {state:?} after {SOON:?}: {last:?}"))
+        reached.await.unwrap_or_else(|| panic!("{key} is not {state:?} after {DEADLINE:?}: {last:?}"))
     }
 
     pub(crate) async fn record(&self, key: &Key) -> Stored {
@@ -123,17 +126,6 @@ pub(crate) fn key(consumer: &str, text: &str) -> Key {
 /// Waits for the response to a push, and returns its status and outcome.
 pub(crate) async fn finish(push: InFlight) -> (u16, String) {
     client::status_and_outcome(&push.answer().await.expect("an answer"))
-}
-
-/// Pushes message `m-1` until it is acked, as Pub/Sub does, and returns every answer.
-pub(crate) async fn push_until_acked(to: &Instance) -> Vec<(u16, String)> {
-    let mut answers = Vec::new();
-    let acked = wait::until(SOON, POLL, async || {
-        answers.push(to.push(by_hand("/", "m-1")).await);
-        matches!(answers.last(), Some((200 | 204, _)))
-    });
-    assert!(acked.await, "not acked in {SOON:?}: {answers:?}");
-    answers
 }
 
 /// A push of a message of order `po-1` with this id.
@@ -169,7 +161,7 @@ macro_rules! scenarios {
             async fn $scenario() {
                 let site = crate::scenarios::site::Site::$server().await;
                 let stage = crate::scenarios::stage::Stage::set(stringify!($scenario), site).await;
-                functional::wait::bounded(super::$scenario(&stage)).await;
+                super::$scenario(&stage).await;
                 stage.passed().await;
             }
         )*

@@ -1,19 +1,17 @@
 //! The runbook's store outage, in which an instance stops before it can record a success.
 
-use std::time::Duration;
-
 use functional::emulator::Emulator;
 use functional::process::Instance;
 use functional::proxy::{Proxy, Speech};
+use functional::report;
 use functional::site::Site;
 use functional::supplier::Supplier;
-use functional::{report, wait};
+use functional::wait::DEADLINE;
 use serde_json::Value;
 
-use super::stage::{POLL, by_hand};
+use super::stage::by_hand;
 use super::terminal::Terminal;
-
-const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::leases::{LONG_LEASE, expire};
 
 /// The section's shell block, with a fake `gcloud` that prints these keys.
 fn commands(keys: &[String]) -> String {
@@ -35,7 +33,7 @@ async fn an_unrecorded_success_does_not_run_again_after_the_runbook() {
     variables.retain(|(name, _)| *name != "DATASTORE_EMULATOR_HOST");
     variables.extend([
         ("DATASTORE_EMULATOR_HOST", network.address()),
-        ("PUSHONCE_LEASE_SECONDS", "15".to_owned()),
+        ("PUSHONCE_LEASE_SECONDS", LONG_LEASE.as_secs().to_string()),
         ("SUPPLIER_URL", supplier.url("/supply")),
     ]);
     let variables: Vec<_> = variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -44,12 +42,12 @@ async fn an_unrecorded_success_does_not_run_again_after_the_runbook() {
 
     supplier.hold();
     let lose_store = async {
-        supplier.await_effects(TIMEOUT, |effects| effects.len() == 2).await;
+        supplier.await_effects(DEADLINE, |effects| effects.len() == 2).await;
         network.go_down();
         supplier.release();
     };
     assert_eq!(tokio::join!(first.push(by_hand("/", "m-2")), lose_store).0, (200, "uncertain".into()));
-    first.process.await_log(TIMEOUT, "uncertain messages:m-2").await;
+    first.process.await_log(DEADLINE, "uncertain messages:m-2").await;
     first.process.kill_9().await;
     let log = first.process.log();
     let entries: Vec<Value> = log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
@@ -58,8 +56,8 @@ async fn an_unrecorded_success_does_not_run_again_after_the_runbook() {
     network.come_back();
 
     let terminal = Terminal { variables: site.variables() };
-    let is_stuck = async || terminal.run("pushonce show messages:m-2 --emulator").await.1.contains("stuck");
-    assert!(wait::until(TIMEOUT, POLL, is_stuck).await);
+    expire(&site.store(), "messages:m-2").await;
+    terminal.expect("pushonce show messages:m-2 --emulator", 0, "stuck").await;
     terminal.expect("pushonce show messages:m-2 --emulator", 0, "has an `uncertain` entry for its key").await;
 
     // The first key stands for a success that its instance has recorded after all.

@@ -73,7 +73,7 @@ async fn send(port: u16, connection: u64, every: Duration, length: Duration) -> 
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let began = Instant::now();
-    while began.elapsed() < length {
+    while began.elapsed() < length || sent.duplicates == 0 {
         ticks.tick().await;
         sent.messages += 1;
         let body = body(&format!("{connection}-{}", sent.messages));

@@ -7,6 +7,7 @@
 use functional::process::{Instance, Process};
 use functional::server::Server;
 use functional::temp_dir::TempDir;
+use functional::wait::DEADLINE;
 use functional::{number_from_env, report};
 
 mod leak_check;
@@ -25,7 +26,6 @@ const SMOKE: u64 = 5;
 const RATE: u64 = 100;
 /// The number of samples: enough for a graph, and rare enough to cost nothing.
 const SAMPLES: u64 = 360;
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_and_open_files_stay_flat_under_a_steady_load() {
@@ -82,7 +82,7 @@ fn sample(service: &Process, at: Duration) -> Sample {
 /// Ends the service with SIGTERM, as Cloud Run does. Returns the faults: a bad exit or unexpected log lines.
 async fn shut_down(mut service: Process) -> Vec<String> {
     service.term();
-    let (status, log) = (service.ended(SHUTDOWN_TIMEOUT).await, service.last_words().await);
+    let (status, log) = (service.ended(DEADLINE).await, service.last_words().await);
     let exit = (!status.success()).then(|| format!("the service ended with {status}"));
     exit.into_iter().chain(log.lines().take(5).map(|line| format!("unexpected log line: {line}"))).collect()
 }

@@ -14,7 +14,7 @@ macro_rules! on_both {
         $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
             let database = crate::surroundings::databases::private_server::Own::<$database>::start().await;
-            functional::wait::bounded(super::$name(database)).await;
+            super::$name(database).await;
             let server = <$database as crate::surroundings::databases::sql::Server>::SHORT;
             crate::surroundings::databases::report::test(server, concat!("databases::", stringify!($name)));
         })+

@@ -1,29 +1,29 @@
 //! Tests handlers whose vendor hangs or answers too late, that block their thread, or that use up the memory.
 
 use functional::temp_dir::TempDir;
+use functional::wait::{self, DEADLINE};
 use pushonce::Store;
-use pushonce_testing::support::deadline::Deadline;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
-use bytes::Bytes;
-use http::Request;
+use pushonce::key::IntoKey as _;
 use pushonce::store::{self, Memory};
-use pushonce::{Ack, Delivery, Failure, History, IdempotentLayer, Lease, Outcome};
+use pushonce::{Delivery, History, IdempotentLayer, Lease, Outcome};
+use pushonce_core::execution::{DEFAULT_LEASE, DEFAULT_TIME_LIMIT};
 use pushonce_testing::{Ending, Push, PushSimulator, TokioClock};
 use tokio::process::Command;
 
-use crate::surroundings::client;
-use crate::surroundings::fleet::{PATIENCE, push, push_until_acked};
+use crate::leases::{LONG_LEASE, expire};
+use crate::surroundings::fleet::push;
 use crate::surroundings::process::{Instance, Process, listen};
-use crate::surroundings::supplier::{AtWork, Supplier};
+use crate::surroundings::supplier::AtWork;
 use functional::sql::TestDb;
 
-const LEASE: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(100);
 
 fn app<H, T>(handler: H, layer: IdempotentLayer) -> Router
 where
@@ -74,31 +74,31 @@ async fn a_hanging_vendor_delays_no_other_message() {
     // Handlers hang for the time limit of 15 minutes, out of 20 minutes of messages.
     let most = most.load(Ordering::SeqCst);
     assert!((3400..3800).contains(&most), "{most} handlers were at work");
-    tokio::time::sleep(pushonce_core::execution::DEFAULT_TIME_LIMIT).await;
+    tokio::time::sleep(DEFAULT_TIME_LIMIT).await;
     assert_eq!(at_work.load(Ordering::SeqCst), 0, "handlers are still at work");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_timeout_the_message_runs_again() {
-    let vendor = Supplier::start().await;
-    let at = vendor.address();
+    let clock = Arc::new(TokioClock::new());
+    let store = Store::new(Memory::with_clock(clock.clone())).with_clock(clock);
+    let fences = Arc::<Mutex<Vec<u64>>>::default();
+    let seen = fences.clone();
     let handler = async move |lease: Lease| {
-        let request = Request::post("/charge").header("pushonce-fence", lease.fence());
-        client::send(at, request.body(Bytes::new())?).await?;
-        Ok::<_, Failure>(Ack)
+        seen.lock().unwrap().push(lease.fence());
+        if lease.history() == History::Fresh {
+            pending::<()>().await;
+        }
     };
-    let layer = IdempotentLayer::new("charge", Arc::new(Memory::new())).lease(LEASE).time_limit(LEASE);
     // The copy waits for at most one lease.
-    let app = app(handler, layer.wait(LEASE));
-    vendor.hold();
+    let app =
+        app(handler, IdempotentLayer::new("charge", store).time_limit(DEFAULT_LEASE).wait(DEFAULT_LEASE));
     let first = message("m-1", "the vendor").send(&app).await;
     assert_eq!((first.status.as_u16(), first.outcome), (504, Some(Outcome::Failed)));
-    vendor.release();
     let second = message("m-1", "the vendor").send(&app).await;
     assert_eq!((second.status.as_u16(), second.outcome), (200, Some(Outcome::Ran)));
-    let effects = vendor.effects();
-    assert_eq!(effects.len(), 2);
-    assert!(effects[1].fence() > effects[0].fence());
+    let fences = fences.lock().unwrap();
+    assert!(fences.len() == 2 && fences[1] > fences[0], "{fences:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -119,48 +119,33 @@ async fn blocking_work_keeps_its_key_and_delays_no_other_on_sqlite() {
     block_a_thread(store::connect(&db.url).unwrap()).await;
 }
 
+/// The handler blocks its thread until its lease has been renewed, which takes a third of the default lease.
 async fn block_a_thread(store: Store) {
-    let runs = Arc::new(AtomicUsize::new(0));
-    let count = runs.clone();
+    let (runs, (unblock, unblocked)) = (Arc::new(AtomicUsize::new(0)), mpsc::channel::<()>());
+    let (count, unblocked) = (runs.clone(), Arc::new(Mutex::new(unblocked)));
     let handler = async move |delivery: Delivery| {
         if delivery.attribute("asks") == Some("a thread") {
             count.fetch_add(1, Ordering::SeqCst);
-            std::thread::sleep(2 * LEASE);
+            let _ = unblocked.lock().unwrap().recv();
         }
     };
-    let layer = IdempotentLayer::new("charge", store).lease(LEASE).wait(Duration::ZERO);
-    let app = app(handler, layer);
-    let blocking = app.clone();
-    let blocked = tokio::spawn(async move { decided(&blocking, &message("m-1", "a thread")).await });
-    let deadline = Deadline::until("the handler has begun");
-    while runs.load(Ordering::SeqCst) == 0 {
-        deadline.check();
-        tokio::task::yield_now().await;
-    }
-    let mut served = 0;
-    while !blocked.is_finished() {
-        let copy = decided(&app, &message("m-1", "a thread")).await;
-        assert!(matches!(copy, Outcome::InProgress | Outcome::Duplicate), "{copy:?}");
-        assert_eq!(decided(&app, &message(&format!("healthy-{served}"), "nothing")).await, Outcome::Ran);
-        served += 1;
-        tokio::time::sleep(LEASE / 10).await;
-    }
-    assert_eq!(blocked.await.unwrap(), Outcome::Ran);
+    let app = app(handler, IdempotentLayer::new("charge", &store).wait(Duration::ZERO));
+    let blocking = message("m-1", "a thread");
+    let blocked = tokio::spawn(blocking.send(&app));
+    let has_begun = async || runs.load(Ordering::SeqCst) > 0;
+    assert!(wait::until(DEADLINE, POLL, has_begun).await, "the handler does not begin");
+    let key = ("charge", "m-1").into_key().unwrap();
+    let version = async || store.read(&key).await.unwrap().unwrap().version;
+    let claimed = version().await;
+    assert!(
+        wait::until(DEADLINE, POLL, async || version().await != claimed).await,
+        "the lease is not renewed"
+    );
+    assert_eq!(blocking.send(&app).await.outcome, Some(Outcome::InProgress));
+    assert_eq!(message("m-2", "nothing").send(&app).await.outcome, Some(Outcome::Ran));
+    drop(unblock);
+    assert_eq!(blocked.await.unwrap().outcome, Some(Outcome::Ran));
     assert_eq!(runs.load(Ordering::SeqCst), 1);
-    assert!(served > 1, "the blocked thread delayed other messages");
-}
-
-/// Sends a message until the store answers in time: within a third of the lease, which a busy disk may exceed.
-async fn decided(app: &Router, message: &Push) -> Outcome {
-    let decided = async {
-        loop {
-            match message.send(app).await.outcome {
-                Some(Outcome::Unavailable) => {}
-                outcome => return outcome.unwrap(),
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, decided).await.expect("the store answers in time")
 }
 
 /// If this variable is set, this test program runs as a service on the store that it names.
@@ -175,14 +160,12 @@ async fn running_out_of_memory_delays_the_message_by_a_lease() {
     let store = directory.sqlite_url();
     let (mut first, next) = (greedy(&store).await, greedy(&store).await);
     let (deadly, healthy) = (message("m-1", "all memory"), message("m-2", "nothing"));
-    let deadline = Deadline::until("the handler ends its process");
-    // On a busy machine a claim can run out of time.
-    while push(&first, &deadly).await.is_some() {
-        deadline.check();
-    }
-    first.process.ended(PATIENCE).await;
-    assert_eq!(push_until_acked(&next, &healthy).await, "ran");
-    assert_eq!(push_until_acked(&next, &deadly).await, "ran");
+    assert_eq!(push(&first, &deadly).await, None);
+    first.process.ended(DEADLINE).await;
+    assert_eq!(push(&next, &healthy).await.unwrap(), "ran");
+    assert_eq!(push(&next, &deadly).await.unwrap(), "in-progress");
+    expire(&store::connect(&store).unwrap(), "charge:m-1").await;
+    assert_eq!(push(&next, &deadly).await.unwrap(), "ran");
 }
 
 /// This test program as a service with a memory limit of one gigabyte.
@@ -201,6 +184,7 @@ async fn serve_greedily(store: &str) {
             taken.push(vec![1_u8; 1 << 20]);
         }
     };
-    let layer = IdempotentLayer::new("charge", store::connect(store).unwrap()).lease(LEASE);
+    let layer =
+        IdempotentLayer::new("charge", store::connect(store).unwrap()).lease(LONG_LEASE).wait(Duration::ZERO);
     pushonce::serve(app(handler, layer)).listener(listen().await).await.unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use functional::wait;
+use functional::wait::{self, DEADLINE};
 use pushonce::key::IntoKey as _;
 use pushonce::store;
 use pushonce::store::Version;
@@ -15,9 +15,6 @@ use crate::surroundings::process::Instance;
 use crate::surroundings::server::Server;
 use crate::surroundings::supplier::Supplier;
 
-/// Generous, because the machine may be busy.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-
 /// Pushes a message and returns the outcome; `None` if there was no answer. Hangs up on drop.
 pub(crate) fn push(to: &Instance, message: &Push) -> impl Future<Output = Option<String>> + use<> {
     let answer = client::send(to.address(), message.request());
@@ -27,7 +24,7 @@ pub(crate) fn push(to: &Instance, message: &Push) -> impl Future<Output = Option
 /// Pushes a message until it is acked and returns the outcome.
 pub(crate) async fn push_until_acked(to: &Instance, message: &Push) -> String {
     let acked = async || push(to, message).await.filter(|outcome| ["ran", "duplicate"].contains(&&**outcome));
-    wait::poll(PATIENCE, Duration::from_millis(20), acked).await.expect("the message is acked")
+    wait::poll(DEADLINE, Duration::from_millis(20), acked).await.expect("the message is acked")
 }
 
 pub(crate) fn message(id: &str) -> Push {
@@ -61,9 +58,12 @@ impl Fleet {
             deadline.check();
             let mut pushed = tokio::spawn(push(instance, &message(id)));
             tokio::select! {
-                _ = self.vendor.await_effects(PATIENCE, |effects| effects.len() > before) => return pushed,
-                // On a busy machine a claim can run out of time.
-                _ = &mut pushed => {}
+                _ = self.vendor.await_effects(DEADLINE, |effects| effects.len() > before) => return pushed,
+                // A claim has a third of its lease, which may be short. Pub/Sub would deliver the message again.
+                outcome = &mut pushed => {
+                    let outcome = outcome.unwrap();
+                    assert!(matches!(outcome.as_deref(), Some("unavailable" | "in-progress")), "{outcome:?}");
+                }
             }
         }
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use functional::process::rerun;
+use functional::wait::DEADLINE;
 use futures_util::future::join_all;
 use gcloud_sdk::tonic::Code;
 use pushonce::publish::{Message, PublishError, Publisher as _};
@@ -19,7 +20,7 @@ use crate::surroundings::fake_metadata::{FakeMetadata, Fault};
 use crate::surroundings::fake_pubsub::FakePubSub;
 use crate::surroundings::refusing::Refusing;
 use crate::surroundings::report;
-use crate::surroundings::service::{HEALED, Service};
+use crate::surroundings::service::Service;
 
 /// Set in the processes that a test starts.
 const CHILD: &str = "PUSHONCE_TEST_CHILD";
@@ -100,7 +101,7 @@ async fn publishing_works_again_once_the_metadata_server_answers() {
         let (began, mut refused) = (Instant::now(), 0);
         while let Err(error) = publisher.publish("projects/p/topics/t", &message).await {
             assert!(matches!(error, PublishError::Unavailable { .. }), "{error:?}");
-            assert!(began.elapsed() < HEALED, "{error:?}");
+            assert!(began.elapsed() < DEADLINE, "{error:?}");
             refused += 1;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

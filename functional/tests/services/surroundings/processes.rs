@@ -1,8 +1,10 @@
 //! Tests a process that is stopped, throttled, out of file descriptors, or whose clock jumps.
 
-use functional::process::{Instance, built};
+use functional::process::Instance;
+use functional::programs::program;
 use functional::report;
 use functional::temp_dir::TempDir;
+use functional::wait::{self, DEADLINE};
 
 use std::time::Duration;
 
@@ -11,11 +13,13 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use crate::surroundings::fleet::{Fleet, PATIENCE, message, push, push_until_acked};
+use crate::surroundings::fleet::{Fleet, message, push, push_until_acked};
+
+const POLL: Duration = Duration::from_millis(20);
 
 /// The example `orders` with a limit of open files.
 async fn start_orders(files: u32) -> Instance {
-    let program = built("orders").await;
+    let program = program("orders");
     let shell = || {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\"")]).arg(&program).env_clear();
@@ -76,29 +80,32 @@ async fn unfinished_bodies_cannot_lock_out_healthy_callers() {
             stream.read_to_end(&mut Vec::new()).await
         });
     }
+    let peak_mib = || orders.process.status("VmHWM:") / 1024;
+    let has_buffered = wait::until(DEADLINE, POLL, async || peak_mib() >= 100).await;
+    assert!(has_buffered, "{} MiB", peak_mib());
     for id in 0..20 {
         assert_served(&orders, id).await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let peak = orders.process.status("VmHWM:") / 1024;
-    assert!((100..400).contains(&peak), "{peak} MiB");
+    assert!(peak_mib() < 400, "{} MiB", peak_mib());
     hoard.shutdown().await;
     assert_served(&orders, 20).await;
 }
 
+/// The lease expires in real time. The successors' own leases are longer than the test, and must not count.
 #[tokio::test]
 async fn a_stopped_instances_message_is_taken_over_once() {
     let fleet = Fleet::start().await;
-    let (stopped, short, long) = tokio::join!(
+    let (stopped, one, other) = tokio::join!(
         fleet.instance("a", "3", &[]),
-        fleet.instance("b", "2", &[]),
-        fleet.instance("c", "6", &[])
+        fleet.instance("b", "600", &[]),
+        fleet.instance("c", "900", &[])
     );
     let first = fleet.begin(&stopped, "m-1").await;
     stopped.process.stop().await;
     let copy = message("m-1");
-    let (by_short, by_long) = tokio::join!(push_until_acked(&short, &copy), push_until_acked(&long, &copy));
-    assert_ne!(by_short, by_long);
+    let outcomes = tokio::join!(push_until_acked(&one, &copy), push_until_acked(&other, &copy));
+    assert_ne!(outcomes.0, outcomes.1);
     let done = fleet.version("m-1").await;
 
     stopped.process.cont();
@@ -113,7 +120,7 @@ async fn a_stopped_instances_message_is_taken_over_once() {
 #[tokio::test]
 async fn work_on_a_throttled_cpu_ends_or_is_taken_over() {
     let fleet = Fleet::start().await;
-    let (throttled, other) = tokio::join!(fleet.instance("a", "2", &[]), fleet.instance("b", "2", &[]));
+    let (throttled, other) = tokio::join!(fleet.instance("a", "2", &[]), fleet.instance("b", "600", &[]));
     // After Pub/Sub hangs up, Cloud Run gives the instance almost no CPU.
     fleet.begin(&throttled, "m-1").await.abort();
     let throttle = async {
@@ -137,41 +144,36 @@ async fn work_on_a_throttled_cpu_ends_or_is_taken_over() {
 }
 
 #[tokio::test]
-async fn sigterm_ends_a_process_whose_vendor_hangs() {
-    let fleet = Fleet::start().await;
-    let (mut ending, other) = tokio::join!(fleet.instance("a", "2", &[]), fleet.instance("b", "2", &[]));
-    let _unanswered = fleet.begin(&ending, "m-1").await;
-    ending.process.term();
-    ending.process.ended(PATIENCE).await;
-    assert_eq!(push_until_acked(&other, &message("m-1")).await, "ran");
-    report::test("redis", "sigterm_ends_a_process_whose_vendor_hangs");
+async fn a_clock_jump_frees_no_key_and_blocks_none() {
+    let fleets = tokio::join!(Fleet::start(), Fleet::start());
+    tokio::join!(jump_clock(&fleets.0, 3600), jump_clock(&fleets.1, -3600));
+    report::test("redis", "a_clock_jump_frees_no_key_and_blocks_none");
 }
 
-#[tokio::test]
-async fn a_clock_jump_frees_no_key_and_blocks_none() {
-    let (fleet, clock) = (Fleet::start().await, WallClock::new());
+/// Sets the clock of one instance ahead while two instances each run a message.
+async fn jump_clock(fleet: &Fleet, seconds: i32) {
+    let clock = WallClock::new();
     let (library, ahead) = (clock.0.path().join("clock.so"), clock.0.path().join("ahead"));
     let variables = [("LD_PRELOAD", library.to_str().unwrap()), ("WALL_CLOCK", ahead.to_str().unwrap())];
     clock.set(0);
-    let (jumping, other) = tokio::join!(fleet.instance("a", "3", &variables), fleet.instance("b", "3", &[]));
-    for seconds in [3600, -3600] {
-        clock.set(0);
-        let [own, theirs] = ["own", "theirs"].map(|whose| format!("{whose} {seconds}"));
-        let at_work = [fleet.begin(&jumping, &own).await, fleet.begin(&other, &theirs).await];
-        clock.set(seconds);
-        let (own, theirs) = (message(&own), message(&theirs));
-        // Each copy waits for 5 s, while the leases are renewed.
-        let copies = tokio::join!(push(&other, &own), push(&jumping, &theirs));
-        assert_eq!(copies, (Some("in-progress".to_owned()), Some("in-progress".to_owned())), "{seconds} s");
-        for push in at_work {
-            fleet.vendor.release();
-            assert_eq!(push.await.unwrap().as_deref(), Some("ran"), "{seconds} s");
-        }
-        assert_eq!(push_until_acked(&other, &own).await, "duplicate");
-        assert_eq!(push_until_acked(&jumping, &theirs).await, "duplicate");
-        assert_eq!(push_until_acked(&jumping, &message(&format!("new {seconds}"))).await, "ran");
+    let (jumping, other) =
+        tokio::join!(fleet.instance("a", "30", &variables), fleet.instance("b", "30", &[]));
+    let running = [fleet.begin(&jumping, "own").await, fleet.begin(&other, "theirs").await];
+    clock.set(seconds);
+    let claimed = fleet.version("own").await;
+    let is_renewed = async || fleet.version("own").await != claimed;
+    assert!(wait::until(DEADLINE, 10 * POLL, is_renewed).await, "{seconds} s: the lease is not renewed");
+
+    let (own, theirs) = (message("own"), message("theirs"));
+    let copies = tokio::join!(push(&other, &own), push(&jumping, &theirs));
+    assert_eq!(copies, (Some("in-progress".to_owned()), Some("in-progress".to_owned())), "{seconds} s");
+    for push in running {
+        fleet.vendor.release();
+        assert_eq!(push.await.unwrap().as_deref(), Some("ran"), "{seconds} s");
     }
-    report::test("redis", "a_clock_jump_frees_no_key_and_blocks_none");
+    assert_eq!(push_until_acked(&other, &own).await, "duplicate");
+    assert_eq!(push_until_acked(&jumping, &theirs).await, "duplicate");
+    assert_eq!(push_until_acked(&jumping, &message("new")).await, "ran");
 }
 
 /// A folder with a library that changes the wall clock of a process.

@@ -1,6 +1,6 @@
 //! A service with its keys in a database, and checks of its answers.
 
-use functional::wait;
+use functional::wait::{self, DEADLINE};
 use pushonce::Store;
 use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
@@ -13,9 +13,6 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use pushonce::{IdempotentLayer, Outcome, store};
 use pushonce_testing::Push;
-
-/// How long a service may take to recover after its database.
-pub(crate) const HEALED: Duration = Duration::from_secs(60);
 
 /// The id of a message whose first run fails.
 pub(crate) const FAILED: &str = "po-1";
@@ -98,7 +95,7 @@ impl Service {
     pub(crate) async fn acks(&self, push: &Push) {
         let is_acked = async || push.send(&self.app).await.acked();
         assert!(
-            wait::until(HEALED, Duration::from_millis(100), is_acked).await,
+            wait::until(DEADLINE, Duration::from_millis(100), is_acked).await,
             "the service does not recover"
         );
     }
@@ -112,7 +109,7 @@ impl Service {
                 return (refused, answer.outcome.unwrap());
             }
             assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
-            assert!(began.elapsed() < HEALED, "still refused after {HEALED:?}");
+            assert!(began.elapsed() < DEADLINE, "still refused after {DEADLINE:?}");
             refused += 1;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use functional::client;
 use functional::process::{Process, free_port, plain};
 use functional::programs::program;
+use functional::wait::DEADLINE;
 use http::{Request, Response};
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::{LIMIT, ORDERS};
+use super::ORDERS;
 
 const SERVICE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/services/any_language/run/service.py");
 
@@ -44,8 +45,8 @@ impl App {
         let port = free_port();
         command.env("PORT", port.to_string());
         let process = Process::start("pushonce run", command);
-        process.await_log(LIMIT, &format!("listening on 127.0.0.1:{port}")).await;
-        process.await_log(LIMIT, "service: started ").await;
+        process.await_log(DEADLINE, &format!("listening on 127.0.0.1:{port}")).await;
+        process.await_log(DEADLINE, "service: started ").await;
         let log = process.log();
         let service = log.lines().find_map(|line| line.strip_prefix("service: started ")).unwrap();
         Self { service: serde_json::from_str(service).unwrap(), process, port }
@@ -62,7 +63,7 @@ impl App {
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
-        self.process.ended(LIMIT).await.code()
+        self.process.ended(DEADLINE).await.code()
     }
 }
 

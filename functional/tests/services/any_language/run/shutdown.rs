@@ -1,9 +1,10 @@
 //! The drain, the exit status, and the end of the service's workers.
 
 use functional::client::{self, InFlight};
+use functional::wait::DEADLINE;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::super::{LIMIT, order_request, outcome, wait_until};
+use super::super::{order_request, outcome, wait_until};
 use super::{App, SERVICE, command, service_command};
 
 /// Sends an order, and returns while the service handles it.
@@ -11,17 +12,17 @@ async fn hold_order(app: &App) -> InFlight {
     let mut order = order_request("POST", "/orders");
     order.headers_mut().insert("x-hold", 1.into());
     let response = client::send_in_background(client::local(app.port), order);
-    app.process.await_log(LIMIT, "service: working").await;
+    app.process.await_log(DEADLINE, "service: working").await;
     response
 }
 
 /// Lets the held order finish during the drain. The service would exit at once on SIGTERM.
 async fn assert_drains(app: &App, response: InFlight) {
-    app.process.await_log(LIMIT, "stopping").await;
+    app.process.await_log(DEADLINE, "stopping").await;
     assert!(!app.process.log().contains("got SIGTERM"));
     app.control("/release").await;
     assert_eq!(outcome(&response.answer().await.unwrap()), (200, "ran"));
-    app.process.await_log(LIMIT, "service: got SIGTERM").await;
+    app.process.await_log(DEADLINE, "service: got SIGTERM").await;
 }
 
 async fn assert_all_end(app: &App) {
@@ -46,7 +47,7 @@ async fn sigterm_reaches_the_service_after_the_drain() {
 async fn sigterm_reaches_a_service_behind_a_shell() {
     let mut app = App::start(command(&[], &["--", "sh", "-c", r#"python3 "$0"; exit"#, SERVICE])).await;
     app.process.term();
-    app.process.await_log(LIMIT, "service: got SIGTERM").await;
+    app.process.await_log(DEADLINE, "service: got SIGTERM").await;
     assert_eq!(app.exit_code().await, Some(128 + 15));
     assert_all_end(&app).await;
 }

@@ -2,10 +2,11 @@
 
 use functional::process::{Process, free_port};
 use functional::supplier::Supplier;
+use functional::wait::DEADLINE;
 use serde_json::json;
 use tokio::process::Command;
 
-use super::super::{LIMIT, get, order_request, outcome};
+use super::super::{get, order_request, outcome};
 use super::{App, Folder, command, service_command};
 
 const EXPOSED: &str = "is not on loopback only";
@@ -16,7 +17,7 @@ os.execv(sys.argv[1], sys.argv[1:])";
 
 async fn run_to_end(command: Command) -> (Option<i32>, String) {
     let mut process = Process::start("pushonce run", command);
-    (process.ended(LIMIT).await.code(), process.last_words().await)
+    (process.ended(DEADLINE).await.code(), process.last_words().await)
 }
 
 #[tokio::test]
@@ -27,7 +28,7 @@ async fn the_service_gets_its_own_port_and_shares_the_output() {
     let port = &app.service["port"];
     assert_ne!(*port, app.port);
     assert_eq!(app.service["arguments"], json!([format!("--port={port}")]));
-    app.process.await_log(LIMIT, "service: on stderr").await;
+    app.process.await_log(DEADLINE, "service: on stderr").await;
     assert_eq!(outcome(&app.send(order_request("POST", "/orders")).await), (200, "ran"));
     assert_eq!(outcome(&app.send(order_request("POST", "/orders")).await), (204, "duplicate"));
 }

@@ -4,11 +4,11 @@ mod mistakes;
 mod shop;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use functional::pubsub::{Message, PubSub};
+use functional::wait::DEADLINE;
 use functional::{markers, root};
 use futures_util::{StreamExt as _, stream};
 use pushonce::inbox::EventStatus;
@@ -23,7 +23,7 @@ const CASES: [(&str, &str, &str); 29] = [
     ("plain", "hang", "running"),
     ("plain", "ignore", "failing"),
     ("plain", "succeed", "done"),
-    ("plain, a short lease", "crash", "stuck"),
+    ("plain", "crash", "stuck"),
     ("plain", "reject", "dead-lettered"),
     ("plain", "go to a topic", "dead-lettered"),
     ("max_failures", "fail", "dead-lettered"),
@@ -35,7 +35,7 @@ const CASES: [(&str, &str, &str); 29] = [
     ("keep_requests", "fail, then cancel", "cancelled"),
     ("keep_requests", "fail, then discard", "discarded"),
     ("keep_requests", "reject, then discard", "discarded"),
-    ("keep_requests, a short lease", "crash", "stuck"),
+    ("keep_requests", "crash", "stuck"),
     ("keep_requests, newest", "fail, then a newer one", "stale"),
     ("keep_requests, newest", "fail, then be overtaken", "failing"),
     ("keep_requests, newest", "reject, then be overtaken", "dead-lettered"),
@@ -207,7 +207,7 @@ impl Walk {
         match offer["label"].as_str().unwrap() {
             "Replay" | "Run now" | "Signal" => {}
             "Redrive" => {
-                let copy = self.pubsub.pull("s", Duration::from_secs(60)).await;
+                let copy = self.pubsub.pull("s", DEADLINE).await;
                 let message = Message::new(STANDARD.decode(copy["data"].as_str().unwrap()).unwrap());
                 let attributes = copy["attributes"].as_object().unwrap().iter();
                 let message = attributes

@@ -9,7 +9,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::routing::post;
 use functional::local_server::LocalServer;
-use functional::wait::until;
+use functional::wait::{DEADLINE, until};
 use pushonce::{Ack, DeadLetter, Delivery, IdempotentLayer, Lease, Store};
 use pushonce_testing::Push;
 use serde::{Deserialize, Serialize, Serializer};
@@ -18,6 +18,7 @@ use tokio::sync::RwLock;
 
 use crate::command::fixture::Asked;
 use crate::command::program::Ran;
+use crate::leases::expire;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -53,7 +54,7 @@ impl Serialize for Receipt {
 }
 
 pub(super) async fn wait_until(what: &str, condition: impl AsyncFnMut() -> bool) {
-    assert!(until(Duration::from_secs(60), Duration::from_millis(20), condition).await, "{what}");
+    assert!(until(DEADLINE, Duration::from_millis(20), condition).await, "{what}");
 }
 
 async fn handle(ledger: Arc<Mutex<Ledger>>, lease: Lease, delivery: Delivery) -> pushonce::Result {
@@ -107,7 +108,6 @@ fn build_app(route: &str, store: &Store, ledger: Arc<Mutex<Ledger>>) -> Router {
         "deferred" => layer.deferred(),
         "at_most_once" => layer.at_most_once(),
         "newest" => layer.serialize("/id").newest("/version").key("/event"),
-        "a short lease" => layer.lease(Duration::from_secs(2)),
         other => panic!("{other}"),
     });
     Router::new().route("/", post(move |lease, delivery| handle(ledger, lease, delivery)).layer(layer))
@@ -132,7 +132,7 @@ impl Shop {
         Push::json(&json!({ "id": id, "event": id, "version": 1, "does": does })).id(format!("m-{id}"))
     }
 
-    /// Delivers the order to another instance, whose runtime ends after the first step.
+    /// Delivers the order to another instance, whose runtime ends after the first step, and expires its lease.
     pub(super) async fn crash(&self, route: &str, id: &str) {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -143,6 +143,7 @@ impl Shop {
         drop(entered);
         wait_until("the first step", async || self.count(id, "charged") > 0).await;
         tokio::task::spawn_blocking(|| drop((runtime, app))).await.unwrap();
+        expire(&self.asked.store, &format!("orders:{id}")).await;
     }
 
     pub(super) fn fix(&self, id: &str) {
@@ -178,10 +179,7 @@ impl Shop {
             page = self.show(target).await;
             page["event_status"] == status && page["is_running"] != true
         };
-        assert!(
-            until(Duration::from_secs(60), Duration::from_millis(50), has_status).await,
-            "not {status}: {page}"
-        );
+        assert!(until(DEADLINE, Duration::from_millis(50), has_status).await, "not {status}: {page}");
     }
 
     /// Runs a printed command, whose words a real shell splits.

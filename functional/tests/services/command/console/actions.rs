@@ -1,13 +1,14 @@
 //! Reset, cancel, redrive and discard.
 
 use functional::pubsub::PubSub;
+use functional::wait::DEADLINE;
 use pushonce::key::IntoKey as _;
 use pushonce::store::Status;
 use pushonce_testing::Push;
 
+use super::HOUR;
 use super::browser::Page;
 use super::server::Console;
-use super::{HOUR, TIMEOUT};
 use crate::command::fixture::Asked;
 
 #[tokio::test]
@@ -69,7 +70,7 @@ async fn a_task_is_cancelled_and_dead_letters_are_redriven_or_discarded() {
     page.click("Check").await;
     page.click("Redrive").await;
     page.expect(".summary", "redriven").await;
-    pubsub.pull("s", TIMEOUT).await;
+    pubsub.pull("s", DEADLINE).await;
     pubsub.delete("s").await;
 
     page.click("Events").await;

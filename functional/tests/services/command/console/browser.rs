@@ -7,11 +7,11 @@ use fantoccini::error::CmdError;
 use fantoccini::key::Key;
 use fantoccini::{Client, ClientBuilder, Locator};
 use functional::report;
+use functional::wait::DEADLINE;
 use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::TIMEOUT;
 use super::server::Console;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,7 +59,7 @@ impl Page {
 
     /// Waits for an element that matches and contains this text.
     pub(super) async fn expect(&self, selector: &str, text: &str) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + DEADLINE;
         while !self.texts(selector).await.iter().any(|found| found.contains(text)) {
             self.pause(deadline, &format!("{text:?} in {selector}")).await;
         }
@@ -125,7 +125,7 @@ impl Page {
 
     /// Retries, because a refresh may replace the element after it is found.
     async fn act(&self, locator: Locator<'_>, action: impl AsyncFn(Element) -> Result<(), CmdError>) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + DEADLINE;
         while let Err(error) = async { action(self.client.find(locator).await?).await }.await {
             self.pause(deadline, &format!("{locator:?} ({error})")).await;
         }

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::TIMEOUT;
+use functional::wait::DEADLINE;
+
 use super::browser::Page;
 use super::server::Console;
 
@@ -33,6 +34,6 @@ async fn the_demo_has_failures_that_can_be_replayed() {
     page.expect(".empty", "No open failure has this error").await;
     // The demo deletes its store when it is asked to stop.
     console.process.term();
-    assert!(console.process.ended(TIMEOUT).await.success());
+    assert!(console.process.ended(DEADLINE).await.success());
     page.finish("console demo").await;
 }

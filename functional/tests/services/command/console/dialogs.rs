@@ -10,15 +10,16 @@ use axum::response::IntoResponse as _;
 use axum::routing::post;
 use functional::client;
 use functional::local_server::LocalServer;
+use functional::wait::DEADLINE;
 use http::StatusCode;
 use pushonce::key::json_pointer;
 use pushonce::{Ack, IdempotentLayer, Lease};
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::HOUR;
 use super::browser::Page;
 use super::server::Console;
-use super::{HOUR, TIMEOUT};
 use crate::command::fixture::Asked;
 use crate::command::webhook_shop::{Mail, WebhookShop};
 
@@ -34,7 +35,7 @@ async fn approve(asked: &Asked, order: &str) {
     assert!(listed.iter().any(|event| event["display"] == order), "{listed:?}");
     asked.run(&["signal", order, name, "1"]).await.assert_out(0, "Sent");
     let waits = async { while asked.json(&["show", order]).await.1["signal"] != "paid" {} };
-    timeout(TIMEOUT, waits).await.expect("the second wait");
+    timeout(DEADLINE, waits).await.expect("the second wait");
 }
 
 #[tokio::test]
@@ -131,12 +132,12 @@ async fn a_bulk_action_skips_changed_events_and_can_be_stopped() {
     page.click("Replay").await;
     page.expect("#replay", "Left out: 1 event that had changed").await;
     let mut mails = shop.ledger.mails_begun.subscribe();
-    timeout(TIMEOUT, mails.wait_for(|count| *count == begun + 3)).await.unwrap().unwrap();
+    timeout(DEADLINE, mails.wait_for(|count| *count == begun + 3)).await.unwrap().unwrap();
     page.click("Stop").await;
     page.expect("#replay h2", "Replay stopped").await;
     shop.ledger.mail.send_replace(Mail::Fails);
     let ended = async { while asked.failed().await.iter().any(|event| event["is_running"] == true) {} };
-    timeout(TIMEOUT, ended).await.unwrap();
+    timeout(DEADLINE, ended).await.unwrap();
 
     page.click("Discard 4…").await;
     change(1, "a third error").await;

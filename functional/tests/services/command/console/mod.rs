@@ -18,6 +18,4 @@ mod server;
 mod team;
 mod waiting;
 
-/// For each step, because the machine may be busy with other tests.
-const TIMEOUT: Duration = Duration::from_secs(120);
 const HOUR: Duration = Duration::from_secs(3600);

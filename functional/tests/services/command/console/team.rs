@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use functional::client;
 use functional::process::{Process, free_port, plain};
 use functional::programs::program;
+use functional::wait::DEADLINE;
 use serde_json::{Value, json};
 
-use super::TIMEOUT;
 use super::browser::Page;
 use super::front::{AUDIENCE, Google, HEADER, claims};
 use crate::any_language::request;
@@ -36,7 +36,7 @@ async fn start(asked: &Asked, google: &Google, service: &str) -> (Process, Socke
     ]);
     command.env_remove("GOOGLE_APPLICATION_CREDENTIALS");
     let process = Process::start("console", command);
-    process.await_log(TIMEOUT, "listens on").await;
+    process.await_log(DEADLINE, "listens on").await;
     (process, client::local(port))
 }
 
