@@ -1,7 +1,6 @@
 //! Tests a worker that finishes a task before its producer has recorded the publish.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use pushonce::Outcome;
 use pushonce::publish::PublishError;
@@ -57,14 +56,14 @@ async fn work_done_after_an_unanswered_publish_is_replayed(site: &Site) {
     let Err(SubmitError::Publish { task_id, keyed: true, .. }) = caller.submit().await else {
         panic!("an unanswered publish must be an error")
     };
-    caller.answers.ids.insert(task_id);
+    caller.ids.insert(task_id);
     ended(&mut caller, &supplier).await;
 }
 
 /// Checks that the next submission is a replay of the only task, which was published and ran once.
 pub(crate) async fn ended(caller: &mut Caller, supplier: &Supplier) {
-    let over = caller.accepted(Instant::now()).await;
+    let over = caller.submit().await.unwrap();
     assert_eq!((over.duplicate, over.task.state), (true, TaskState::Completed));
-    assert_eq!((caller.answers.ids.len(), caller.answers.late), (1, 0), "{:?}", caller.answers);
+    assert_eq!(caller.ids.len(), 1, "{:?}", caller.ids);
     assert_eq!((work::pushes(supplier).len(), work::effects(supplier).len()), (1, 1), "{supplier}");
 }

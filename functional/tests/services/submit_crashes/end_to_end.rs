@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use futures_util::future::join_all;
 use pushonce_submit::publish::CloudPubSub;
@@ -16,8 +15,9 @@ use crate::submit_crashes::pubsub::{PubSub, Push};
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::storm::states;
 use crate::submit_crashes::supplier::Supplier;
-use crate::submit_crashes::{PATIENCE, report, work};
+use crate::submit_crashes::{report, work};
 use functional::on_servers;
+use functional::wait::DEADLINE;
 
 /// A seventh of the usual rounds, because the emulator waits a second before each new delivery.
 fn rounds() -> usize {
@@ -46,13 +46,14 @@ async fn killed_at_every_step(site: &Site, key: String) {
     // The worker handles the message of the third producer, and is killed before it can update the task.
     let mut worker = start_worker(site, &supplier, Some(Point::AfterDone)).await;
     front.turn_to([&worker]);
+    let publisher = Arc::new(CloudPubSub::from_env().unwrap());
+    let mut caller = Caller::new(site, publisher, &topic, &key);
     for point in Point::ALL.into_iter().filter(|point| point.is_of_submission()) {
         let producer = Role::Producer { key: &key, topic: &topic };
         kill_at(point, &mut producer.start(site, &supplier, Some(point))).await;
+        caller.outwait_killed_submitter().await;
     }
-    let publisher = Arc::new(CloudPubSub::from_env().unwrap());
-    let mut caller = Caller::new(site, publisher, &topic, &key);
-    let accepted = caller.accepted(work::free(site)).await;
+    let accepted = caller.submit().await.unwrap();
     assert!(!accepted.duplicate, "the task is not marked as completed yet: {accepted:?}");
 
     kill_at(Point::AfterDone, &mut worker.process).await;
@@ -63,16 +64,16 @@ async fn killed_at_every_step(site: &Site, key: String) {
     front.turn_to([&last]);
     // Both messages must be acked now, because no earlier delivery was.
     let acked = |answers: &[Answer]| answers.iter().filter(|answer| answer.acks()).count() >= 2;
-    let answers = front.await_answers(PATIENCE, acked).await;
+    let answers = front.await_answers(DEADLINE, acked).await;
     assert!(answers.iter().all(|answer| !answer.acks() || answer.outcome == "duplicate"), "{front}");
 
-    let over = caller.accepted(Instant::now()).await;
+    let over = caller.submit().await.unwrap();
     let task = Tasks::new(site.store()).get(accepted.task.task_id).await.unwrap().unwrap();
     assert!(over.duplicate, "{over:?}");
     for seen in [&over.task, &task] {
         assert_eq!((seen.task_id, seen.state), (accepted.task.task_id, TaskState::Completed));
     }
-    assert_eq!((caller.answers.ids.len(), caller.answers.late), (1, 0), "{:?}", caller.answers);
+    assert_eq!(caller.ids.len(), 1, "{:?}", caller.ids);
     assert_eq!(work::effects(&supplier).len(), 1, "{supplier}");
     pubsub.delete("work").await;
 }

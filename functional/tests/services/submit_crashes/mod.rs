@@ -3,8 +3,6 @@
 
 use functional::{client, front, process, pubsub, report, site, supplier};
 
-use std::time::Duration;
-
 mod caller;
 mod early_worker;
 mod end_to_end;
@@ -15,11 +13,3 @@ mod round;
 mod storm;
 mod totals;
 mod work;
-
-/// Generous, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// The pause between two checks or two tries.
-async fn pause() {
-    tokio::time::sleep(Duration::from_millis(100)).await;
-}

@@ -1,18 +1,18 @@
 //! Starts a process to be killed: this test program again, with its role and its point in the environment.
 
+use functional::wait::DEADLINE;
 use pushonce::Store;
 use std::sync::Arc;
 
 use pushonce::publish::Publisher;
 use pushonce::store;
-use pushonce_submit::SubmitError;
 use pushonce_submit::publish::CloudPubSub;
 
 use crate::submit_crashes::point::{Point, publisher_up_to, store_up_to};
 use crate::submit_crashes::process::{Instance, Process, listen, rerun};
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::Supplier;
-use crate::submit_crashes::{PATIENCE, pause, work};
+use crate::submit_crashes::work;
 
 /// The test that takes the role if the environment names one.
 const TEST: &str = "submit_crashes::storm::no_kill_makes_a_second_task";
@@ -24,7 +24,7 @@ const SUPPLIER: &str = "PUSHONCE_TEST_CRASH_SUPPLIER";
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Role<'a> {
-    /// Submits this key until it is accepted, and publishes to the supplier.
+    /// Submits this key, and publishes to the supplier.
     Submitter { key: &'a str },
     /// The same, but publishes to Pub/Sub.
     Producer { key: &'a str, topic: &'a str },
@@ -57,7 +57,7 @@ pub(crate) async fn start_worker(site: &Site, supplier: &Supplier, point: Option
 
 /// Waits until the process has stopped at this point, and kills it.
 pub(crate) async fn kill_at(point: Point, process: &mut Process) {
-    process.await_log(PATIENCE, &point.announcement()).await;
+    process.await_log(DEADLINE, &point.announcement()).await;
     process.kill_9().await;
 }
 
@@ -82,11 +82,5 @@ async fn play(role: &str) {
     let publisher: Arc<dyn Publisher> =
         if role == "producer" { Arc::new(CloudPubSub::from_env().unwrap()) } else { work::topic(supplier) };
     let publisher = publisher_up_to(point, publisher);
-    loop {
-        match work::submit(store.clone(), publisher.clone(), &variable(TOPIC), &variable(KEY)).await {
-            Ok(_) => return,
-            Err(SubmitError::InProgress { .. }) => pause().await,
-            Err(error) => panic!("{error:?}"),
-        }
-    }
+    work::submit(store, publisher, &variable(TOPIC), &variable(KEY)).await.unwrap();
 }

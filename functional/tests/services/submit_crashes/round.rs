@@ -3,14 +3,13 @@
 use pushonce::Store;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
 
 use pushonce::Outcome;
 use pushonce::key::IntoKey as _;
 use pushonce::store::record::State;
 use pushonce_submit::{SubmitError, Submitted, Task, TaskId, TaskState, Tasks};
 
-use crate::submit_crashes::caller::{Answers, Caller};
+use crate::submit_crashes::caller::Caller;
 use crate::submit_crashes::client;
 use crate::submit_crashes::point::Point;
 use crate::submit_crashes::program::{Role, kill_at, start_worker};
@@ -30,7 +29,7 @@ pub(crate) struct Round {
 
 #[derive(Debug)]
 pub(crate) struct Finished {
-    pub(crate) answers: Answers,
+    pub(crate) ids: BTreeSet<TaskId>,
     pub(crate) published: usize,
     /// How often the work ran.
     pub(crate) runs: usize,
@@ -52,27 +51,28 @@ impl Round {
         } else {
             self.kill_the_worker(totals).await
         };
-        let over = self.caller.accepted(Instant::now()).await;
+        let over = self.caller.submit().await.unwrap();
         assert!(over.duplicate, "a completed task must be replayed: {over:?}");
         for task in [over.task, self.task(accepted.task.task_id).await] {
             assert_eq!((task.task_id, task.state), (accepted.task.task_id, TaskState::Completed));
         }
         let effects = work::effects(&self.supplier);
         Finished {
-            answers: self.caller.answers,
+            ids: self.caller.ids,
             published: work::pushes(&self.supplier).len(),
             runs: effects.len(),
             effects: effects.into_iter().collect(),
         }
     }
 
-    /// Kills the submission. Its caller submits again until it is accepted; then a worker handles all messages.
+    /// Kills the submission. Its caller submits again after the lease; then a worker handles all messages.
     async fn kill_the_submitter(&mut self, totals: &Totals) -> Submitted {
         let submitter = Role::Submitter { key: &self.caller.key };
         kill_at(self.point, &mut submitter.start(&self.site, &self.supplier, Some(self.point))).await;
         totals.reached(self.site.name, self.point);
 
-        let accepted = self.caller.accepted(work::free(&self.site)).await;
+        self.caller.outwait_killed_submitter().await;
+        let accepted = self.caller.submit().await.unwrap();
         assert!(!accepted.duplicate, "the task has not run yet: {accepted:?}");
         let worker = work::worker(self.store.clone(), self.supplier.address());
         let pushes = work::pushes(&self.supplier);
@@ -86,7 +86,7 @@ impl Round {
 
     /// Kills the worker. The message is delivered again to another worker.
     async fn kill_the_worker(&mut self, totals: &Totals) -> Submitted {
-        let accepted = self.caller.accepted(Instant::now()).await;
+        let accepted = self.caller.submit().await.unwrap();
         let push = work::pushes(&self.supplier).remove(0);
         let mut worker = start_worker(&self.site, &self.supplier, Some(self.point)).await;
         let delivery = client::send_in_background(worker.address(), push.request());
@@ -102,7 +102,7 @@ impl Round {
         assert_eq!(self.task(id).await.state, state);
         match self.caller.submit().await {
             Ok(replayed) if moved => assert!(replayed.duplicate),
-            Err(SubmitError::InProgress { .. }) if !moved => self.caller.answers.early += 1,
+            Err(SubmitError::InProgress { .. }) if !moved => {}
             other => panic!("{other:?}"),
         }
         let worker = work::worker(self.store.clone(), self.supplier.address());

@@ -18,8 +18,8 @@ use crate::submit_crashes::round::Round;
 use crate::submit_crashes::site::Site;
 use crate::submit_crashes::totals::Totals;
 
-/// Rounds mostly wait for the creating lease, so many run at once.
-const AT_A_TIME: usize = 16;
+/// Rounds mostly wait for their process and their store, so several run at once.
+const AT_A_TIME: usize = 4;
 
 #[test]
 fn no_kill_makes_a_second_task() {

@@ -16,8 +16,6 @@ struct Row {
     ended: usize,
     /// The largest number of tasks for one key.
     ids: usize,
-    early: usize,
-    late: usize,
     published: usize,
     runs: usize,
     effects: usize,
@@ -44,9 +42,7 @@ impl Totals {
     pub(crate) fn ended(&self, store: &str, point: Point, finished: &Finished) {
         self.row(store, point, |row| {
             row.ended += 1;
-            row.ids = row.ids.max(finished.answers.ids.len());
-            row.early += finished.answers.early;
-            row.late += finished.answers.late;
+            row.ids = row.ids.max(finished.ids.len());
             row.published += finished.published;
             row.runs += finished.runs;
             row.effects += finished.effects.len();
@@ -67,27 +63,25 @@ impl Totals {
 
 impl Row {
     fn new(store: &'static str, point: Point) -> Self {
-        let (rounds, reached, ended, ids, early, late, published, runs, effects) = Default::default();
-        Self { store, point, rounds, reached, ended, ids, early, late, published, runs, effects }
+        let (rounds, reached, ended, ids, published, runs, effects) = Default::default();
+        Self { store, point, rounds, reached, ended, ids, published, runs, effects }
     }
 
     fn is_correct(&self, rounds: usize) -> bool {
         let messages = if self.point == Point::AfterPublish { 2 } else { 1 };
         [self.rounds, self.reached, self.ended, self.runs, self.effects] == [rounds; 5]
-            && (self.ids, self.late, self.published) == (1, 0, messages * rounds)
+            && (self.ids, self.published) == (1, messages * rounds)
     }
 }
 
-const COUNTED: [&str; 8] =
-    ["rounds", "reached", "ids per key", "409s early", "409s late", "published", "runs", "effects"];
+const COUNTED: [&str; 6] = ["rounds", "reached", "ids per key", "published", "runs", "effects"];
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:<20}{:<18}  {}", "store", "killed", COUNTED.join("  "))?;
         for row in self.0.lock().unwrap().iter() {
             write!(f, "{:<20}{:<18}", row.store, row.point)?;
-            let counts =
-                [row.rounds, row.reached, row.ids, row.early, row.late, row.published, row.runs, row.effects];
+            let counts = [row.rounds, row.reached, row.ids, row.published, row.runs, row.effects];
             for (count, name) in counts.into_iter().zip(COUNTED) {
                 write!(f, "  {count:>width$}", width = name.len())?;
             }

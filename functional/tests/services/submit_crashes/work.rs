@@ -3,7 +3,6 @@
 use pushonce::Store;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::routing::post;
@@ -16,12 +15,10 @@ use pushonce_testing::Push;
 use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::{Value, json};
 
+use crate::leases::LONG_LEASE;
 use crate::submit_crashes::client;
-use crate::submit_crashes::site::Site;
 use crate::submit_crashes::supplier::{Effect, Supplier};
 
-/// How long a submitter that dies while it creates a task blocks its key.
-pub(crate) const CREATING_LEASE: Duration = Duration::from_secs(1);
 pub(crate) const CONSUMER: &str = "charge";
 /// The name of the topic that the supplier stands in for.
 pub(crate) const TOPIC: &str = "projects/pushonce/topics/tasks";
@@ -35,7 +32,7 @@ pub(crate) async fn submit(
     topic: &str,
     key: &str,
 ) -> Result<Submitted, SubmitError> {
-    let submitter = Submitter::new(store, publisher, topic).creating_lease(CREATING_LEASE);
+    let submitter = Submitter::new(store, publisher, topic).creating_lease(LONG_LEASE);
     submitter.submit("charge", &json!({ "order": key })).idempotency_key(key).send().await
 }
 
@@ -51,13 +48,6 @@ pub(crate) fn worker(store: Store, supplier: SocketAddr) -> Router {
         Ok::<_, Failure>(Ack)
     };
     Router::new().route("/", post(handler).layer(layer))
-}
-
-/// When a key that is held now becomes free if its holder dies.
-pub(crate) fn free(site: &Site) -> Instant {
-    // Object stores count the age in whole seconds, so it can appear shorter.
-    let coarse = if matches!(site.name, "s3" | "fake-gcs") { 2 } else { 0 };
-    Instant::now() + CREATING_LEASE + Duration::from_secs(coarse)
 }
 
 /// A topic that outlives its publisher, because the supplier keeps the messages.
