@@ -39,15 +39,15 @@ pub mod released {
         ExistingApp "existing-app.md"
         Testing "testing.md"
         Keys "keys.md"
-        ChangeAKey "change-a-key.md"
         Steps "steps.md"
         ApiClients "idempotency-key.md"
         WithoutHttp "without-http.md"
-        OpenTelemetry "opentelemetry.md"
+        Telemetry "telemetry.md"
         Router "router.md"
         WriteAStore "write-a-store.md"
         OneTransaction "one-transaction.md"
         Submit "submit.md"
         Senders "senders.md"
+        Failures "failures.md"
     }
 }

@@ -28,7 +28,7 @@ async fn charge(State(pay): State<Pay>, lease: Lease, PubSub(order): PubSub<Orde
 fn app(store: impl Into<Store>, pay: Pay) -> pushonce::Result<Router> {
     // 24 failures outlast an outage of an hour. Keep them below `max_delivery_attempts` in terraform/main.tf, so that
     // pushonce gives up before Pub/Sub does, and `pushonce replay` can run the order after a fix.
-    let once = IdempotentLayer::new("%name%", store).strict().key("/id").max_failures(24);
+    let once = IdempotentLayer::new("%name%", store).key("/id");
     once.check()?;
     Ok(Router::new().route("/", post(charge).layer(once)).with_state(pay))
 }
