@@ -11,10 +11,10 @@ from uuid import uuid4
 
 import httpx
 import pytest
-from google.events.cloud import firestore
 from ports import free_port, is_listening
-from service import APPS, CLIENT, PROJECT, WHEEL, is_running, wait_until
+from service import APPS, CLIENT, PROJECT, WHEEL, is_running
 from test_manual import run
+from waiting import wait_until
 
 PUBLISHED = "google.cloud.pubsub.topic.v1.messagePublished"
 TIME = "2026-01-15T03:00:00.123Z"
@@ -107,6 +107,9 @@ def published(order="po-1", *, message=None, **more):
 
 
 def document(change="created", path="orders/o-7", **more):
+    # The basic suite imports this module, and doesn't install this library.
+    from google.events.cloud import firestore
+
     root, time = "projects/demo/databases/(default)", datetime(2026, 1, 15, 3, tzinfo=timezone.utc)
     fields = {
         "id": {"string_value": "po-1"},

@@ -3,18 +3,19 @@
 import base64
 import json
 import os
+import sqlite3
 import subprocess
 import time
+from contextlib import closing
 from pathlib import Path
 
 import httpx
 from ports import free_port
+from waiting import DEADLINE, wait_until
 
 APPS = Path(__file__).parent / "apps"
 PROJECT = Path(__file__).parents[1]
 WHEEL, NPM = PROJECT / "venv/bin/pushonce", PROJECT / "node_modules/.bin/pushonce"
-# Each new client would load all certificates.
-CLIENT = httpx.Client(timeout=60, headers={"connection": "close"})
 COMMANDS = {
     "fastapi": (WHEEL, "python -m uvicorn --port $PORT fastapi_app:app"),
     "django": (WHEEL, "python -m gunicorn --bind 127.0.0.1:$PORT --workers 2 django_app:app"),
@@ -24,11 +25,22 @@ COMMANDS = {
 }
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "the condition never became true"
-        time.sleep(0.05)
+def build_client():
+    # No test uses TLS, and with `verify`, each new client would load all certificates.
+    return httpx.Client(timeout=DEADLINE, headers={"connection": "close"}, verify=False)
+
+
+CLIENT = build_client()
+
+
+def expire_leases(store):
+    """Ages each claim in this SQLite file by its whole lease, and returns their number. Their holders must be dead."""
+    statement = """
+        UPDATE pushonce SET document = json_set(document, '$.aged_us', json_extract(document, '$.lease_us'))
+        WHERE json_extract(document, '$.state') = 'claimed'
+    """
+    with closing(sqlite3.connect(store, timeout=DEADLINE)) as db, db:
+        return db.execute(statement).rowcount
 
 
 def is_running(pid):
@@ -43,7 +55,7 @@ class Service:
         self.cli, self.command = command
         self.folder, self.routes = folder, routes
         self.process = None
-        self.client = httpx.Client(timeout=60, headers={"connection": "close"})
+        self.client = build_client()
 
     def start(self):
         if self.process and self.process.poll() is None:
@@ -62,7 +74,7 @@ class Service:
         if self.process:
             self.process.terminate()
             try:
-                self.process.wait(60)
+                self.process.wait(DEADLINE)
             finally:
                 self.process.kill()
 

@@ -4,7 +4,10 @@ import hmac
 import time
 
 import pytest
-from service import NPM, WHEEL, Service, wait_until
+from service import NPM, WHEEL, Service
+from waiting import wait_until
+
+pytestmark = pytest.mark.extended
 
 GUNICORN = "python -m gunicorn --bind 127.0.0.1:$PORT --threads 2 small_app:app"
 
@@ -34,6 +37,7 @@ def test_a_deferred_command_has_its_form_as_data(command, tmp_path):
         app.stop()
 
 
+@pytest.mark.long
 def test_a_page_responds_during_a_backlog_whose_events_run_once_each(tmp_path):
     app, ids = Service((WHEEL, GUNICORN), tmp_path, "small_app.toml"), [str(number) for number in range(500)]
     app.start()

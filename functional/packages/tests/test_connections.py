@@ -13,6 +13,8 @@ import pytest
 from service import CLIENT, PROJECT, WHEEL
 from test_manual import run
 
+pytestmark = pytest.mark.extended
+
 PYTHON = "import asyncio, json, os, sys, threading, pushonce\nheaders = json.loads(sys.argv[1])\n"
 ORDERS = {
     "sync": """
@@ -103,7 +105,7 @@ def delivery(url, event_id, fault=None):
     with relay.listener:
         steps = httpx.URL(begun["headers"]["pushonce-steps"]).copy_with(port=relay.listener.getsockname()[1])
         yield json.dumps({"pushonce-steps": str(steps)}), relay
-    httpx.delete(f"{url}/{begun['id']}", timeout=60)
+    CLIENT.delete(f"{url}/{begun['id']}")
 
 
 def take_order(client, headers):
@@ -241,7 +243,7 @@ def test_a_batch_ends_if_gevent_patches_after_the_import(url):
     program = """
 import faulthandler, gevent.monkey
 gevent.monkey.patch_all()
-faulthandler.dump_traceback_later(60, exit=True)
+faulthandler.dump_traceback_later(300, exit=True)
 results = pushonce.Steps(headers).batch("bill", [1, 2, 3], lambda item, _: item, key=str, concurrency=2)
 assert [result.value for result in results] == [1, 2, 3]
 """

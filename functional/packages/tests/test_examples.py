@@ -6,6 +6,8 @@ import pytest
 from service import NPM, PROJECT, WHEEL
 from test_manual import run, serving
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize(
     ("language", "cli", "start", "test", "passed"),

@@ -5,11 +5,15 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from hashlib import sha256
+from random import Random
 
 import pytest
 from fastapi.testclient import TestClient
 from pushonce.testing import FakeProxy
-from service import APPS, COMMANDS, Service, envelope, is_running, wait_until
+from service import APPS, COMMANDS, Service, envelope, expire_leases, is_running
+from waiting import DEADLINE, wait_until
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")
@@ -34,10 +38,13 @@ def only(*names):
     return pytest.mark.parametrize("app", names, indirect=True)
 
 
+LONG_IN_FUNCTIONS = only(*(pytest.param(name, marks=pytest.mark.long) if "function" in name else name for name in COMMANDS))
+
+
 def test_login_and_upload_pass_through(app):
     login = app.client.post("/login", data={"user": "ada"})
     assert (login.status_code, login.headers["location"]) == (302, "/")
-    file = os.urandom(3_000_000)
+    file = Random(0).randbytes(3_000_000)
     assert app.client.post("/upload", files={"file": file}).json() == {"user": "ada", "sha256": sha256(file).hexdigest()}
 
 
@@ -62,6 +69,7 @@ def fail_beside_the_charge(app, order):
     assert app.events(order) == ["charge", "failure", "resume", "mail 19.90"]
 
 
+@LONG_IN_FUNCTIONS
 def test_a_failed_parallel_step_charges_once(app):
     fail_beside_the_charge(app, "parallel")
 
@@ -99,31 +107,33 @@ def test_a_step_after_the_response_raises_and_is_logged(app):
     wait_until(lambda: any("ERROR" in line and "late-charge" in line for line in app.log().splitlines()))
 
 
-def kill_between_steps(app, order, path, kill):
+def kill_between_steps(app, order, kill):
     with ThreadPoolExecutor() as pool:
-        pool.submit(app.push, order, path)
+        pool.submit(app.push, order)
         wait_until(lambda: "pause" in app.events(order))
         worker = int((app.folder / f"{order}.pid").read_text())
         kill(worker)
         wait_until(lambda: not is_running(worker))
     app.start()
-    wait_until(lambda: app.push(order, path) == 200)
-    assert app.push(order, path) == 204
+    wait_until(lambda: app.push(order) == 200)
+    assert app.push(order) == 204
     assert app.events(order) == ["charge", "pause", "mail 19.90"]
 
 
+@LONG_IN_FUNCTIONS
 def test_a_kill_between_two_steps_charges_once(app):
     def kill(_):
         app.process.kill()
         app.process.wait()
         assert not app.is_healthy()
+        assert expire_leases(app.folder / "keys.db") == 1
 
-    kill_between_steps(app, "killed", "/orders/short-lease", kill)
+    kill_between_steps(app, "killed", kill)
 
 
 @only("django")
 def test_a_killed_gunicorn_worker_charges_once(app):
-    kill_between_steps(app, "killed-worker", "/orders/new", lambda worker: os.kill(worker, signal.SIGKILL))
+    kill_between_steps(app, "killed-worker", lambda worker: os.kill(worker, signal.SIGKILL))
 
 
 @only("express")
@@ -135,7 +145,7 @@ def test_sigterm_to_the_npm_launcher_drains_and_ends_everything(app):
         wait_until(lambda: not app.is_healthy())
         app.resume("killed-gently")
         assert pushed.result() == 200
-    app.process.wait(60)
+    app.process.wait(DEADLINE)
     assert not is_running((app.folder / "killed-gently.pid").read_text())
 
 

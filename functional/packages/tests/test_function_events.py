@@ -6,8 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from function import OFFLINE, build_event, document, provide_function, published, uploaded  # noqa: F401
-from service import PROJECT, wait_until
+from service import PROJECT
 from test_manual import find_sample, run
+from waiting import wait_until
+
+pytestmark = pytest.mark.extended
 
 VECTOR = {"__type__": {"string_value": "__vector__"}, "value": {"array_value": {"values": [{"double_value": 0.5}]}}}
 

@@ -7,14 +7,19 @@ from uuid import uuid4
 import httpx
 import pytest
 from function import provide_function, published  # noqa: F401
+from waiting import DEADLINE
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.mark.parametrize(
     ("target", "bug", "status"), [("topic", "reject", "dead-lettered"), ("unretried", "fail", "failing")]
 )
 def test_a_redrive_resumes_an_event_and_replay_advises_it(function, target, bug, status):
+    for server in "PUBSUB_EMULATOR_HOST", "PUSHONCE_TEST_REDIS":
+        assert os.environ.get(server), f"{server} is not set: run this test under functional/with-servers"
     topic, subscription = (f"projects/demo/{kind}/t{uuid4().hex}" for kind in ("topics", "subscriptions"))
-    with httpx.Client(base_url=f"http://{os.environ['PUBSUB_EMULATOR_HOST']}/v1/", timeout=60) as pubsub:
+    with httpx.Client(base_url=f"http://{os.environ['PUBSUB_EMULATOR_HOST']}/v1/", timeout=DEADLINE) as pubsub:
         pubsub.put(topic, json={}).raise_for_status()
         pubsub.put(subscription, json={"topic": topic}).raise_for_status()
         # As on Google Cloud, where the child needs no settings for push tokens.

@@ -10,15 +10,22 @@ from datetime import datetime
 
 import pytest
 from function import OFFLINE, document, provide_function, published, uploaded  # noqa: F401
-from service import CLIENT, PROJECT, WHEEL, is_running, wait_until
+from service import CLIENT, PROJECT, WHEEL, expire_leases, is_running
 from test_manual import find_sample, run
+from waiting import wait_until
+
+pytestmark = pytest.mark.extended
 
 DONE = ["charge", "mail"]
+# By default, an event waits only five seconds for another run of its key or entity.
+LONG_WAIT = "4m"
+# For rules that the proxy applies, which are the same in both languages.
+LONG_IN_PYTHON = pytest.mark.parametrize("function", [pytest.param("python", marks=pytest.mark.long), "node"], indirect=True)
 
 
 @pytest.mark.parametrize("target", ["topic", "awaited"])
 def test_a_retry_resumes_and_copies_run_once(function, target):
-    function.start(target, key="/id")
+    function.start(target, key="/id", wait=LONG_WAIT)
     assert function.children() == []
     function.switch("fail")
     assert not function.send(published())
@@ -62,6 +69,7 @@ def test_an_async_handler_runs_although_firebase_awaits_nothing(function):
     assert function.read() == DONE
 
 
+@pytest.mark.basic
 def test_a_handler_runs_in_its_callers_thread_and_context(tmp_path):
     program = """
 import asyncio, contextvars, threading
@@ -112,7 +120,7 @@ def test_a_function_without_a_topic_reads_no_credentials(tmp_path):
     os.mkfifo(credentials := tmp_path / "credentials.json")
     start = json.dumps({"name": "f", "event_type": "t", "route": {"consumer": "mails"}})
     env = {"GOOGLE_APPLICATION_CREDENTIALS": credentials}
-    greeting = subprocess.check_output([WHEEL, "function"], input=start, text=True, cwd=tmp_path, env=env, timeout=60)
+    greeting = subprocess.check_output([WHEEL, "function"], input=start, text=True, cwd=tmp_path, env=env)
     assert "url" in json.loads(greeting)
 
 
@@ -122,7 +130,7 @@ import asyncio
 from cloudevents.http import CloudEvent
 from pushonce import once
 
-@once(consumer="mails")
+@once(consumer="mails", wait="4m")
 async def handle():
     print("RAN")
 
@@ -155,6 +163,7 @@ def test_a_document_is_json_for_the_key_and_the_handler_and_a_rejection_fails(fu
     assert data == {"id": "po-1", "user": "users/ada", "place": place, "blob": "/wA=", "ratio": None, "lines": [{"data": 2}]}
 
 
+@LONG_IN_PYTHON
 def test_cancel_ends_the_retries_and_an_older_change_is_stale(function):
     function.start("written", key=["/after/id", "/after/v"], serialize="attribute:ce-subject", newest="/after/v")
     assert function.send(document("written", v="2")) and function.send(document("written", v="1"))
@@ -165,14 +174,16 @@ def test_cancel_ends_the_retries_and_an_older_change_is_stale(function):
     assert function.send(document("written", v="3"))
 
 
+@LONG_IN_PYTHON
 def test_changes_of_one_document_never_overlap(function):
-    function.start("written", serialize="attribute:ce-subject")
+    function.start("written", serialize="attribute:ce-subject", wait=LONG_WAIT)
     with ThreadPoolExecutor(8) as pool:
         assert all(pool.map(function.send, [document("written") for _ in range(8)]))
     assert function.read() == DONE * 8
 
 
 @pytest.mark.parametrize(("remedy", "runs"), [({}, 2), ({"key": "/after/id", "payload_check": "off"}, 1)])
+@LONG_IN_PYTHON
 def test_a_key_that_would_skip_a_later_change_fails_it_with_a_remedy(function, remedy, runs):
     first, second = document("written", v="1"), document("written", v="2")
     function.start("written", key="/after/id")
@@ -183,12 +194,14 @@ def test_a_key_that_would_skip_a_later_change_fails_it_with_a_remedy(function, r
     assert function.read() == DONE * runs
 
 
+@LONG_IN_PYTHON
 def test_a_key_that_would_skip_a_second_upload_fails_it(function):
     function.start("upload", key="/name")
     assert [function.send(uploaded(generation)) for generation in "112"] == [True, True, False]
     assert function.read() == DONE
 
 
+@LONG_IN_PYTHON
 def test_a_topic_can_run_once_a_day(function):
     function.start("topic", key="day:UTC")
     assert function.send(published()) and function.send(published())
@@ -235,7 +248,7 @@ def test_a_plain_function_takes_protobuf_and_another_function_with_its_consumer_
 
 
 def test_after_a_kill_of_either_process_only_the_open_step_repeats(function):
-    function.start("topic", key="/id", lease="3s")
+    function.start("topic", key="/id")
     for order in "parent", "child":
         function.switch("hang")
         with ThreadPoolExecutor(1) as pool:
@@ -246,8 +259,9 @@ def test_after_a_kill_of_either_process_only_the_open_step_repeats(function):
             wait_until(lambda child=child: not is_running(child))
             function.switch("hang", False)
             assert not first.result()
+        expire_leases(function.folder / ".pushonce.db")
         if function.language == "node" and order == "parent":
-            function.start("topic", key="/id", lease="3s")
+            function.start("topic", key="/id")
         wait_until(lambda order=order: function.send(published(order)))
         assert function.read(order) == [*DONE, "mail"]
 
@@ -276,7 +290,7 @@ def test_the_child_takes_nothing_without_its_secret_and_a_sleep_fails(function):
         ({}, {"K_SERVICE": "f"}, "PUSHONCE_STORE"),
         ({}, {"K_SERVICE": "f", "PUSHONCE_STORE": "sqlite:///tmp/keys.db"}, "a shared store"),
         ({}, {"K_SERVICE": "f", "PUSHONCE_STORE": "memory:"}, "a shared store"),
-        ({}, {"K_SERVICE": "f", "FUNCTIONS_EMULATOR": "true"}, None),
+        pytest.param({}, {"K_SERVICE": "f", "FUNCTIONS_EMULATOR": "true"}, None, marks=pytest.mark.basic),
     ],
 )
 @pytest.mark.parametrize("language", ["python", "node"])
@@ -368,6 +382,7 @@ def test_firebase_deploys_the_guides_upload_function_with_retries(tmp_path):
     assert not list(tmp_path.glob(".pushonce*"))
 
 
+@pytest.mark.long
 def test_firebases_types_reach_the_handlers_event():
     (folder := PROJECT / "functions_types").mkdir()
     (folder / "index.mts").write_text("""

@@ -11,8 +11,11 @@ from unittest.mock import ANY
 
 import pytest
 from pushonce import testing
-from service import CLIENT, PROJECT, WHEEL, wait_until
+from service import CLIENT, PROJECT, WHEEL
 from test_manual import find_sample, run, serving
+from waiting import wait_until
+
+pytestmark = pytest.mark.extended
 
 PAGES = ["order", "newest", "signals", "approval", "reminders", "slow-job", "vendor-job", "nightly-job", "import"]
 
@@ -105,6 +108,7 @@ def rehearse(tmp_path_factory, monkeypatch):
     return rehearse
 
 
+@pytest.mark.long
 def test_the_guides_pass_strict_tsc():
     (folder := PROJECT / "guides").mkdir()
     for page in PAGES:
@@ -113,10 +117,13 @@ def test_the_guides_pass_strict_tsc():
     assert run(folder, "tsc", *options, *(f"{page}.mts" for page in PAGES)) == (0, "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", PAGES)
-def test_a_guide_passes_strict_mypy(tmp_path, page):
+def test_a_guide_passes_strict_mypy(tmp_path, tmp_path_factory, page):
+    # Each worker has its own cache, because all guides have the same module name.
+    cache = tmp_path_factory.getbasetemp() / "mypy"
     (tmp_path / "app.py").write_text(find_sample(f"{page}.md", "python"))
-    status, output = run(tmp_path, "python", "-m", "mypy", "--strict", f"--cache-dir={PROJECT}/.mypy_cache", "app.py")
+    status, output = run(tmp_path, "python", "-m", "mypy", "--strict", f"--cache-dir={cache}", "app.py")
     assert status == 0, output
 
 
@@ -172,6 +179,7 @@ def test_no_reminder_begins_after_the_payment(rehearse):
     rehearse("signals.md", events, check=lambda run: not run.began_after("reminder", "/payments"))
 
 
+@pytest.mark.parametrize("start", [pytest.param("python", marks=pytest.mark.basic), "ts"], indirect=True)
 def test_only_a_user_who_has_not_paid_is_reminded(start):
     with start("signals.md") as app:
         for path, tenant, user in [("/payments", "a", 1), ("/trials", "a", 1), ("/trials", "a", 2), ("/trials", "z", 2)]:
@@ -217,6 +225,7 @@ def test_a_build_runs_once_after_its_ack(start):
         assert (app.printed(), CLIENT.get(app.url).text) == ("building c0ffee", "a page")
 
 
+@pytest.mark.long
 def test_the_vendor_job_guide_passes_its_rehearsal(rehearse):
     rehearsed = rehearse("vendor-job.md", "/renders", {"id": 1}, tolerate=["publishing"], signals={"finished": "done.mp4"})
     assert rehearsed.steps == ["submit", "finished", "publish", *(f"poll/{turn}" for turn in range(29))]

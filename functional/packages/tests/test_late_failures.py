@@ -6,10 +6,14 @@ import subprocess
 from contextlib import closing
 
 import pytest
-from service import WHEEL, Service, wait_until
+from service import WHEEL, Service
+from waiting import wait_until
+
+pytestmark = pytest.mark.extended
 
 COMMANDS = {
-    "fastapi": "python -m uvicorn late_failures:fastapi",
+    # After a late exception, uvicorn closes the connection, which the proxy must not have reused by then.
+    "fastapi": "python -m uvicorn --header connection:close late_failures:fastapi",
     "flask": "python -m gunicorn late_failures:flask",
     "django": "python -m gunicorn late_failures:django",
 }
@@ -31,13 +35,7 @@ def sales(app):
 
 def cli(app, *arguments):
     command = [WHEEL, *arguments, "--store", f"sqlite://{app.folder}/keys.db"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
-
-
-def push(app, order, path):
-    """uvicorn closes its connection after a late exception, which the next request may already be using."""
-    status = app.push(order, path)
-    return app.push(order, path) if status == 502 else status
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
 def follow_advice(app, key):
@@ -50,22 +48,23 @@ def follow_advice(app, key):
 @pytest.mark.parametrize("app", ["fastapi"], indirect=True)
 def test_no_write_is_acked_and_lost_and_no_refusal_repeats_work(app):
     (app.folder / "down").touch()
-    assert push(app, "outside", "/strict") == 500
-    assert "the commit has failed" in app.log()
-    assert push(app, "recorded", "/lenient") == 500
+    assert app.push("outside", "/strict") == 500
+    wait_until(lambda: "the commit has failed" in app.log())
+    assert app.push("recorded", "/lenient") == 500
     (app.folder / "down").unlink()
-    assert push(app, "outside", "/strict") == 200
+    assert app.push("outside", "/strict") == 200
 
-    assert [push(app, "refused", "/strict") for _ in range(3)] == [500] * 3
+    assert [app.push("refused", "/strict") for _ in range(3)] == [500] * 3
     assert (app.events("refused"), sales(app)) == (["mail"], ["outside"])
     follow_advice(app, "strict:refused")
-    assert push(app, "refused", "/strict") == 200
+    assert app.push("refused", "/strict") == 200
     follow_advice(app, "lenient:recorded")
-    assert push(app, "recorded", "/lenient") == 200
+    assert app.push("recorded", "/lenient") == 200
     assert sales(app) == ["outside", "recorded", "refused"]
 
-    assert push(app, "background", "/strict") == 500
-    assert "has only queued a background task" in app.log() and "late-step" not in app.log()
+    assert app.push("background", "/strict") == 500
+    wait_until(lambda: "has only queued a background task" in app.log())
+    assert "late-step" not in app.log()
 
 
 @pytest.mark.parametrize("app", COMMANDS, indirect=True)

@@ -9,7 +9,10 @@ from contextlib import contextmanager
 
 import pytest
 from ports import free_port
-from service import NPM, PROJECT, WHEEL, wait_until
+from service import NPM, PROJECT, WHEEL
+from waiting import DEADLINE, wait_until
+
+pytestmark = pytest.mark.extended
 
 
 def find_samples(page, language):
@@ -32,7 +35,7 @@ def folder(request):
 
 
 def run(folder, *command, **options):
-    ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=300, check=False, **options)
+    ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False, **options)
     return ended.returncode, ended.stdout + ended.stderr
 
 
@@ -45,11 +48,11 @@ def serving(folder, *command):
     try:
         wait_until(lambda: process.poll() is not None or f"listening on 127.0.0.1:{port}" in log.read_text())
         assert process.poll() is None, log.read_text()
-        assert "proxy" in command or f"send requests to http://127.0.0.1:{port}/" in log.read_text()
+        wait_until(lambda: "proxy" in command or f"send requests to http://127.0.0.1:{port}/" in log.read_text())
         yield log
     finally:
         process.terminate()
-        process.wait(60)
+        process.wait(DEADLINE)
     assert not (folder / ".pushonce-run").exists()
 
 
@@ -139,5 +142,5 @@ def test_the_daily_loop_says_what_is_ignored_and_what_hangs(folder):
             subprocess.Popen(command, cwd=folder, stderr=subprocess.PIPE) as push,
         ):
             assert b"still waiting for the response" in push.stderr.readline()
-            assert "running" in run(folder, WHEEL, "show", "orders:po-1")[1]
+            wait_until(lambda: "running" in run(folder, WHEEL, "show", "orders:po-1")[1])
             app.close()

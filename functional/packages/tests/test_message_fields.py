@@ -14,6 +14,8 @@ from service import NPM, PROJECT, WHEEL, Service
 from test_manual import run
 from test_once import EVENT, NODE_FUNCTION, PYTHON_FUNCTION
 
+pytestmark = pytest.mark.extended
+
 # `check` copies the tests out of the repository, but takes pytest from its target/tools.
 PROXY = next(filter(Path.exists, (up / "crates/cli/src/proxy/steps/mod.rs" for up in Path(pytest.__file__).parents)))
 FUNCTIONS = {"python": (WHEEL, PYTHON_FUNCTION), "node": (NPM, NODE_FUNCTION)}

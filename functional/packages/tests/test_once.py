@@ -5,7 +5,10 @@ import subprocess
 from contextlib import ExitStack
 
 import pytest
-from service import APPS, NPM, WHEEL, Service, wait_until
+from service import APPS, NPM, WHEEL, Service
+from waiting import wait_until
+
+pytestmark = pytest.mark.extended
 
 PYTHON_FUNCTION = "python -m functions_framework --host 127.0.0.1 --source once_function.py --target"
 NODE_FUNCTION = "../../../node_modules/.bin/functions-framework --source once_function.mjs --target"
@@ -31,7 +34,9 @@ EVENT = {
 }
 
 
-@pytest.fixture(scope="module", params=COMMANDS)
+@pytest.fixture(
+    scope="module", params=[pytest.param(name, marks=pytest.mark.long) if name == "next" else name for name in COMMANDS]
+)
 def app(request, tmp_path_factory):
     if request.param == "next":
         build = ["next/node_modules/.bin/next", "build", "next", "--webpack"]

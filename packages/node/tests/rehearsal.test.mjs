@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { randomBytes, randomInt, randomUUID } from "node:crypto";
 import { hasSubscribers } from "node:diagnostics_channel";
 import { dirname } from "node:path";
 import { mock, test } from "node:test";
@@ -11,6 +10,7 @@ import { Hono } from "hono";
 import { deadLetter, once, PermanentFailure, signal, steps } from "pushonce";
 import { FakeProxy, mayFail, rehearse } from "pushonce/testing";
 import { writeRoutes } from "./fixture.mjs";
+import { randomBytes, randomInt, randomUUID } from "./seeded.mjs";
 
 const [effects, keys] = [[], new Set()];
 const DAY = { days: 1 };

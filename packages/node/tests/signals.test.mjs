@@ -1,11 +1,9 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { beforeEach, describe, test } from "node:test";
-import { setTimeout } from "node:timers/promises";
-import express from "express";
 import { NotGuarded, once, signal, signalExisting, steps, Waiting } from "pushonce";
 import { FakeProxy } from "pushonce/testing";
-import { freePort, listen, writeRoutes } from "./fixture.mjs";
+import { writeRoutes } from "./fixture.mjs";
+import { assertSignalsAndCancelsArrive } from "./scenarios.mjs";
 
 test("a signal needs a proxy", () => assert.rejects(signal("c", 1, "paid"), NotGuarded));
 
@@ -105,29 +103,7 @@ test("sleepUntil takes the times of events", async () => {
   }
 });
 
-test("a page and a handler signal and cancel through the proxy", async (t) => {
-  const [results, service, port, local] = [{}, await listen(), await freePort(), await freePort()];
-  const handler = once(async ({ step, data: { id } }) => {
-    if (id === "sender") results.sender = [await step.signal("c", 2, "paid"), await step.cancel("c", 3)];
-    else if (id === "race") await Promise.race([step.waitFor("yes", { days: 1 }), step.waitFor("no", { days: 1 })]);
-    else results[id] = await step.waitFor("paid", { days: 3 });
-  });
-  service.on("request", express().set("env", "test").post("/", handler));
-  process.env.PUSHONCE_LOCAL = `127.0.0.1:${local}`;
-  const args = `proxy --to http://127.0.0.1:${service.address().port} --store memory: --consumer c --key /id --timers`;
-  const env = { ...process.env, PORT: port, PUSHONCE_BIND: "127.0.0.1" };
-  const proxy = spawn("node_modules/.bin/pushonce", args.split(" "), { env, stdio: ["ignore", "ignore", "inherit"] });
-  t.after(() => [proxy.kill("SIGKILL"), service.close()]);
-  const [url, limit] = [`http://127.0.0.1:${port}`, { signal: AbortSignal.timeout(60_000) }];
-  while (!(await fetch(`${url}/livez`).catch(() => false))) await setTimeout(20, null, limit);
-  for (const [id, status] of [[1, 202], [2, 202], [3, 202], ["sender", 200], ["race", 500]]) {
-    assert.equal((await fetch(url, { method: "POST", body: JSON.stringify({ id }) })).status, status, String(id));
-  }
-  assert.deepEqual([await signal("c", 1, "paid", { cents: 7 }), await signal("c", 3, "paid")], ["sent", "late"]);
-  await assert.rejects(signal("typo", 1, "paid"), /no route has the consumer name `typo`/);
-  while (!results[1] || !results[2]) await setTimeout(20, null, limit);
-  assert.deepEqual(results, { 1: { cents: 7 }, 2: true, sender: ["sent", "unfinished"] });
-});
+test("a page and a handler signal and cancel through the proxy", (context) => assertSignalsAndCancelsArrive(context, (handler) => handler));
 
 test("a wait whose result is not awaited fails before the next step", async () => {
   const fake = new FakeProxy();

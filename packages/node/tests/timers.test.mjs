@@ -1,22 +1,10 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import express from "express";
 import { once, steps, Waiting } from "pushonce";
 import { FakeProxy } from "pushonce/testing";
-import { freePort, listen, startProxy } from "./fixture.mjs";
-
-const onboard = (effects, wait) =>
-  once(async ({ step }) => {
-    await step("welcome", () => effects.push("welcome"));
-    await step.sleep("trial", wait);
-    if (!effects.includes("busy")) {
-      effects.push("busy");
-      await step.retryAfter(wait);
-    }
-    await step("remind", () => effects.push("remind"));
-  });
+import { startProxy } from "./fixture.mjs";
+import { assertProxyWakesHandler, onboard } from "./scenarios.mjs";
 
 test("the fake skips a sleep at the next delivery", async () => {
   const [effects, fake] = [[], new FakeProxy()];
@@ -28,22 +16,10 @@ test("the fake skips a sleep at the next delivery", async () => {
   assert.deepEqual(effects, ["welcome", "busy", "remind"]);
 });
 
-test("the proxy wakes an Express handler", async (t) => {
-  const [effects, service, port] = [[], await listen(), await freePort()];
-  service.on("request", express().post("/", onboard(effects, { milliseconds: 500 })));
-  const args = `proxy --to http://127.0.0.1:${service.address().port} --store memory: --consumer c --key /id --timers --strict`;
-  const env = { ...process.env, PORT: port, PUSHONCE_BIND: "127.0.0.1" };
-  const proxy = spawn("node_modules/.bin/pushonce", args.split(" "), { env, stdio: ["ignore", "ignore", "inherit"] });
-  t.after(() => [proxy.kill("SIGKILL"), service.close()]);
-  const [url, signal] = [`http://127.0.0.1:${port}`, AbortSignal.timeout(60_000)];
-  while (!(await fetch(`${url}/livez`).catch(() => false))) await setTimeout(20, null, { signal });
-  assert.equal((await fetch(url, { method: "POST", body: '{"id":1}' })).status, 202);
-  while (!effects.includes("remind")) await setTimeout(20, null, { signal });
-  assert.deepEqual(effects, ["welcome", "busy", "remind"]);
-});
+test("the proxy wakes a handler", (context) => assertProxyWakesHandler(context, (handler) => handler));
 
 test("no step begins after a swallowed wait", async () => {
-  for (const wait of [(step) => step.sleepUntil("trial", new Date(Date.now() + 60_000)), (step) => step.retryAfter({ seconds: 0 })]) {
+  for (const wait of [(step) => step.sleepUntil("trial", new Date(Date.now() + 86_400_000)), (step) => step.retryAfter({ seconds: 0 })]) {
     const step = steps(new FakeProxy().deliver());
     await assert.rejects(wait(step), Waiting);
     await assert.rejects(step("remind", assert.fail), Waiting);

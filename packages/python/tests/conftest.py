@@ -3,20 +3,20 @@
 import os
 import socket
 import subprocess
-import time
 from http.client import HTTPConnection, parse_headers
 from uuid import uuid4
 
 import pytest
 from ports import free_port, is_listening
 from pushonce.testing import FakeProxy
+from waiting import DEADLINE, wait_until
 
 
 class RealMessage:
     """Plays the sender and the service. Each request stays open until the next delivery, and then fails."""
 
     def __init__(self, port, service, store):
-        self.sender = HTTPConnection("127.0.0.1", port, timeout=60)
+        self.sender = HTTPConnection("127.0.0.1", port, timeout=DEADLINE)
         self.service, self.id, self.request = service, str(uuid4()), None
         self.replay = ["pushonce", "replay", f"tests:{self.id}", "--store", store, "--url", f"http://127.0.0.1:{port}"]
         self.replayer = None
@@ -41,7 +41,7 @@ class RealMessage:
             with self.request:
                 self.request.sendall(b"HTTP/1.1 500 Failed\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
                 if self.replayer:
-                    self.replayer.wait(timeout=60)
+                    self.replayer.wait(timeout=DEADLINE)
                 else:
                     self.sender.getresponse().read()
             self.sender.close()
@@ -50,23 +50,21 @@ class RealMessage:
 @pytest.fixture(scope="session")
 def proxy(tmp_path_factory):
     with socket.create_server(("127.0.0.1", 0)) as service:
-        service.settimeout(60)
+        service.settimeout(DEADLINE)
         port = free_port()
         to, store = f"http://127.0.0.1:{service.getsockname()[1]}", f"sqlite://{tmp_path_factory.mktemp('store')}/keys.db"
         command = ["pushonce", "proxy", "--to", to, "--store", store, "--consumer", "tests", "--sender", "header:x-id"]
         command.append("--keep-requests")
         with subprocess.Popen(command, env=os.environ | {"PORT": str(port), "PUSHONCE_BIND": "127.0.0.1"}) as process:
             try:
-                deadline = time.monotonic() + 60
-                while not is_listening(port):
-                    assert process.poll() is None and time.monotonic() < deadline
-                    time.sleep(0.02)
+                wait_until(lambda: process.poll() is not None or is_listening(port))
+                assert process.poll() is None
                 yield port, service, store
             finally:
                 process.kill()
 
 
-@pytest.fixture(params=["fake", "real"])
+@pytest.fixture(params=[pytest.param("fake", marks=pytest.mark.extended), "real"])
 def message(request):
     if request.param == "fake":
         yield FakeProxy()

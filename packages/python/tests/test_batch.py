@@ -12,6 +12,7 @@ import requests
 from pushonce import AsyncSteps, ItemResult, PermanentFailure, StepFailed, Steps, Waiting, dead_letter, once
 from pushonce._transport import FAKE_RUNS
 from pushonce.testing import FakeProxy, may_fail, rehearse
+from waiting import DEADLINE
 
 CONCURRENCY = {"sync": 1, "threads": 4, "async": 4}
 
@@ -82,7 +83,7 @@ def test_items_are_taken_as_needed_and_not_kept(batch):
 
 
 def test_threads_run_at_once_while_a_cursor_stays_in_its_own():
-    together = threading.Barrier(3, timeout=60)
+    together = threading.Barrier(3, timeout=DEADLINE)
     with closing(sqlite3.connect(":memory:")) as db:
         rows = db.execute("values (1), (2), (3), (4), (5), (6)")
         step = Steps(FakeProxy().deliver())

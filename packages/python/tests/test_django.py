@@ -17,10 +17,15 @@ from django.views.decorators.csrf import csrf_exempt
 from pushonce import AsyncSteps, OpenTransaction, Steps, once
 from pushonce.testing import FakeProxy, rehearse
 
+pytestmark = pytest.mark.extended
+
 DATABASES = {alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for alias in ["default", "other"]}
 
 
 def setup_module():
+    # A worker may return to this module after the tests of another one.
+    if settings.configured:
+        return
     middleware = ["django.middleware.csrf.CsrfViewMiddleware"]
     settings.configure(DATABASES=DATABASES, MIDDLEWARE=middleware, ALLOWED_HOSTS=["*"], SECRET_KEY="test")
     django.setup()

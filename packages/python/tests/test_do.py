@@ -19,6 +19,8 @@ from sqlalchemy import update
 from test_sqlalchemy import Order
 from test_values import SECRET, VALUES, Reference
 
+pytestmark = pytest.mark.extended
+
 
 class Account(BaseModel):
     name: str

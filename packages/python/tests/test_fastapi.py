@@ -16,6 +16,8 @@ from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 from test_sqlalchemy import Base, Order
 
+pytestmark = pytest.mark.extended
+
 ENVELOPE = {"message": {"messageId": "1", "data": "e30="}, "subscription": "s"}
 
 

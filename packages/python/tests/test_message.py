@@ -5,7 +5,6 @@ import pytest
 from cloudevents.http import CloudEvent
 from pushonce import Message, once, require_guard
 from pushonce.testing import FakeProxy, rehearse
-from test_fastapi import Sparse, post
 
 UPLOAD = {"eventType": "OBJECT_FINALIZE"}
 
@@ -34,7 +33,10 @@ def test_each_delivery_has_the_same_message():
         attributes["Other"]
 
 
+@pytest.mark.extended
 def test_fastapi_takes_neither_the_message_for_a_body_nor_a_body_for_the_message():
+    from test_fastapi import Sparse, post
+
     async def both(order: Sparse, message: Message):
         return [order.id, message.attributes]
 

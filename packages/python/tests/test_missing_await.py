@@ -1,5 +1,7 @@
 import asyncio
+import gc
 import inspect
+import warnings
 from functools import partial
 from types import SimpleNamespace
 from unittest.mock import create_autospec
@@ -8,6 +10,16 @@ import anyio
 import pytest
 from pushonce import AsyncSteps, StepFailed, Steps, once
 from pushonce.testing import FakeProxy
+from waiting import DEADLINE
+
+
+@pytest.fixture(scope="module", autouse=True)
+def collect_dropped_steps():
+    """Otherwise they warn during some later test, which may treat warnings as errors."""
+    yield
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+        gc.collect()
 
 
 def deliver(handler, fake):
@@ -108,6 +120,7 @@ def test_an_assigned_step_runs_once_and_before_the_next(is_awaited_later):
     assert (fake.ran, fake.outcome) == (["charge", "mail"], "ran")
 
 
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("pauses", [False, True])
 def test_tasks_over_a_loop_variable_never_do_another_items_work(pauses):
     sent = []
@@ -168,11 +181,12 @@ def test_the_failure_of_a_dropped_step_fails_the_run_even_if_a_later_call_is_cau
     assert fake.ran == ["charge"]
 
 
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 def test_a_pending_step_is_a_coroutine_to_asyncio_anyio_and_mocks():
     async def orders(step):
         together = asyncio.Event()
         await asyncio.gather(step.do("a", lambda _: together.wait()), step.do("b", lambda _: together.set()))
-        await asyncio.wait_for(step.do("c", str), 60)
+        await asyncio.wait_for(step.do("c", str), DEADLINE)
         for next_done in asyncio.as_completed([step.do(name, str) for name in "de"]):
             await next_done
         async with anyio.create_task_group() as group:

@@ -3,7 +3,6 @@ import gc
 import inspect
 import json
 import re
-import secrets
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -11,7 +10,6 @@ from datetime import datetime, timedelta
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock, call
-from uuid import uuid4
 
 import pushonce
 import pytest
@@ -19,6 +17,9 @@ from flask import Flask
 from pushonce import PermanentFailure, dead_letter, once
 from pushonce._effects import write_effect
 from pushonce.testing import FakeProxy, may_fail, rehearse
+from seeded import RANDOM, token_hex, token_urlsafe, uuid4
+
+pytestmark = pytest.mark.extended
 
 
 class Refused(Exception):
@@ -63,6 +64,11 @@ def call_carrier(id):
 def without_routes(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("PUSHONCE_LOCAL", raising=False)
+
+
+@pytest.fixture(autouse=True)
+def seed():
+    RANDOM.seed(0)
 
 
 def play(handler, **options):
@@ -207,6 +213,7 @@ def test_the_first_story_has_the_mistake_and_its_remedy(handler, history, remedy
     assert history in first and remedy in first
 
 
+@pytest.mark.basic
 def test_a_story_names_only_the_first_effects():
     assert story(lambda step: step.do("mail", lambda _: shop.calls.extend("gfedcba"))) == (
         "the rehearsal failed in 1 of 6 histories:\n\nafter a crash during `mail`,\n  these effects were extra:\n"
@@ -308,7 +315,7 @@ def test_the_calls_of_may_fail_are_sampled():
 
 
 def draw_code():
-    return 100_000 + secrets.randbelow(900_000)
+    return RANDOM.randrange(100_000, 1_000_000)
 
 
 def assert_value_is_traced(draw, form):
@@ -322,15 +329,21 @@ def assert_value_is_traced(draw, form):
     assert "<" not in str(play(lambda step: invite(step, step.do("token", lambda _: draw()))).effects)
 
 
-@pytest.mark.parametrize("draw", [uuid4, secrets.token_urlsafe, secrets.token_hex, draw_code])
+def in_long_suite(*values):
+    return [pytest.param(value, marks=pytest.mark.long) for value in values]
+
+
+@pytest.mark.parametrize("draw", [uuid4, *in_long_suite(token_urlsafe, token_hex, draw_code)])
 @pytest.mark.parametrize(
     "form",
     [
         lambda name, token: f"{name} {token}",
-        lambda name, token: (name, token),
-        lambda name, token: {"kind": name, "token": token},
-        lambda name, token: SimpleNamespace(kind=name, token=token),
-        lambda name, token: Mail([name, token]),
+        *in_long_suite(
+            lambda name, token: (name, token),
+            lambda name, token: {"kind": name, "token": token},
+            lambda name, token: SimpleNamespace(kind=name, token=token),
+            lambda name, token: Mail([name, token]),
+        ),
     ],
 )
 def test_a_random_value_must_be_the_same_in_each_effect(draw, form):
@@ -339,7 +352,7 @@ def test_a_random_value_must_be_the_same_in_each_effect(draw, form):
 
 def test_a_short_token_without_a_digit_is_a_random_value():
     # A rare token has neither a digit nor a capital, so the second character is always a capital here.
-    assert_value_is_traced(lambda: re.sub(r"\d|(?<=^.).", "X", secrets.token_urlsafe(8)), "{} {}".format)
+    assert_value_is_traced(lambda: re.sub(r"\d|(?<=^.).", "X", token_urlsafe(8)), "{} {}".format)
 
 
 @pytest.mark.parametrize(
@@ -544,6 +557,7 @@ def test_a_signal_between_two_waits_needs_an_interim_wait():
     assert "waited for `paid` again" in story(lambda step: order(step, "wait_for"))
 
 
+@pytest.mark.long
 def test_an_endless_polling_loop_is_stopped():
     def poll(step):
         for round in range(10**9):

@@ -2,6 +2,7 @@ import asyncio
 import json
 from base64 import b64encode
 from contextlib import ExitStack, asynccontextmanager
+from itertools import product
 
 import flask
 import functions_framework
@@ -14,6 +15,8 @@ from pushonce.testing import rehearse
 from starlette.applications import Starlette
 from starlette.responses import Response
 from starlette.routing import Route
+
+pytestmark = pytest.mark.extended
 
 mails = []
 OPTIONS = {"effects": mails, "reset": mails.clear}
@@ -60,9 +63,19 @@ APPS = {
 }
 
 
-@pytest.mark.parametrize("kind", APPS)
-@pytest.mark.parametrize("path", ["/sync", "/async", "/plain"])
-@pytest.mark.parametrize("is_async_test", [False, True])
+def build_case(is_async_test, path, kind):
+    """Each kind of app, each path and each kind of test occurs outside the long suite too."""
+    if is_async_test:
+        is_extended = (path == "/async" and kind.startswith("fastapi")) or (path == "/plain" and kind.startswith("flask"))
+    else:
+        is_extended = path == "/sync"
+    return pytest.param(is_async_test, path, kind, marks=[] if is_extended else pytest.mark.long)
+
+
+@pytest.mark.parametrize(
+    ("is_async_test", "path", "kind"),
+    [build_case(*case) for case in product([False, True], ["/sync", "/async", "/plain"], APPS)],
+)
 def test_an_app_or_a_client_is_rehearsed_without_logs(kind, path, is_async_test, caplog, capfd):
     def check(app):
         result = rehearse(app, path, ORDER, tolerate="mail", **OPTIONS)

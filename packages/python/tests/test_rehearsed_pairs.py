@@ -14,6 +14,8 @@ from flask import Flask
 from pushonce import once
 from pushonce.testing import may_fail, rehearse_together
 
+pytestmark = pytest.mark.extended
+
 DAY = timedelta(days=1)
 SERIAL = 'serialize = "/id"'
 NEWEST = 'serialize = "/id"\nnewest = "/n"\nsupersede = true\ntimers = true'
@@ -71,6 +73,7 @@ def test_a_functions_thumbnail_is_that_of_the_newest_upload():
     assert play(serialize="/name", newest="/generation") == 6
 
 
+@pytest.mark.long
 def test_a_revoked_deletion_is_whole_or_absent():
     def delete(step):
         for service in "ab":
@@ -125,6 +128,7 @@ def test_a_signal_that_is_late_for_a_retry_is_not_taken_for_an_old_read():
         play(["opened", "stop"], BY_ID, ticket, lambda run: not rows["incident"])
 
 
+@pytest.mark.long
 def test_a_parcel_gets_one_email_for_a_state_and_a_ticket_only_when_it_rests():
     def remembered(data, step):
         if not step.do("read", lambda _: rows["state"]):
@@ -212,6 +216,7 @@ def test_each_webhook_has_its_own_id_and_attributes():
     rehearse_together(app, events, **FAKES, check=lambda run: sorted(run.effects) == ["a", "b"])
 
 
+@pytest.mark.long
 def test_a_lock_that_is_never_released_is_reported():
     lock = threading.Lock()
     with fails_with("doesn't settle.*hold a lock") as failure:
@@ -219,6 +224,7 @@ def test_a_lock_that_is_never_released_is_reported():
     assert "lock.acquire()" in str(failure.getrepr())
 
 
+@pytest.mark.long
 def test_in_an_async_test_a_lock_that_is_never_released_is_reported():
     Path("routes.toml").write_text('[[route]]\npath = "/work"\nconsumer = "work"')
     app, lock = FastAPI(), asyncio.Lock()

@@ -12,6 +12,9 @@ from cloudevents.http import CloudEvent
 from flask import Flask
 from pushonce import Message, once
 from pushonce.testing import rehearse
+from waiting import DEADLINE
+
+pytestmark = pytest.mark.extended
 
 calls = {}
 FAKES = {"effects": calls.values, "reset": calls.clear}
@@ -56,7 +59,12 @@ def poll(step):
         ("", lambda step: step.signal("trials", 1, "paid", "x" * 33_000), "32768 bytes"),
         ("", lambda step: step.signal("trials", " ", "paid"), "signal: .*key"),
         ("", lambda step: step.signal("order", 1, "paid"), "no route has the consumer name `order`"),
-        ("max-failures = 1", lambda step: [step.do(f"page-{n}", lambda _: "x" * 1_000_000) for n in range(18)], "page-17"),
+        pytest.param(
+            "max-failures = 1",
+            lambda step: [step.do(f"page-{n}", lambda _: "x" * 1_000_000) for n in range(18)],
+            "page-17",
+            marks=pytest.mark.long,
+        ),
         ("timers = true\nmax-failures = 3", poll, "limit of failed runs"),
         ("max-failures = 3", lambda _: {}["total"], "limit of failed runs: KeyError: 'total'"),
     ],
@@ -168,11 +176,11 @@ from pushonce._engine import Engine
 from pushonce.testing import rehearse
 def app(environ, respond):
     print(Engine.current._child.pid, flush=True)
-    time.sleep(60)
+    time.sleep(600)
 rehearse(app, "/", effects=[], reset=list)
 """
     with subprocess.Popen([sys.executable, "-c", test], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         os.kill(int(process.stdout.readline()), 0)
         process.send_signal(signal.SIGKILL)
         # The proxy shares this pipe, so the pipe ends when the proxy does.
-        assert process.communicate(timeout=60)[1] == b""
+        assert process.communicate(timeout=DEADLINE)[1] == b""

@@ -12,7 +12,7 @@ from pushonce import AsyncSteps, NotGuarded, StepFailed, Steps, Waiting
 from pushonce._transport import FAKE_RUNS, FAKE_SIGNALS
 from pushonce.testing import FakeProxy
 
-SOON = datetime.now(timezone.utc) + timedelta(hours=1)
+SOON = datetime.now(timezone.utc) + timedelta(days=1)
 
 
 @dataclass
@@ -176,7 +176,7 @@ def test_a_fake_with_a_route_receives_only_the_signals_to_its_consumer(monkeypat
     ],
 )
 def test_sleep_until_takes_the_times_of_events(write):
-    Steps(FakeProxy().deliver()).sleep_until("due", write(SOON - timedelta(hours=2)))
+    Steps(FakeProxy().deliver()).sleep_until("due", write(SOON - timedelta(days=1, hours=1)))
     with pytest.raises(Waiting):
         Steps(FakeProxy().deliver()).sleep_until("due", write(SOON))
 

@@ -8,6 +8,9 @@ from pushonce.testing import FakeProxy
 from sqlalchemy import create_engine, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
+from waiting import DEADLINE
+
+pytestmark = pytest.mark.extended
 
 
 class Base(DeclarativeBase):
@@ -130,7 +133,7 @@ def test_the_threads_of_a_fan_out_return_their_connections(file):
     session = scoped_session(sessionmaker(engine))
 
     def read(*_):
-        together.wait(60)
+        together.wait(DEADLINE)
         return session.get(Order, 1).state
 
     gc.disable()

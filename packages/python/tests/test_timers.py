@@ -2,19 +2,17 @@ import asyncio
 import os
 import subprocess
 import threading
-import time
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 
-import fastapi
 import flask
 import pytest
 import requests
 from conftest import RealMessage
-from fastapi.testclient import TestClient
 from ports import free_port, is_listening
 from pushonce import AsyncSteps, StepFailed, Steps, Waiting, once
 from pushonce.testing import FakeProxy
+from waiting import DEADLINE, wait_until
 from werkzeug.serving import make_server
 
 
@@ -55,7 +53,7 @@ def test_the_proxy_wakes_a_flask_handler():
     with subprocess.Popen(command.split(), env=os.environ | {"PORT": str(port), "PUSHONCE_BIND": "127.0.0.1"}) as proxy:
         try:
             wait_until(lambda: is_listening(port))
-            assert requests.post(f"http://127.0.0.1:{port}", json={"id": 1}, timeout=60).status_code == 202
+            assert requests.post(f"http://127.0.0.1:{port}", json={"id": 1}, timeout=DEADLINE).status_code == 202
             wait_until(lambda: "remind" in effects)
         finally:
             proxy.kill()
@@ -63,14 +61,11 @@ def test_the_proxy_wakes_a_flask_handler():
     assert effects == ["welcome", "busy", "remind"]
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
-
-
+@pytest.mark.extended
 def test_an_async_handler_sleeps_until_a_time():
+    import fastapi
+    from fastapi.testclient import TestClient
+
     app, fake = fastapi.FastAPI(), FakeProxy({})
 
     @app.post("/")

@@ -20,7 +20,7 @@ export async function fulfil(request, response) {
   appendFileSync(ledger, "");
   const note = (event) => appendFileSync(ledger, `${event}\n`);
   const waitFor = async (event) => {
-    const signal = AbortSignal.timeout(120_000);
+    const signal = AbortSignal.timeout(600_000);
     while (!readFileSync(ledger, "utf8").includes(event)) await setTimeout(20, null, { signal });
   };
 

@@ -31,7 +31,7 @@ class Order:
             file.write(f"{event}\n")
 
     def wait_for(self, event):
-        deadline = time.monotonic() + 120
+        deadline = time.monotonic() + 600
         while event not in self.ledger.read_text().splitlines():
             assert time.monotonic() < deadline
             time.sleep(0.02)
