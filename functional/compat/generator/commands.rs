@@ -11,8 +11,8 @@ use crate::inbox::request_id;
 use crate::recording::{Invocation, invoke, read_lines, restore};
 use crate::shop::Shop;
 
-/// `[CONSUMER:KEY:NUMBER]` is the id of that event's stored request. Entities come before the purge, which deletes them
-/// because a restored row expires with its ttl.
+/// `[NAME]` is the id of the stored request of that event or dead letter. Entities come before the purge, which deletes
+/// them because a restored row expires with its ttl.
 const COMMANDS: &str = "\
 failures --json --consumer replayable
 failures --json --consumer orders
@@ -190,6 +190,57 @@ replay reviews:escalated --json
 failures --json --consumer linked
 show linked:received --json
 redrive --all --subscription linked-push --topic projects/p1/topics/linked --dry-run --emulator --json
+failures --json --consumer distinct
+list --json --consumer distinct
+show distinct:done --json
+show distinct:correcting --json
+show [distinct:failing:2] --json
+show distinct:unseen --json
+replay --all --consumer distinct --dry-run --json --concurrency 1
+replay [distinct:done:2] --json
+replay [distinct:done:2] --json --from-start
+replay [distinct:failing:2] --json
+replay distinct:failing --json --prefer-newest
+replay [distinct:rejected:2] --json
+replay [distinct:correcting:2] --json
+replay [distinct:restarting:2] --json
+replay [two-routes] --json
+replay [two-routes] --json --from-start
+list --json --consumer distinct
+failures --json --consumer unstored
+show fanned:both --json
+list --json --consumer fanned
+replay --all --consumer fanned --json --concurrency 1
+erase fanned:both --json
+failures --json --consumer deployed
+show deployed:held --json
+replay deployed:held --json
+failures --json
+show [letter-done] --json
+show [letter-retried] --json
+show [letter-twice-1] --json
+redrive --all --subscription forwarded-push --topic projects/p1/topics/linked --dry-run --emulator --json
+redrive --all --subscription crowded-push --topic projects/p1/topics/linked --emulator --json
+replay [letter-crashed] --json --path /forwarded
+replay [letter-unseen] --json --path /forwarded
+replay [letter-duplicate] --json --path /distinct
+replay [letter-unchecked] --json --path /forwarded
+replay [letter-done] --json --path /forwarded
+replay [letter-done] --json --path /forwarded --from-start
+replay [letter-twice-1] --json --path /forwarded
+replay [letter-twice-2] --json --path /forwarded
+replay [letter-taken-2] --json --path /forwarded
+replay [letter-taken-1] --json
+replay [letter-retried] --json
+replay [letter-retried] --json --from-start
+replay [letter-old] --json --path /forwarded
+replay [letter-old] --json --path /forwarded --from-start
+replay [letter-brief] --json --path /short-ttl
+replay [letter-of-sibling] --json --path /pubsub
+replay [letter-crowded] --json --path /forwarded
+replay [letter-unmarked] --json --path /forwarded
+discard [letter-unmarked] --json
+list --json --status dead-lettered
 purge --json --limit 1";
 
 pub(crate) async fn record(folder: &Path) -> Vec<Invocation> {
@@ -208,7 +259,8 @@ pub(crate) async fn record(folder: &Path) -> Vec<Invocation> {
         ("{forwarded}", "subscription", "projects/kestrel-orders-demo/subscriptions/orders-push"),
     ] {
         let is_wanted = |letter: &&Value| letter[field] == value;
-        commands = commands.replace(placeholder, letters.iter().find(is_wanted).unwrap()["id"].as_str().unwrap());
+        commands =
+            commands.replace(placeholder, letters.iter().find(is_wanted).unwrap()["id"].as_str().unwrap());
     }
     for name in COMMANDS.split(['[', ']']).skip(1).step_by(2) {
         commands = commands.replace(&format!("[{name}]"), &request_id(&shop, name).await);

@@ -1,31 +1,34 @@
 //! The events that stay in the inbox, wait for a timer or have a version, and their later copies.
 
-use pushonce::inbox::{Discarded, Inbox, ReplayOutcome};
 use pushonce::inbox::Signalled::{Late, Sent};
+use pushonce::inbox::{Discarded, Inbox, ReplayOutcome};
 use pushonce::key::{IntoKey as _, Key};
-use serde_json::{json};
+use serde_json::json;
 
-use crate::recording::Handler::{self, FailInStep, IgnoreFailedStep, Publish, Reject, RenameStep, RetryLater, RunSteps, Succeed};
-use crate::recording::{Request};
+use crate::recording::Handler::{
+    self, FailInStep, IgnoreFailedStep, Publish, Reject, RenameStep, RetryLater, RunSteps, Succeed,
+};
+use crate::recording::Request;
 use crate::requests::{Script, event};
-use crate::shop::{Shop};
+use crate::shop::Shop;
 
 /// An event is named `CONSUMER:KEY:NUMBER`. That is also its message id, and its payload has the number as a version.
-fn request(name: &str, handler: Handler) -> Request {
+pub(crate) fn request(name: &str, handler: Handler) -> Request {
     let [consumer, key, number] = name.split(':').collect::<Vec<_>>()[..] else { panic!("{name}") };
     let data = json!({ "id": key, "version": number.parse::<u32>().unwrap() });
     Request { handler, ..event(&format!("/{consumer}"), name, &data) }
 }
 
-fn key(consumer: &str, text: &str) -> Key {
+pub(crate) fn key(consumer: &str, text: &str) -> Key {
     (consumer, text).into_key().unwrap()
 }
 
-/// The id of an event's stored request.
+/// The id of the stored request that has `name` as its message id, or as its id in the dead-letter topic.
 pub(crate) async fn request_id(shop: &Shop, name: &str) -> String {
     let failures = Inbox::new(&shop.store).failures().await.unwrap().found;
     let mut requests = failures.into_iter().filter_map(|failure| failure.request);
-    requests.find(|request| request.source_message_id.as_deref() == Some(name)).expect(name).id
+    let id = Some(name.to_owned());
+    requests.find(|request| request.source_message_id == id || request.message_id == id).expect(name).id
 }
 
 impl Script {
@@ -46,15 +49,15 @@ impl Script {
         self.run_event("inbox:published:1", Publish).await;
     }
 
-    async fn run_event(&mut self, name: &str, handler: Handler) {
+    pub(crate) async fn run_event(&mut self, name: &str, handler: Handler) {
         self.send(name, request(name, handler)).await;
     }
 
-    async fn store_event(&mut self, name: &str) {
+    pub(crate) async fn store_event(&mut self, name: &str) {
         self.send_without_run(name, request(name, RunSteps)).await;
     }
 
-    fn deliver_later(&mut self, names: &[&str]) {
+    pub(crate) fn deliver_later(&mut self, names: &[&str]) {
         for name in names {
             self.send_later(name, request(name, RunSteps));
         }

@@ -23,8 +23,9 @@ pub(crate) async fn record() -> Vec<Flag> {
             let mut words = line.split_whitespace().skip_while(|word| word.len() == 3 && word.ends_with(','));
             if let Some(name) = words.next().filter(|word| word.starts_with("--") && word.len() > 2) {
                 let takes_value = words.next().is_some_and(|word| word.starts_with('<'));
-                let (command, name) = (command.clone(), name.to_owned());
-                flags.push(Flag { command, name, takes_value, ..Flag::default() });
+                // An optional value is shown as `--strict[=<BOOL>]`.
+                let name = name.split('[').next().unwrap().to_owned();
+                flags.push(Flag { command: command.clone(), name, takes_value, ..Flag::default() });
             }
             let Some(flag) = flags[first..].last_mut() else { continue };
             let note = |start| line.split_once(start).and_then(|(_, rest)| rest.split([']', '=']).next());

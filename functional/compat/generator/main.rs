@@ -1,9 +1,12 @@
 //! Records what a release stores, returns and prints. `functional/compat/record` compiles it inside that release.
 
 mod commands;
+mod deploys;
 mod inbox;
 mod interface;
-mod links;
+mod letters;
+mod message;
+mod other_work;
 mod proxied;
 #[expect(dead_code, reason = "only the tests hold a run")]
 mod proxy;
@@ -41,7 +44,8 @@ async fn record() {
     }
 
     let db = TestDb::<Sqlite>::ready().await;
-    let script = requests::Script::run(Shop::start(db.store()).await).await;
+    let mut script = requests::Script::run(Shop::start(db.store()).await).await;
+    script.add_deploys(&db).await;
     write_lines(folder.join("first.jsonl"), &script.first);
     let select = AssertSqlSafe(format!("SELECT name, token, document FROM {} ORDER BY name", db.table));
     let rows: Vec<Row> = sqlx::query_as(select).fetch_all(&db.pool(1)).await.unwrap();

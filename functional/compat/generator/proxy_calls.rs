@@ -100,8 +100,16 @@ const RUNS: &[(&str, &str, &[[&str; 3]])] = &[
             WAIT,
         ],
     ),
-    ("no event", "/strict", &[["POST", "?signal", r#"{"consumer":"timers","existing_key":"no","name":"paid"}"#]]),
-    ("skipped", "/strict", &[["POST", "", r#"{"step":"alert","may_skip":true}"#], CHARGE, ["PUT", "charge", ""]]),
+    (
+        "no event",
+        "/strict",
+        &[["POST", "?signal", r#"{"consumer":"timers","existing_key":"no","name":"paid"}"#]],
+    ),
+    (
+        "skipped",
+        "/strict",
+        &[["POST", "", r#"{"step":"alert","may_skip":true}"#], CHARGE, ["PUT", "charge", ""]],
+    ),
     ("deferred", "/deferred?pageToken=2&email=ada", &[CHARGE, ["PUT", "charge", "1"]]),
 ];
 
@@ -160,8 +168,12 @@ fn requests() -> Vec<(&'static str, Request, u16)> {
         request
     };
     let tick = |time| {
-        post("/daily", Push::file("senders/cloud-scheduler-1.http").replace("x-cloudscheduler-scheduletime", time))
+        post(
+            "/daily",
+            Push::file("senders/cloud-scheduler-1.http").replace("x-cloudscheduler-scheduletime", time),
+        )
     };
+    let priced = |path, id, cents: u32| event(path, id, &json!({ "id": "po-1", "cents": cents, "sent": id }));
     let mut later = push("/timers");
     later.headers.insert("x-retry-after".to_owned(), "3600".to_owned());
     vec![
@@ -204,6 +216,13 @@ fn requests() -> Vec<(&'static str, Request, u16)> {
         ("a tick", tick("2001-01-01T23:30:00Z"), 200),
         ("a tick of the same day", tick("2001-01-02T12:00:00Z"), 200),
         ("a monthly message", push("/monthly"), 200),
+        ("a compared member", priced("/compared", "1", 5), 200),
+        ("the same compared member", priced("/compared", "2", 5), 200),
+        ("another compared member", priced("/compared", "3", 6), 200),
+        ("a key of a route", push("/charge"), 200),
+        ("a key of another route", push("/mail"), 200),
+        ("an event that is not stored", priced("/unstored", "1", 5), 200),
+        ("another event that is not stored", priced("/unstored", "2", 6), 200),
         ("a forwarded dead letter", post("/dead-letters", Push::file("19-dead-letter-forwarded.json")), 200),
     ]
 }

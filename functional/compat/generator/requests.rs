@@ -29,7 +29,8 @@ impl Script {
         script.add_steps().await;
         script.add_stored_requests().await;
         script.add_inbox().await;
-        script.add_links().await;
+        script.add_other_work().await;
+        script.add_letters().await;
         script
     }
 
@@ -98,7 +99,8 @@ impl Script {
 
     async fn add_periods(&mut self) {
         for (name, time) in [("daily tick", "2001-01-01T23:30:00Z"), ("forced run", "2099-01-01T02:00:00Z")] {
-            let tick = Push::file("senders/cloud-scheduler-1.http").replace("x-cloudscheduler-scheduletime", time);
+            let tick =
+                Push::file("senders/cloud-scheduler-1.http").replace("x-cloudscheduler-scheduletime", time);
             self.send_twice(name, post("/daily", tick)).await;
         }
         for name in ["hourly", "weekly", "monthly"] {
@@ -115,6 +117,7 @@ impl Script {
         for (name, path, handler) in [
             ("text response", "/api?currency=eur", Handler::Create),
             ("binary response", "/api", Handler::Download),
+            ("binary header", "/api", Handler::Attach),
             ("large response", "/api", Handler::DownloadLarge),
             ("error response", "/api", Handler::Decline),
             ("nested route", "/v1/api", Handler::Create),

@@ -1,6 +1,5 @@
 //! What the commands of the last release say about the rows of each release, and its flags. `routes.rs` has the flags of a route.
 
-use pushonce_core::key::spaces::Space;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,13 +11,14 @@ use functional::sql::{Server as _, TestDb};
 use functional::supplier::Supplier;
 use pushonce::store::Backend as _;
 use pushonce::store::record::{Record, RunMode, State};
+use pushonce_core::key::spaces::Space;
 use serde_json::{Value, json};
 use sqlx::Sqlite;
 
 use super::proxy::{Proxy, TIMEOUT, outcome, post, push};
 use super::recording::{Flag, Invocation, invoke, read_lines, restore};
 use super::shop::Shop;
-use super::{LAST, RELEASES, TempDir, find_breaks, recordings, run, split};
+use super::{LAST, TempDir, find_breaks, recordings, run, split};
 
 /// Prose, and times that come from the clock.
 const VOLATILE: &[&str] = &[
@@ -37,44 +37,27 @@ const VOLATILE: &[&str] = &[
 ];
 
 /// The recorded commands have written times of this day. The rows' own times are older.
-const RECORDED_ON: &str = "was \"2027-01-05T";
+const RECORDED_ON: &str = "2027-01-09";
 
-/// Whether the difference is in the changelog, or comes from the clock.
-fn is_expected(difference: &str) -> bool {
-    // The defaults of `check` are those of the Terraform module, which have changed.
-    (difference.starts_with("check ") && (!difference.ends_with("is missing") || difference.contains("].attempts_")))
-        // A cancel without a record lasts for the route's own TTL.
-        || (difference.starts_with("cancel ") && difference.contains("comes within its TTL"))
-        // A second signal with another value is late, and so makes no wake due.
-        || (difference.contains(" approvals:signalled ") && ["is 1", "\"late\"", "\"waiting\""].iter().any(|end| difference.ends_with(end)))
-        // A received dead letter can be replayed, and `--all` holds back one that is older than the TTL.
-        || difference.ends_with("can_replay was false, and is true")
-        || difference.ends_with("replayable was 0, and is 1")
-        || difference.contains(r#"actions was [{"arguments":["redrive"]"#)
-        || difference.contains("It can't be redriven any more")
-        || difference.starts_with("redrive --all ")
-        // It was always null.
-        || difference.ends_with("record.failure is missing")
-        || [".since", ".last_at"].iter().any(|time| difference.contains(&format!("{time} {RECORDED_ON}")))
+fn comes_from_the_clock(difference: &str) -> bool {
+    [".since", ".last_at"].iter().any(|time| difference.contains(&format!("{time} was \"{RECORDED_ON}T")))
 }
 
-#[tokio::test]
-async fn commands_print_the_recorded_json_for_old_records() {
-    // The fake can't list subscriptions, and each redrive waits for that.
-    futures_util::future::join_all(RELEASES.map(recordings).map(async |folder| {
-        let (db, pubsub) = (restore::<Sqlite>(&folder).await, FakePubSub::start([Answer::Id("1")]).await);
-        let (shop, mut breaks) = (Shop::start(db.store()).await, Vec::new());
-        for recorded in read_lines::<Invocation>(&folder.join("commands.jsonl")) {
-            let current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
-            assert_eq!(current.effects, recorded.effects, "{}", recorded.arguments);
-            breaks.extend(find_breaks(&recorded.arguments, &json!(recorded), &json!(current), VOLATILE));
-        }
-        breaks.retain(|difference| !is_expected(difference));
-        assert!(breaks.is_empty(), "{}:\n{}", folder.display(), breaks.join("\n"));
-        let [redriven] = &pubsub.asked()[..] else { panic!("expected one redriven message") };
-        assert!(String::from_utf8_lossy(&redriven.message).contains(r#"{"b":[1.50,"é"],"a":1}"#));
-    }))
-    .await;
+pub(super) async fn check_commands(release: &str) {
+    let folder = recordings(release);
+    let db = restore::<Sqlite>(&folder).await;
+    let pubsub = FakePubSub::start([Answer::Id("1")]).await;
+    let shop = Shop::start(db.store()).await;
+    let mut breaks = Vec::new();
+    for recorded in read_lines::<Invocation>(&folder.join("commands.jsonl")) {
+        let current = invoke(&recorded.arguments, &db.url, &pubsub, &shop).await;
+        assert_eq!(current.effects, recorded.effects, "{}", recorded.arguments);
+        breaks.extend(find_breaks(&recorded.arguments, &json!(recorded), &json!(current), VOLATILE));
+    }
+    breaks.retain(|difference| !comes_from_the_clock(difference));
+    assert!(breaks.is_empty(), "{}", breaks.join("\n"));
+    let [redriven] = &pubsub.asked()[..] else { panic!("expected one redriven message") };
+    assert!(String::from_utf8_lossy(&redriven.message).contains(r#"{"b":[1.50,"é"],"a":1}"#));
 }
 
 /// The parser reports a wrong flag or value before it reaches `-h`.

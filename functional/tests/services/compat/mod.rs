@@ -2,6 +2,7 @@
 
 mod cli;
 mod environment;
+mod holds;
 mod proxied;
 pub(crate) mod proxy;
 mod recording;
@@ -16,11 +17,40 @@ use functional::process::plain;
 use functional::programs::program;
 use serde_json::Value;
 
-const RELEASES: [&str; 7] = ["0473ef0", "bbd02d8", "49ea012", "20d8865", "8dfcfdd", "e563411", LAST];
+macro_rules! releases {
+    ($($version:ident $commit:literal)*) => {
+        /// The oldest first.
+        const RELEASES: &[&str] = &[$($commit),*];
+
+        mod commands_print_the_recorded_json {
+            $(
+                #[tokio::test]
+                async fn $version() {
+                    super::cli::check_commands($commit).await;
+                }
+            )*
+        }
+    };
+}
+
+releases! {
+    v0_1_0 "0473ef0"
+    v0_1_1 "bbd02d8"
+    v0_1_2 "49ea012"
+    v0_1_3 "20d8865"
+    v0_1_4 "8dfcfdd"
+    v0_1_5 "e563411"
+    v0_1_6 "4531b16"
+    v0_1_7 "f92d44f"
+}
+
 /// The release whose programs must keep working. Its flags, routes and clients are recorded too.
-const LAST: &str = "4531b16";
-const WITH_FIRESTORE: [&str; 6] = ["bbd02d8", "49ea012", "20d8865", "8dfcfdd", "e563411", LAST];
-const WITH_TIMERS: [&str; 5] = ["49ea012", "20d8865", "8dfcfdd", "e563411", LAST];
+const LAST: &str = RELEASES[RELEASES.len() - 1];
+
+/// This release and all later ones.
+fn releases_since(first: &str) -> &'static [&'static str] {
+    &RELEASES[RELEASES.iter().position(|release| *release == first).expect(first)..]
+}
 
 fn recordings(release: &str) -> PathBuf {
     functional::root().join("tests/records").join(release)

@@ -16,7 +16,8 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// It only ends a test that hangs.
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// A request in the service, and where to send its status.
 pub(crate) type Arrival = (Request<Bytes>, oneshot::Sender<u16>);

@@ -67,6 +67,10 @@ pub(crate) enum Handler {
     Publish,
     /// Runs `pay` in place of `charge`.
     RenameStep,
+    /// Runs a new step before `charge`, then fails.
+    InsertStep,
+    /// Responds with a header that is not ASCII.
+    Attach,
 }
 
 /// What happens when every timer fires.
@@ -152,7 +156,11 @@ pub(crate) async fn invoke(arguments: &str, store: &str, pubsub: &FakePubSub, sh
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).unwrap();
     let documents: Result<_, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
-    let stdout = documents.unwrap_or_else(|_| vec![Value::from(&*text)]);
+    let mut stdout = documents.unwrap_or_else(|_| vec![Value::from(&*text)]);
+    // It works on several dead letters at once, and prints each when it ends.
+    if arguments.starts_with("redrive --all") {
+        stdout.sort_by_key(|line| line["id"].to_string());
+    }
     let (code, effects) = (output.status.code().unwrap(), shop.take_effects());
     Invocation { arguments: arguments.to_owned(), code, stdout, effects }
 }

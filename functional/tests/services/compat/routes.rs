@@ -43,12 +43,7 @@ async fn start_both(mut options: Value, variables: &[(&str, &str)]) -> [Proxy; 2
 async fn the_routes_and_the_step_protocol_respond_as_recorded() {
     let volatile = [".pushonce-fence", ".pushonce-steps", ".pushonce-received-at"];
     let (proxy, mut breaks) = (proxied::start(&recordings(LAST)).await, Vec::new());
-    for mut call in read_lines::<Proxied>(&recordings(LAST).join("proxy.jsonl")) {
-        // These ignore a failed step, which fails the run. The changelog lists the change.
-        if ["incomplete", "invalid sleep", "unknown consumer"].contains(&&*call.name) {
-            (call.observed["status"], call.observed["headers"]["pushonce-outcome"]) =
-                (500.into(), "failed".into());
-        }
+    for call in read_lines::<Proxied>(&recordings(LAST).join("proxy.jsonl")) {
         breaks.extend(find_breaks(&call.name, &call.observed, &call.observe(&proxy).await, &volatile));
     }
     assert!(breaks.is_empty(), "{}", breaks.join("\n"));

@@ -10,8 +10,8 @@ use axum::body::{Body, to_bytes};
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use http::StatusCode;
 use http::request::Parts;
+use http::{HeaderValue, StatusCode};
 use pushonce::key::{attribute, calendar, json_pointer};
 use pushonce::layer::PayloadCheck;
 use pushonce::publish::{Message, PublishError, Publisher, Topic};
@@ -140,6 +140,12 @@ impl Shop {
         route("composite", &|layer| layer.key(attribute("shop").and(json_pointer("/id")).scope("eu")));
         route("per-route", &|layer| layer.key("/id").keys_per_route());
         route("linked", &|layer| layer);
+        route("forwarded", &|layer| layer);
+        route("fanned", &|layer| layer);
+        route("distinct", &|layer| layer.key("/id"));
+        route("compared", &|layer| layer.key("/id").compare(["/cents"]));
+        route("unstored", &|layer| layer.key("/id").deny_replay());
+        route("deployed", &|layer| layer.key("/id"));
         route("serialized", &|layer| layer.serialize("/id"));
         route("at-most-once", &|layer| layer.key("/id").at_most_once());
         route("checked", &|layer| layer.key("/id").payload_check(PayloadCheck::Refuse));
@@ -229,9 +235,9 @@ fn account(request: &Parts) -> Option<String> {
 async fn describe(response: Response) -> Value {
     let (head, body) = response.into_parts();
     let mut observed = json!({ "status": head.status.as_u16() });
-    for name in ["pushonce-outcome", "idempotent-replayed", "location"] {
+    for name in ["pushonce-outcome", "idempotent-replayed", "location", "content-disposition"] {
         if let Some(value) = head.headers.get(name) {
-            observed[name] = value.to_str().unwrap().into();
+            observed[name] = to_latin1(value.as_bytes()).into();
         }
     }
     // The wording of an error may change.
@@ -276,6 +282,10 @@ async fn handle(
             (StatusCode::CREATED, [("location", "/charges/7")], r#"{"sum":"7 €"}"#).into_response()
         }
         Handler::Download => vec![0xff_u8, 0, 0xfe].into_response(),
+        Handler::Attach => {
+            let disposition = HeaderValue::from_bytes(b"attachment; filename=Zo\xeb").unwrap();
+            [("content-disposition", disposition)].into_response()
+        }
         Handler::Decline => (StatusCode::PAYMENT_REQUIRED, "declined").into_response(),
         Handler::DownloadLarge => vec![0xff_u8; LARGE_BYTES].into_response(),
         Handler::IgnoreFailedStep => {
@@ -293,7 +303,8 @@ async fn handle(
         | Handler::FailInStep
         | Handler::HangInStep
         | Handler::FailAfterLargeStep
-        | Handler::RenameStep => {
+        | Handler::RenameStep
+        | Handler::InsertStep => {
             run_steps(&journal, &lease, handler).await.map_err(Failure::new).into_response()
         }
     }
@@ -314,7 +325,7 @@ async fn run_steps(journal: &Journal, lease: &Lease, handler: Handler) -> Result
             match (step, handler) {
                 ("notify", Handler::HangInStep) => journal.hang().await,
                 ("charge", Handler::FailAfterLargeStep) => return Ok("x".repeat(LARGE_BYTES).into()),
-                ("mail", Handler::FailInStep | Handler::FailAfterLargeStep) => {
+                ("mail", Handler::FailInStep | Handler::FailAfterLargeStep | Handler::InsertStep) => {
                     return Err("the mail server is down");
                 }
                 _ => {}
@@ -322,6 +333,11 @@ async fn run_steps(journal: &Journal, lease: &Lease, handler: Handler) -> Result
             Ok(json!({ "step": step, "by": handler }))
         }
     };
+    if handler == Handler::InsertStep {
+        lease.allow_skip("charge");
+        lease.allow_skip("notify");
+        lease.run_step("check", work("check")).await?;
+    }
     let name = if handler == Handler::RenameStep { "pay" } else { "charge" };
     let charge = lease.run_step(name, work(name)).await?;
     let charge = charge.as_str().map(|large| describe_bytes(large.as_bytes())).unwrap_or(charge);

@@ -20,7 +20,7 @@ def attempt(name, fails=False, **options):
             raise ValueError()
         return [run, id]
     try:
-        return step(name, work, **options)
+        return step.do(name, work, **options)
     except (ValueError, StepFailed) as error:
         return "refused" if isinstance(error, StepFailed) else "failed"
 print(json.dumps([
@@ -48,7 +48,8 @@ from pushonce import Steps, Waiting
 
 step = Steps({"pushonce-steps": sys.argv[1]})
 step.accept_failure("mail")
-values = [step.each("item", [1, 2], lambda item, id: item * 7, key=str), step.publish("announce", "paid", {})]
+items = step.batch("item", [1, 2], lambda item, id: item * 7, key=str)
+values = [[item.value for item in items], step.publish("announce", "paid", {})]
 step.sleep_until("past", datetime(2001, 1, 1, tzinfo=timezone.utc))
 try:
     step.sleep("trial", 3600) if sys.argv[2] == "sleep" else step.retry_after(3600)
@@ -60,7 +61,8 @@ import { Waiting, steps } from "./pushonce.mts";
 
 const step = steps({ "pushonce-steps": process.argv[2] });
 await step.acceptFailure("mail");
-const values = [await step.each("item", [1, 2], (item) => item * 7, { key: String }), await step.publish("announce", "paid", {})];
+const items = await step.batch("item", [1, 2], (item) => item * 7, { key: String });
+const values = [items.map((item) => item.value), await step.publish("announce", "paid", {})];
 await step.sleepUntil("past", new Date("2001-01-01"));
 await (process.argv[3] == "sleep" ? step.sleep("trial", { hours: 1 }) : step.retryAfter({ hours: 1 }))
   .catch((error) => error instanceof Waiting && console.log(JSON.stringify(values)));
@@ -163,7 +165,9 @@ async fn the_typescript_client_publishes_and_waits() {
 
 #[tokio::test]
 async fn headers_and_statuses_stay_the_same() {
-    let proxy = start_proxy().await;
+    // The first run ends with an open step, which the proxy would wait for.
+    let proxy =
+        Proxy::start(&program("pushonce"), &split("--consumer orders --key /id --step-grace 1s"), &[]).await;
     let run = proxy.hold(push("1", "po-1")).await;
     assert_eq!(run.request.body(), push("1", "po-1").body());
     for (method, name, body, status) in [

@@ -7,12 +7,15 @@ use pushonce::key::IntoKey as _;
 use pushonce::store::{Page, Store};
 use pushonce_core::store::document;
 use pushonce_datastore::firestore::v1::{self, value::ValueType, write::Operation};
-use serde_json::json;
+use serde_json::{Value, json};
 use sqlx::{MySql, Postgres, Sqlite};
 
 use super::recording::{Document, Exchange, ON_FIRESTORE, Row, Wakes, read_lines, restore};
 use super::shop::Shop;
-use super::{LAST, RELEASES, WITH_FIRESTORE, WITH_TIMERS, find_breaks, recordings};
+use super::{RELEASES, find_breaks, recordings, releases_since};
+
+const FIRST_WITH_FIRESTORE: &str = "bbd02d8";
+const FIRST_WITH_TIMERS: &str = "49ea012";
 
 /// In 0473ef0 all callers shared this key, and got each other's responses. The changelog lists the correction.
 const SHARED_KEY: &str = "caller with a key rule";
@@ -32,30 +35,33 @@ async fn replay(shop: &Shop, exchanges: Vec<Exchange>) {
     assert!(breaks.is_empty(), "{}", breaks.join("\n"));
 }
 
+fn sort_wakes(wakes: &mut Value) {
+    wakes["effects"]
+        .as_array_mut()
+        .unwrap()
+        .sort_by_key(|it| format!("{} {}", it["effect_id"], it["signal"]));
+    wakes["responses"].as_array_mut().unwrap().sort_by_key(ToString::to_string);
+}
+
 async fn check_wakes<DB: Server>(release: &str) {
     let db = restore::<DB>(&recordings(release)).await;
     let shop = Shop::start(db.store()).await;
     for Wakes { handler, mut observed } in read_lines(&recordings(release).join("wakes.jsonl")) {
         let mut current = shop.wake(handler).await;
         // Two of its routes have timers for the same instant, which fire in either order.
-        for wakes in
-            [&mut observed, &mut current].into_iter().filter(|_| !["49ea012", "20d8865"].contains(&release))
-        {
-            wakes["effects"]
-                .as_array_mut()
-                .unwrap()
-                .sort_by_key(|it| format!("{} {}", it["effect_id"], it["signal"]));
-            wakes["responses"].as_array_mut().unwrap().sort_by_key(ToString::to_string);
+        if releases_since("8dfcfdd").contains(&release) {
+            sort_wakes(&mut observed);
+            sort_wakes(&mut current);
         }
         assert_eq!(find_breaks(release, &observed, &current, &[]), [""; 0]);
     }
 }
 
 async fn old_records_are_honoured<DB: Server>() {
-    for release in WITH_TIMERS {
+    for release in releases_since(FIRST_WITH_TIMERS) {
         check_wakes::<DB>(release).await;
     }
-    for release in WITH_FIRESTORE {
+    for release in &RELEASES[1..] {
         let db = restore::<DB>(&recordings(release)).await;
         replay(&Shop::start(db.store()).await, read_exchanges(release, "retries.jsonl").1).await;
     }
@@ -102,7 +108,7 @@ async fn an_old_link_leads_a_forwarded_message_to_its_key() {
 
 #[tokio::test]
 async fn old_documents_are_honoured_on_firestore() {
-    for release in WITH_FIRESTORE {
+    for release in releases_since(FIRST_WITH_FIRESTORE) {
         check_documents(release).await;
     }
 }
@@ -120,7 +126,9 @@ async fn check_documents(release: &str) {
     }
     let failures = pushonce::inbox::Inbox::new(Store::new(native.store())).failures().await.unwrap().found;
     let stored = failures.iter().filter(|failure| failure.request.is_some());
-    assert_eq!((failures.len(), stored.count()), (3, 2));
+    // Before f92d44f, a route without options stored no request.
+    let requests = if releases_since("f92d44f").contains(&release) { 3 } else { 2 };
+    assert_eq!((failures.len(), stored.count()), (3, requests));
 
     let mut retries = read_exchanges(release, "retries.jsonl").1;
     retries.retain(|exchange| ON_FIRESTORE.contains(&&*exchange.name));
@@ -152,7 +160,8 @@ async fn first_deliveries_get_the_same_keys_and_effect_ids() {
 
 #[test]
 fn every_recorded_row_is_written_back_byte_for_byte() {
-    for (name, _, written) in read_lines::<Row>(&recordings(LAST).join("rows.jsonl")) {
+    let read_rows = |release: &&str| read_lines::<Row>(&recordings(release).join("rows.jsonl"));
+    for (name, _, written) in releases_since("4531b16").iter().flat_map(read_rows) {
         let (key, record) = document::parse(&written).unwrap();
         let members = String::from_utf8(record.encode().unwrap()).unwrap();
         assert_eq!(format!(r#"{{"key":{},{}"#, json!(key), &members[1..]), written, "{name}");
