@@ -5,16 +5,23 @@
 mod proxy;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use bytes::Bytes;
 use functional::process::plain;
 use functional::programs::program;
 use functional::pubsub::{PubSub, Push};
 use functional::site::Site;
+use functional::wait;
 use futures_util::future::join_all;
+use http::Request;
+use pushonce::key::IntoKey as _;
+use pushonce::store::record::State;
 use serde_json::{Value, json};
 
 use self::proxy::{Proxy, header, outcome, post, push};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ROUTES: &str = "route = [
     { consumer = 'orders', key = '/id', wait = '0s' },
     { consumer = 'api', path = '/api', sender = 'idempotency-key:x-account' },
@@ -33,6 +40,7 @@ functional::on_servers! {
         both_share_findings_and_interim_waits
         a_letter_of_either_release_finds_its_key
         no_mix_of_releases_loses_a_redriven_copy
+        both_tell_a_duplicate_from_other_work
     }
 }
 
@@ -68,6 +76,15 @@ async fn next_run(proxy: &Proxy) -> proxy::Arrival {
     tokio::time::timeout(proxy::TIMEOUT, arrival).await.expect("a run begins")
 }
 
+/// The payload of `push`, under a new message id.
+fn republish(message: &str, order: &str) -> Request<Bytes> {
+    push(message, order).map(|body| {
+        let mut envelope: Value = serde_json::from_slice(&body).unwrap();
+        envelope["message"]["messageId"] = format!("{message}-again").into();
+        envelope.to_string().into()
+    })
+}
+
 async fn share_store(site: &Site, programs: [PathBuf; 2]) {
     let [first, second] = start(site, programs).await;
     check_duplicates(&first, &second).await;
@@ -80,7 +97,8 @@ async fn check_duplicates(first: &Proxy, second: &Proxy) {
     let run = first.hold(push("1", "po-1")).await;
     assert_eq!(outcome(&second.send(push("1", "po-1")).await), (503, "in-progress"));
     assert_eq!(outcome(&run.finish(200).await), (200, "ran"));
-    assert_eq!(outcome(&second.send(push("2", "po-1")).await), (204, "duplicate"));
+    assert_eq!(outcome(&second.send(push("1", "po-1")).await), (204, "duplicate"));
+    assert_eq!(outcome(&second.send(republish("1", "po-1")).await), (204, "duplicate"));
 }
 
 async fn check_concurrent_copies(first: &Proxy, second: &Proxy) {
@@ -138,6 +156,19 @@ async fn operate_with(site: &Site, cli: &Path, arguments: &str) -> Vec<Value> {
     serde_json::Deserializer::from_str(&text).into_iter().map(Result::unwrap).collect()
 }
 
+/// A timer's run has no response that the test could wait for.
+async fn await_success(site: &Site, order: &str) {
+    let store = site.store();
+    let key = ("orders", order).into_key().unwrap();
+    let has_succeeded = async || store.inspect(&key).await.unwrap().unwrap().record.state == State::Done;
+    assert!(wait::until(proxy::TIMEOUT, POLL_INTERVAL, has_succeeded).await, "{order} succeeds");
+}
+
+async fn await_empty_list(site: &Site, cli: &Path) {
+    let is_empty = async || operate_with(site, cli, "list").await.is_empty();
+    assert!(wait::until(proxy::TIMEOUT, POLL_INTERVAL, is_empty).await, "every event ends");
+}
+
 async fn the_current_build_finishes_waiting_and_failing_events(site: &Site) {
     finish_events(site, [release(), program("pushonce")]).await;
 }
@@ -151,7 +182,8 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     let routes = "route = [{ consumer = 'orders', key = '/id', wait = '0s', timers = true }]";
     let first = start_one(site, &writer, routes).await;
     let mut effect_ids = Vec::new();
-    // The short sleep comes last, so that its writer has stopped before it is due.
+    // The short sleep comes last, so that its writer has usually stopped before it is due. Otherwise the writer's run never
+    // gets a response from the service, and the finisher takes the key over once that lease has expired.
     for (order, sleep) in
         [("retried", None), ("replayed", None), ("long", Some(HOUR)), ("short", Some(r#"{"seconds":10}"#))]
     {
@@ -179,6 +211,7 @@ async fn finish_events(site: &Site, [writer, finisher]: [PathBuf; 2]) {
         status.send(200).unwrap();
     };
     resume("short", true).await;
+    await_success(site, "short").await;
 
     assert_eq!(outcome(&second.send(push("long", "long")).await), (202, "waiting"));
     assert_eq!(operate_with(site, &finisher, "list --status failing").await.len(), 2);
@@ -235,8 +268,7 @@ async fn signal_and_replace(site: &Site, [writer, finisher]: [PathBuf; 2]) {
     status.send(200).unwrap();
 
     assert_eq!(outcome(&second.send(booking(2)).await), (200, "ran"));
-    let emptied = async { while !operate_with(site, &writer, "list").await.is_empty() {} };
-    tokio::time::timeout(proxy::TIMEOUT, emptied).await.expect("the replaced event ends");
+    await_empty_list(site, &writer).await;
     // It is a duplicate if the listing has closed the replaced event before its wake did.
     let again = start_one(site, &writer, routes).await.send(booking(1)).await;
     assert!(matches!(outcome(&again), (204, "stale" | "duplicate")), "{again:?}");
@@ -336,6 +368,31 @@ async fn no_mix_of_releases_loses_a_redriven_copy(site: &Site) {
     }
 }
 
+async fn both_tell_a_duplicate_from_other_work(site: &Site) {
+    let routes = "route = [
+        { consumer = 'orders', key = '/id' },
+        { consumer = 'fanned', path = ['/a', '/b'] },
+    ]";
+    let [old, current] = start_with(site, [release(), program("pushonce")], routes).await;
+    for (order, first, second) in [("po-1", &old, &current), ("po-2", &current, &old)] {
+        assert_eq!(outcome(&first.send(push("1", order)).await), (200, "ran"));
+        assert_eq!(outcome(&second.send(push("2", order)).await), (204, "conflict"));
+        assert_eq!(outcome(&first.send(republish("2", order)).await), (204, "conflict"));
+
+        let push_to = |route: &str| {
+            let subscription = format!("projects/p/subscriptions/{route}");
+            let body = json!({ "message": { "messageId": order }, "subscription": subscription });
+            post(&format!("/{route}"), &[], &body.to_string())
+        };
+        assert_eq!(outcome(&first.send(push_to("a")).await), (200, "ran"));
+        assert_eq!(outcome(&second.send(push_to("b")).await), (200, "ran"));
+        assert_eq!(outcome(&first.send(push_to("b")).await), (204, "duplicate"));
+    }
+    for cli in [release(), program("pushonce")] {
+        assert_eq!(operate_with(site, &cli, "list").await.len(), 2, "each other event is listed once");
+    }
+}
+
 async fn both_share_findings_and_interim_waits(site: &Site) {
     const INTERIM: &str = r#"{"seconds":0,"interim":true}"#;
     let routes = "route = [
@@ -361,7 +418,7 @@ async fn both_share_findings_and_interim_waits(site: &Site) {
 
 async fn the_dead_letters_of_the_release_are_listed_and_replayed(site: &Site) {
     let routes = "route = [
-        { consumer = 'dead', path = '/dead', key = '/id', allow-replay = true, max-failures = 1 },
+        { consumer = 'dead', path = '/dead', key = '/id', max-failures = 1 },
         { consumer = 'kept', path = '/kept', key = '/id', keep-requests = true },
     ]";
     let [release, current] = start_with(site, [release(), program("pushonce")], routes).await;
