@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use pushonce_core::execution::DEFAULT_LEASE;
+
+use crate::recover::subject::Subject;
+
 /// A fault and its moment. The work first looks something up, then makes its effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -59,13 +63,11 @@ impl Fault {
         matches!(self, CrashBefore | CrashAfter | ZombieBefore | ZombieAfter | ClaimLost)
     }
 
-    /// Short if the test waits until it lapses, otherwise the default of pushonce.
-    pub(crate) fn lease(self) -> Duration {
-        Duration::from_secs(match self {
-            // A claim may take a third of the lease, and here it is tried twice.
-            Self::ClaimLost => 15,
-            _ if self.leaves_a_claim() || self == Self::Outlasts => 5,
-            _ => 30,
-        })
+    /// The default of pushonce. The peer's lease is short if it must expire, because the test can't age the peer's records.
+    pub(crate) fn lease(self, subject: Subject) -> Duration {
+        if subject == Subject::Peer && (self.leaves_a_claim() || self == Self::Outlasts) {
+            return Duration::from_secs(5);
+        }
+        DEFAULT_LEASE
     }
 }

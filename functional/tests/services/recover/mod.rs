@@ -15,11 +15,6 @@ mod schema;
 mod subject;
 mod verdict;
 
-use std::time::Duration;
-
-/// Generous, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// Whether this is the long form (`make recover`), which includes the Python package and default settings.
 fn is_long() -> bool {
     std::env::var("PUSHONCE_RECOVER").is_ok_and(|form| form == "long")

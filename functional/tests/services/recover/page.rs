@@ -1,9 +1,8 @@
 //! Reads and writes the tables with the results on their docs page. Each is between two markers.
 
 use std::fmt;
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
-use std::sync::Mutex;
 
 use functional::markers;
 
@@ -50,9 +49,9 @@ pub(crate) fn read(name: &str) -> Table {
 
 /// Writes results into `target/recover` and between their markers on the page.
 pub(crate) fn write(name: &str, what: &str) {
-    // Two tests write to the page.
-    static PEN: Mutex<()> = Mutex::new(());
-    let _pen = PEN.lock().expect("no test panics with this lock");
+    // Two tests write to the page, each from its own process.
+    let page = File::open(path(PAGE)).expect("the page");
+    page.lock().expect("a lock on the page");
     keep(&format!("{name}.md"), what);
     let text = fs::read_to_string(path(PAGE)).expect("the page");
     fs::write(path(PAGE), markers::filled(&text, name, what)).expect("written");

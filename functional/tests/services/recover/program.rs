@@ -58,8 +58,8 @@ async fn serve(role: &str) -> Result<(), BoxError> {
         return Ok(axum::serve(listener, by_hand::router(pool, charge)).await?);
     }
     let keys = Arc::new(Sql::new(pool.clone()));
-    // The default wait is also a sixth of the default lease.
-    let layer = IdempotentLayer::new(CONSUMER, keys.clone()).lease(lease).wait(lease / 6);
+    let wait = Duration::from_millis(variable("WAIT_MS").parse()?);
+    let layer = IdempotentLayer::new(CONSUMER, keys.clone()).lease(lease).wait(wait);
     let route = if role == Subject::OneTransaction.name() {
         post(move |lease, delivery| together(pool, supplier, lease, delivery))
     } else {

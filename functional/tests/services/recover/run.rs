@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use functional::wait::DEADLINE;
 use http::{Request, Response};
 use pushonce_testing::Push;
-use pushonce_testing::support::deadline::Deadline;
 use tokio::task::JoinHandle;
 
-use crate::recover::PATIENCE;
 use crate::recover::client::{self, BoxError};
 use crate::recover::faults::Fault;
 use crate::recover::proxy::Proxy;
@@ -18,8 +17,8 @@ use crate::recover::supplier::Supplier;
 use crate::recover::verdict::Seen;
 
 const MESSAGE: &str = "m-1";
-/// How long messages are delivered again: several leases.
-const WATCHED: Duration = Duration::from_secs(30);
+/// How long pushonce waits for a held key before it refuses a copy.
+const WAIT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(200);
 /// An effect that hasn't come after this time counts as missing.
 const QUIET: Duration = Duration::from_secs(2);
@@ -55,7 +54,7 @@ struct Run {
 
 impl Run {
     async fn start(&self, url: &str) -> Service {
-        self.subject.start(url, &self.supplier.url(""), Some(self.fault.lease())).await
+        self.subject.start(url, &self.supplier.url(""), Some(self.fault.lease(self.subject)), WAIT).await
     }
 
     async fn crash(&self, service: Service) -> Seen {
@@ -141,7 +140,7 @@ impl Run {
     async fn outlasts(&self, service: &Service) -> Seen {
         let next = self.start(&self.schema.url()).await;
         let first = self.begin(service, false, 200).await;
-        let meanwhile = self.redeliver_for(2 * self.fault.lease(), &next).await;
+        let meanwhile = self.redeliver_for(2 * self.fault.lease(self.subject), &next).await;
         self.supplier.release();
         let first = acks(first).await;
         match meanwhile.acked {
@@ -156,21 +155,16 @@ impl Run {
         self.supplier.answer(200, usize::from(after));
         self.supplier.hold_then(answer);
         let asked = if after { 2 } else { 1 };
-        let deadline = Deadline::until("the handler has begun");
-        loop {
-            deadline.check();
-            let mut first = deliver(service);
-            tokio::select! {
-                _ = self.supplier.await_effects(PATIENCE, |asks| asks.len() == asked) => return first,
-                // On a busy machine a claim can run out of time.
-                early = &mut first => println!("{}, delivered again: {early:?}", self.subject.name()),
-            }
+        let mut first = deliver(service);
+        tokio::select! {
+            _ = self.supplier.await_effects(DEADLINE, |asks| asks.len() == asked) => first,
+            early = &mut first => panic!("{} responded before its work: {early:?}", self.subject.name()),
         }
     }
 
     /// Delivers again, as Pub/Sub does, until the message is acked.
     async fn redeliver(&self, to: &Service) -> Seen {
-        self.redeliver_for(WATCHED, to).await
+        self.redeliver_for(DEADLINE, to).await
     }
 
     async fn redeliver_for(&self, watched: Duration, to: &Service) -> Seen {
@@ -178,6 +172,9 @@ impl Run {
         let acked = tokio::time::timeout(watched, async {
             while !push(to).await {
                 refused += 1;
+                if refused == 1 && self.fault.leaves_a_claim() {
+                    self.schema.expire_lease(self.subject, MESSAGE).await;
+                }
                 tokio::time::sleep(PAUSE).await;
             }
         });

@@ -2,6 +2,8 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use functional::aging;
+use pushonce::Store;
 use pushonce::key::IntoKey as _;
 use pushonce::store::Backend as _;
 use pushonce::store::record::State;
@@ -96,6 +98,14 @@ impl Schema {
             }
         };
         sqlx::query_scalar(row).bind(message).fetch_optional(&self.pool).await.unwrap()
+    }
+
+    /// Expires the lease of a message, if the subject is pushonce.
+    pub(crate) async fn expire_lease(&self, subject: Subject, message: &str) {
+        if matches!(subject, Subject::Pushonce | Subject::OneTransaction) {
+            let store = Store::new(Sql::new(self.pool.clone()));
+            aging::expire_lease(&store, &(CONSUMER, message).into_key().unwrap()).await;
+        }
     }
 
     /// The number of effects that are rows in this schema.

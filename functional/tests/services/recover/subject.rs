@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use functional::wait::DEADLINE;
 use pushonce_core::execution::DEFAULT_LEASE;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Command;
 
 use crate::recover::process::{LISTENING, Process};
-use crate::recover::{PATIENCE, program};
+use crate::recover::program;
 
 /// One way to handle a push.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,14 +43,21 @@ impl Subject {
         }
     }
 
-    /// Starts the subject on a database, with this lease or its default one.
-    pub(crate) async fn start(self, database: &str, supplier: &str, lease: Option<Duration>) -> Service {
+    /// Starts the subject on a database, with this lease or its default one. `wait` is how long pushonce waits for a held key.
+    pub(crate) async fn start(
+        self,
+        database: &str,
+        supplier: &str,
+        lease: Option<Duration>,
+        wait: Duration,
+    ) -> Service {
         let (mut command, listening) = match self {
             Self::Peer => (peer(), "Listening at: http://127.0.0.1:"),
             _ => (program::command(self), LISTENING),
         };
         command.env("DATABASE_URL", database).env("SUPPLIER_URL", supplier);
         command.env("LEASE_MS", lease.map_or_else(String::new, |lease| lease.as_millis().to_string()));
+        command.env("WAIT_MS", wait.as_millis().to_string());
         for unwanted in
             ["PUSHONCE_DISABLED", "GCP_PUBSUB_IDEMPOTENCY_DISABLED", "K_SERVICE", "PUSHONCE_TEST_REPORT"]
         {
@@ -58,8 +66,8 @@ impl Subject {
         // A group of its own, so that all workers can be killed together, as in a container.
         command.process_group(0);
         let process = Process::start(self.name(), command);
-        let port = process.await_number(PATIENCE, listening).await;
-        Service { port, group: Pid::from_raw(process.await_number(PATIENCE, GROUP).await), process }
+        let port = process.await_number(DEADLINE, listening).await;
+        Service { port, group: Pid::from_raw(process.await_number(DEADLINE, GROUP).await), process }
     }
 }
 
