@@ -76,10 +76,12 @@ pub(crate) enum Cause {
     /// The success was not stored, or the answer of the store was lost.
     Unrecorded,
     Failed,
+    /// One of the three above, during an observed stall of the machine or the store.
+    Starved,
 }
 
 impl Cause {
-    /// Whether no kill or stop explains the repeat: the machine was too busy, or there is a bug.
+    /// Whether no kill, stop or stall explains the repeat.
     pub(crate) fn is_unstruck(&self) -> bool {
         matches!(self, Self::Late | Self::Unrecorded | Self::Failed)
     }

@@ -7,10 +7,11 @@ use crate::storm::crash_plan::{Act, Fate, Point};
 use crate::storm::gate::Counted;
 use crate::storm::journal::Said;
 use crate::storm::load::Published;
+use crate::storm::stalls::Stalls;
 use crate::storm::work::{LEASE, Mode};
 
-/// One run in 400 may lose its lease or connection because the machine is busy. Without renewals it would be far
-/// more, because one run in 25 takes longer than its lease.
+/// One run in 400 may be repeated without a kill, stop or stall, as when it waits for a stopped instance's row lock.
+/// Without renewals it would be far more, because one run in 25 takes longer than its lease.
 const UNSTRUCK: usize = 400;
 
 #[derive(Debug, Default)]
@@ -31,6 +32,7 @@ pub(crate) struct Figures {
     /// How many repeated effects the supplier dropped.
     pub(crate) dropped: usize,
     pub(crate) seconds: u64,
+    pub(crate) stalled_seconds: u64,
 }
 
 impl Figures {
@@ -41,12 +43,14 @@ impl Figures {
         gate: &Counted,
         lives: &[(Fate, Life)],
         effects: &[(String, String)],
+        stalls: &Stalls,
     ) -> (Self, Vec<String>) {
         let mut faults = Vec::new();
         let mut figures = Self {
             published: published.len(),
             delivered: gate.delivered,
             answers: gate.answers.clone(),
+            stalled_seconds: stalls.total().as_secs(),
             ..Self::default()
         };
         figures.count_lives(mode, lives, &mut faults);
@@ -57,13 +61,18 @@ impl Figures {
         faults.extend(wrong);
         figures.ran = runs.values().map(Vec::len).sum();
         for of_key in runs.values() {
-            for repeat in repeats(of_key, &lives, LEASE) {
+            for mut repeat in repeats(of_key, &lives, LEASE) {
+                if repeat.cause.is_ok_and(|cause| cause.is_unstruck())
+                    && stalls.any_between(repeat.earlier.name.fence, repeat.later.name.fence)
+                {
+                    repeat.cause = Ok(Cause::Starved);
+                }
                 match repeat.cause {
                     Ok(cause) => *figures.repeats.entry(cause).or_default() += 1,
                     Err(_) => faults.push(repeat.to_string()),
                 }
                 if repeat.cause.is_ok_and(|cause| cause.is_unstruck()) {
-                    crate::storm::say(&format!("repeated without a kill or stop: {repeat}"));
+                    crate::storm::say(&format!("repeated without a kill, stop or stall: {repeat}"));
                 }
             }
             // A stopped run that goes on late may get the value of the run that replaced it.
@@ -78,13 +87,16 @@ impl Figures {
         let unstruck = figures.repeated(Cause::is_unstruck);
         if unstruck > figures.ran / UNSTRUCK {
             faults.push(format!(
-                "{unstruck} of {} runs were repeated without a kill or stop of their instance",
+                "{unstruck} of {} runs were repeated without a kill, stop or stall",
                 figures.ran
             ));
         }
         // A storm without interruptions proves nothing.
         for (what, shown) in [
-            ("no kill interrupted a run", figures.repeated(|cause| !matches!(cause, Cause::Stopped))),
+            (
+                "no kill interrupted a run",
+                figures.repeated(|cause| matches!(cause, Cause::Killed | Cause::KilledAt(_))),
+            ),
             ("no stopped run outlived its lease", figures.repeated(|cause| *cause == Cause::Stopped)),
             (
                 "no run was interrupted after its effect",

@@ -1,25 +1,30 @@
 //! Runs four instances, kills and stops them again and again, and replaces each with a new one.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use functional::wait::{self, DEADLINE};
 use futures_util::future::join_all;
+use pushonce::Store;
+use pushonce::key::IntoKey as _;
+use pushonce::store::record::State;
 use tokio::sync::watch;
 
+use crate::storm::POLL;
 use crate::storm::causes::Life;
-use crate::storm::crash_plan::{Act, Deck, Fate};
+use crate::storm::crash_plan::{Act, Deck, Fate, Point};
 use crate::storm::gate::{ACK_DEADLINE, Gate};
-use crate::storm::journal::{self, Said};
+use crate::storm::journal::{self, Line, Said};
 use crate::storm::process::Process;
 use crate::storm::program::{Instance, Settings};
-use crate::storm::work::LEASE;
+use crate::storm::site::Site;
+use crate::storm::work::{CONSUMER, LEASE};
 
 pub(crate) const INSTANCES: usize = 4;
 /// A stopped instance still gets pushes for this long, as on Cloud Run.
 const UNNOTICED: Duration = Duration::from_millis(300);
 const LONGER_THAN_A_STORM: Duration = Duration::from_secs(3600);
-/// Time for the end after SIGTERM. The drain takes at most eight seconds.
-const DRAINED: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Weather {
@@ -36,6 +41,9 @@ pub(crate) struct Fleet {
     settings: Settings,
     gate: Arc<Gate>,
     deck: Deck,
+    store: Store,
+    /// The kills and stops that have happened at a point.
+    struck: Mutex<BTreeSet<(Point, Act)>>,
     weather: watch::Sender<Weather>,
     /// How long an instance stays stopped.
     stop_length: Duration,
@@ -44,9 +52,15 @@ pub(crate) struct Fleet {
 }
 
 impl Fleet {
-    pub(crate) fn new(settings: Settings, gate: Arc<Gate>, deck: Deck, store: &str) -> Self {
+    pub(crate) fn new(settings: Settings, gate: Arc<Gate>, deck: Deck, site: &Site) -> Self {
         let (weather, lives) = (watch::Sender::new(Weather::Storm), Mutex::default());
-        Self { settings, gate, deck, weather, stop_length: stop_length(store), lives }
+        let (store, struck) = (site.store(), Mutex::default());
+        Self { settings, gate, deck, store, struck, weather, stop_length: stop_length(site.name), lives }
+    }
+
+    /// Whether an instance has been killed, and one stopped, at each point.
+    pub(crate) fn has_struck_every_point(&self) -> bool {
+        self.struck.lock().unwrap().len() == 2 * self.settings.mode.points().len()
     }
 
     pub(crate) fn set_weather(&self, weather: Weather) {
@@ -80,7 +94,7 @@ impl Fleet {
         match fate {
             Fate::Spared => {
                 self.until(Weather::Over).await;
-                process.end(DRAINED).await;
+                process.end().await;
             }
             Fate::Killed { after } => {
                 self.in_the_storm(after).await;
@@ -90,34 +104,49 @@ impl Fleet {
                 self.in_the_storm(after).await;
                 let from = journal::now();
                 process.stop().await;
-                self.stay_stopped(instance, from, process, life).await;
+                self.stay_stopped(instance, from, None, process, life).await;
             }
-            Fate::At { act, .. } => {
+            Fate::At { point, act, .. } => {
                 let reached = tokio::select! {
-                    at = reached_point(&process.service) => Some(at),
-                    () = self.until(Weather::Calm) => None,
+                    line = reached_point(&process.service) => line,
+                    () = self.until(Weather::Calm) => return self.kill(process, life).await,
                 };
-                match (reached, act) {
-                    (Some(at), Act::Kill) => {
-                        process.service.ended(crate::storm::PATIENCE).await;
-                        life.killed = Some(at);
+                match act {
+                    Act::Kill => {
+                        process.service.ended(DEADLINE).await;
+                        life.killed = Some(reached.at);
                         process.kill(&self.deck.dice).await;
                     }
-                    (Some(at), Act::Stop) => {
+                    Act::Stop => {
                         process.stop().await;
-                        self.stay_stopped(instance, at, process, life).await;
+                        // At a later point, the run's transaction may keep others from taking its key.
+                        let order = (point == Point::Begun).then_some(&*reached.name.key);
+                        self.stay_stopped(instance, reached.at, order, process, life).await;
                     }
-                    (None, _) => self.kill(process, life).await,
                 }
+                self.struck.lock().unwrap().insert((point, act));
             }
         }
     }
 
-    /// Leaves the instance stopped, lets it finish its work, and then kills it.
-    async fn stay_stopped(&self, instance: usize, from: u64, process: &mut Instance, life: &mut Life) {
+    /// Leaves the instance stopped, at least until another one has completed `order`. Then lets it finish its work, and
+    /// kills it.
+    async fn stay_stopped(
+        &self,
+        instance: usize,
+        from: u64,
+        order: Option<&str>,
+        process: &mut Instance,
+        life: &mut Life,
+    ) {
         tokio::time::sleep(UNNOTICED).await;
         self.gate.turn(instance, None);
         tokio::time::sleep(self.stop_length).await;
+        if let Some(order) = order {
+            let key = (CONSUMER, order).into_key().unwrap();
+            let is_done = async || matches!(self.store.read(&key).await, Ok(Some(stored)) if stored.record.state == State::Done);
+            assert!(wait::until(DEADLINE, POLL, is_done).await, "no other instance has completed {order}");
+        }
         process.cont();
         life.stopped.push((from, journal::now()));
         tokio::time::sleep(self.deck.dice.millis(300, 1500)).await;
@@ -142,11 +171,11 @@ impl Fleet {
     }
 }
 
-/// Waits until the process reports that it has reached its point. Returns the time.
-async fn reached_point(process: &Process) -> u64 {
+/// Waits until the process reports that it has reached its point.
+async fn reached_point(process: &Process) -> Line {
     process.await_log(LONGER_THAN_A_STORM, journal::REACHED).await;
     let last = journal::read(&process.log()).into_iter().rfind(|line| matches!(line.said, Said::Reached(_)));
-    last.expect("lines are whole").at
+    last.expect("lines are whole")
 }
 
 /// How long an instance must stay stopped so that another one takes over: until its lease has lapsed, which object

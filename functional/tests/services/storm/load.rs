@@ -16,6 +16,8 @@ use crate::storm::work::ORDER;
 const TOPICS: usize = 16;
 /// The number of orders in one call.
 const BATCH: usize = 10;
+/// The time between two calls.
+const PACE: Duration = Duration::from_millis(150);
 /// How many earlier orders are published again with each batch.
 const AGAIN: usize = 1;
 /// How many messages of a batch are also pushed directly, each twice at once.
@@ -26,22 +28,25 @@ const BACKLOG: usize = 400;
 /// The order of each published message id.
 pub(crate) type Published = HashMap<String, String>;
 
-/// Publishes this many orders, spread over the time, and notes them in `published`.
+/// Publishes orders until their number `is_enough`, and notes them in `published`.
 pub(crate) async fn publish(
     pubsub: &PubSub,
     gate: &Arc<Gate>,
-    (orders, over): (usize, Duration),
+    is_enough: impl Fn(usize) -> bool,
     dice: &Dice,
     published: &mut Published,
 ) {
     let mut by_hand = JoinSet::new();
-    let mut tick = tokio::time::interval(over / u32::try_from(orders.div_ceil(BATCH)).unwrap());
-    for (first, topic) in (0..orders).step_by(BATCH).zip(topics().cycle()) {
+    let mut tick = tokio::time::interval(PACE);
+    for (first, topic) in (0..).step_by(BATCH).zip(topics().cycle()) {
+        if is_enough(first) {
+            break;
+        }
         tick.tick().await;
         while published.len().saturating_sub(gate.counted().acked.len()) > BACKLOG {
             tokio::time::sleep(crate::storm::POLL).await;
         }
-        let next = (first + BATCH).min(orders);
+        let next = first + BATCH;
         let again = (0..AGAIN).map(|_| usize::try_from(dice.roll(u64::try_from(next).unwrap())).unwrap());
         let batch: Vec<_> = (first..next).chain(again).map(order).collect();
         let messages = batch.iter().map(|order| message(order)).collect();

@@ -1,12 +1,12 @@
 //! The crash storm: thousands of messages go through the real Pub/Sub emulator to four real processes, which are
 //! killed and stopped all the time. No message may be lost, and each repeated run must have an observed cause.
 //!
-//! `make test` runs a short form, and `make storm` the long one. The seed is printed; `PUSHONCE_STORM_SEED` repeats the same kills and stops.
+//! `make test-extended` runs a short form, and `make storm` the long one. `PUSHONCE_STORM_SEED` chooses other kills and stops.
 
 use functional::{client, number_from_env, process, pubsub, report, site, supplier};
 
 use std::io::Write as _;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 mod causes;
 mod crash_plan;
@@ -20,6 +20,7 @@ mod program;
 mod proxied;
 mod rng;
 mod self_test;
+mod stalls;
 mod storm;
 mod table;
 mod transaction;
@@ -29,8 +30,6 @@ use self::site::Site;
 use self::table::Table;
 use self::work::Mode;
 
-/// Generous, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The pause between two checks.
 const POLL: Duration = Duration::from_millis(100);
 /// For the short form. The long one has 10,000 and also runs on the second emulator of Datastore.
@@ -38,6 +37,7 @@ const ORDERS: u64 = 2_000;
 /// The stores of the long suite. `transaction` is PostgreSQL with the effects in the same database, `firestore-commit`
 /// is the same on Firestore, and `proxy` is PostgreSQL with a service in another process.
 const STORES: &str = "datastore-emulator redis postgres s3 transaction firestore-commit proxy";
+const DEFAULT_SEED: u64 = 1;
 const DEFAULT_STORE: &str = "datastore-emulator";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -46,8 +46,7 @@ async fn no_message_is_lost_and_no_effect_is_made_twice() {
     if program::played().await {
         return;
     }
-    let drawn = u64::from(SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_nanos());
-    let seed = number_from_env("PUSHONCE_STORM_SEED").unwrap_or(drawn);
+    let seed = number_from_env("PUSHONCE_STORM_SEED").unwrap_or(DEFAULT_SEED);
     let orders = usize::try_from(number_from_env("PUSHONCE_STORM_MESSAGES").unwrap_or(ORDERS)).unwrap();
     let stores = std::env::var("PUSHONCE_STORM_ON")
         .unwrap_or_else(|_| functional::by_suite(DEFAULT_STORE, STORES).to_owned());

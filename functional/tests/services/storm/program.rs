@@ -1,8 +1,8 @@
 //! Starts an instance: this test program again, with its role and its end in the environment.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
+use functional::wait::DEADLINE;
 use pushonce::store;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
@@ -88,10 +88,10 @@ impl Instance {
     }
 
     /// Ends it as at the end of a revision. The service ends last, because the proxy lets its requests finish.
-    pub(crate) async fn end(&mut self, limit: Duration) {
+    pub(crate) async fn end(&mut self) {
         for part in self.proxy.iter_mut().chain([&mut self.service]) {
             part.term();
-            part.ended(limit).await;
+            part.ended(DEADLINE).await;
         }
     }
 

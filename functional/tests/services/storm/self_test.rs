@@ -11,6 +11,7 @@ use crate::storm::figures::Figures;
 use crate::storm::gate::Counted;
 use crate::storm::journal::{Line, Name, Said};
 use crate::storm::load::Published;
+use crate::storm::stalls::Stalls;
 use crate::storm::work::Mode;
 
 #[test]
@@ -143,6 +144,13 @@ fn cause_of(
 fn faults_of(
     change: impl FnOnce(&mut Published, &mut Vec<(Fate, Life)>, &mut Vec<(String, String)>),
 ) -> Vec<String> {
+    faults_during(&Stalls::default(), change)
+}
+
+fn faults_during(
+    stalls: &Stalls,
+    change: impl FnOnce(&mut Published, &mut Vec<(Fate, Life)>, &mut Vec<(String, String)>),
+) -> Vec<String> {
     let name = |fence| Name { key: "po-1".to_owned(), fence };
     let run = |at, said| Line { at, name: name(at / 10_000_000 * 10_000_000), said };
     let began =
@@ -174,7 +182,19 @@ fn faults_of(
     let answers = BTreeMap::from([("duplicate".to_owned(), 1), ("in-progress".to_owned(), 1)]);
     let mut gate = Counted::default();
     gate.answers = answers;
-    Figures::of(Mode::Supplier, &published, &gate, &lives, &effects).1
+    Figures::of(Mode::Supplier, &published, &gate, &lives, &effects, stalls).1
+}
+
+#[test]
+fn only_a_stall_during_its_run_excuses_an_expired_lease() {
+    // The first run lasts from second 10 to 20, and its process is killed only afterwards.
+    for (second, is_excused) in [(5, false), (15, true), (25, false)] {
+        let stalls = Stalls::default();
+        stalls.add(second * 1_000_000, (second + 1) * 1_000_000);
+        let faults = faults_during(&stalls, |_, lives, _| lives[0].1.killed = Some(29_000_000));
+        let is_fault = faults.iter().any(|fault| fault.contains("without a kill, stop or stall"));
+        assert_eq!(is_fault, !is_excused, "{second}: {faults:?}");
+    }
 }
 
 #[test]

@@ -53,12 +53,13 @@ impl fmt::Display for Table<'_> {
         self.row(f, "kills", |figures| figures.kills.to_string())?;
         self.row(f, "stops", |figures| figures.stops.to_string())?;
         self.row(f, "repeats, each explained", |figures| figures.repeated(|_| true).to_string())?;
-        let causes: [(_, Wanted); 5] = [
+        let causes: [(_, Wanted); 6] = [
             ("  killed at a point", |cause| matches!(cause, Cause::KilledAt(_))),
             ("  killed at any moment", |cause| *cause == Cause::Killed),
             ("  stopped, the lease lapsed", |cause| *cause == Cause::Stopped),
             ("  late, the lease lapsed", |cause| *cause == Cause::Late),
             ("  failed, or not recorded", |cause| matches!(cause, Cause::Failed | Cause::Unrecorded)),
+            ("  starved during a stall", |cause| *cause == Cause::Starved),
         ];
         for (name, wanted) in causes {
             self.row(f, name, |figures| figures.repeated(wanted).to_string())?;
@@ -69,6 +70,7 @@ impl fmt::Display for Table<'_> {
             if least == most { least.to_string() } else { format!("{least} to {most}") }
         })?;
         self.row(f, "seconds", |figures| figures.seconds.to_string())?;
+        self.row(f, "  of these, stalled", |figures| figures.stalled_seconds.to_string())?;
         let is_of_any =
             |point: &Point| self.0.iter().any(|figures| figures.struck.keys().any(|(at, _)| at == point));
         for point in Point::ALL.into_iter().filter(is_of_any) {
