@@ -11,8 +11,6 @@ from pathlib import Path
 from release import ROOT, checkout, read_module
 
 IMPLICIT = {"type": "any", "nullable": "true", "sensitive": "false", "ephemeral": "false"}
-# These defaults follow the other inputs now.
-DERIVED = re.compile(r"((?:ttl_seconds|time_limit_seconds|max_delivery_attempts) = optional\(number), \d+")
 
 
 def read_interface(folder: Path) -> dict[str, dict[str, str]]:
@@ -50,7 +48,7 @@ def find_breaks(release: Path) -> Iterator[str]:
         for key, before in arguments.items():
             after = new[name].get(key, "missing")
             is_extended = key == "type" and only_adds_optional_attributes(before, after)
-            if DERIVED.sub(r"\1", before) != after and not is_extended:
+            if before != after and not is_extended:
                 yield f"{name}: {key} was {before}, and is {after}"
     for name, arguments in new.items():
         if name.startswith("variable") and name not in old and "default" not in arguments:

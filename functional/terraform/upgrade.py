@@ -21,6 +21,12 @@ RELEASES = Path(__file__).resolve().parent / "releases"
 UPDATABLE = {"google_cloud_run_v2_service", "google_monitoring_alert_policy", "google_monitoring_dashboard"}
 # Patterns of the differences that are intended.
 ALWAYS = [
+    # These have `count = 0`, and only refuse an upgrade from 81f5436 without `moved` blocks.
+    r"no call in main\.tf creates \w+\.move_me_see_upgrade_md$",
+    # Each update of the service repeats this call of gcloud. Nothing in Google Cloud is deleted.
+    r"terraform_data\.service_max_instances\[0\]: delete, create$",
+]
+BEFORE_F92D44F = [
     # The service reads only the names with our prefix, and no user doc shows the output `sizing`.
     r"env\.(?!PUSHONCE_)(PUSH_\w+|\w+_SECONDS|MAX_DELIVERY_ATTEMPTS) was .*, and is missing or unknown$",
     r"output of module(\.\w+)?\.sizing\b",
@@ -28,20 +34,22 @@ ALWAYS = [
     r"env\.PUSHONCE_TIME_LIMIT_SECONDS was 900, and is \d+$",
     r"(env\.PUSHONCE_MAX_DELIVERY_ATTEMPTS|dead_letter_policy\.max_delivery_attempts) was 12, and is 100$",
     r"terraform_data\.eventarc_subscription\S*: delete, create$",
-    # These have `count = 0`, and only refuse an upgrade from 81f5436 without `moved` blocks.
-    r"no call in main\.tf creates \w+\.move_me_see_upgrade_md$",
-    # Each update of the service repeats this call of gcloud. Nothing in Google Cloud is deleted.
-    r"terraform_data\.service_max_instances\[0\]: delete, create$",
 ]
 # Wakes get half of the request slots, less the explicit limits of consumers.
 FEWER_WAKES = r"queue\.timers\[0\]\.rate_limits\.max_concurrent_dispatches was 800, and is "
 EXPECTED = {
     "81f5436": [
+        *BEFORE_F92D44F,
         # These only carried preconditions.
         r"module\.sizing\.terraform_data\.rule\[.*: delete",
     ],
-    "49ea012": [FEWER_WAKES + "400$"],
-    "20d8865": [FEWER_WAKES + "398$"],
+    "0473ef0": BEFORE_F92D44F,
+    "bbd02d8": BEFORE_F92D44F,
+    "49ea012": [*BEFORE_F92D44F, FEWER_WAKES + "400$"],
+    "20d8865": [*BEFORE_F92D44F, FEWER_WAKES + "398$"],
+    "8dfcfdd": BEFORE_F92D44F,
+    "e563411": BEFORE_F92D44F,
+    "4531b16": BEFORE_F92D44F,
 }
 
 

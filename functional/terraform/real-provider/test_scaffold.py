@@ -102,17 +102,16 @@ def the_first_apply_is_clean(project):
     assert {check["status"] for check in project.doctor("--strict").values()} == {"passed"}
 
 
-def the_defaults_of_the_last_release_move_in_place(project):
+def the_module_of_the_last_release_upgrades_in_place(project):
     caller, module = project.folder / "shop/terraform/main.tf", project.folder / "module"
     source = re.search(r'source = (".*")', caller.read_text())[1]
     caller.write_text(caller.read_text().replace(source, '"../../module/terraform"'))
     module.mkdir()
-    command = ["git", "archive", "4531b16", "terraform"]
+    command = ["git", "archive", "f92d44f", "terraform"]
     archive = subprocess.run(command, cwd=HERE.parents[2], capture_output=True, check=True)
     subprocess.run(["tar", "-x", "-C", module], input=archive.stdout, check=True)
     project.run("terraform", "-chdir=shop/terraform", "init")
     project.terraform("apply", "images/first")
-    assert project.attempts() == 12
     shutil.rmtree(module / "terraform")
     shutil.copytree(HERE.parents[2] / "terraform", module / "terraform", ignore=shutil.ignore_patterns(".terraform*"))
     output = project.terraform("apply", "images/first")
@@ -164,7 +163,7 @@ def main():
         project = Project(Path(sys.argv[1]).resolve(), Path(folder), server)
         for stage in (
             the_first_apply_is_clean,
-            the_defaults_of_the_last_release_move_in_place,
+            the_module_of_the_last_release_upgrades_in_place,
             a_new_image_serves,
             the_second_apply_of_a_failed_revision_warns,
             a_fix_after_a_rollback_says_how_to_get_the_traffic,

@@ -1,0 +1,1 @@
+../20d8865/main_override.tf
