@@ -31,6 +31,7 @@ compare-steps: ## runs steps, sleeps and signals beside DBOS, and writes the ben
 
 # The servers' data is in /dev/shm if possible, because the time of a disk would hide all other times.
 bench: ## runs the benchmarks, with the servers
+	$(CARGO) build --release --package pushonce-cli
 	TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp) functional/with-servers $(CARGO) bench --package functional --no-fail-fast
 
 # Takes 23 minutes when everything is built. ONLY='SQLite layer' selects rows by a regular expression.
@@ -40,13 +41,12 @@ bench-scale: ## runs each feature through each interface at two sizes, fails if 
 	$(SCRATCH) $(SCALE) target/release/pushonce target/release/examples/scale $(if $(ONLY),--only '$(ONLY)')
 
 # Takes a quarter of an hour. The CLIs are development builds, as for the next target.
-bench-incident: ## runs `failures`, `reset`, `cancel` and `erase` beside the last release's, and fails below a target
-	$(CARGO) build --workspace --all-features --bins --examples
-	$(SCRATCH) $(SCALE) target/debug/pushonce target/debug/examples/scale --baseline $$(functional/compat/build-release 4531b16)/target/debug/pushonce
+bench-incident: programs ## runs `failures`, `reset`, `cancel` and `erase` beside the last release's, and fails below a target
+	$(SCRATCH) $(SCALE) target/debug/pushonce target/debug/examples/scale --baseline $$(functional/compat/build-release f92d44f)/target/debug/pushonce
 
 # Both CLIs are development builds, because that is how the release is built for the tests of compatibility.
-bench-redrive: ## runs `replay --all` beside the last release's `redrive --all`, and fails below a target
-	PUSHONCE_BASELINE=$$(functional/compat/build-release 4531b16)/target/debug/pushonce $(SCRATCH) \
+bench-redrive: programs ## runs `replay --all` and `redrive --all` beside the last release's, and fails below a target
+	PUSHONCE_BASELINE=$$(functional/compat/build-release f92d44f)/target/debug/pushonce $(SCRATCH) \
 	functional/with-servers $(CARGO) test --workspace --all-features --bench redrive
 
 # Takes six minutes when everything is built. PARTS="stall capacity loopback" selects parts, and
@@ -61,7 +61,7 @@ pass-through: ## compares the proxy's pass-through with nginx, and measures its 
 	functional/benches/pass_through/run
 
 # Takes about 22 minutes, because the Python package holds a key for 15 and the next redelivery comes later.
-recover: target/compare/venv/.made ## compares pushonce with others after crashes and faults, and writes functional/benches/README.md
+recover: programs target/compare/venv/.made ## compares pushonce with others after crashes and faults, and writes functional/benches/README.md
 	PUSHONCE_RECOVER=long functional/with-servers $(TESTS) --test services -- --nocapture recover::
 
 # Takes a quarter of an hour, and needs 20 GB of free disk.
