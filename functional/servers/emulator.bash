@@ -49,3 +49,18 @@ run() {
 
 # The emulators have no other health check.
 ready() { get / '^Ok'; }
+
+# An emulator's first write and read load its classes, which takes longer than a store waits for a call.
+serves_entities() {
+  local project=/v1/projects/warm-up key='{"path": [{"kind": "ready", "name": "ready"}]}'
+  post "$1" $project:commit '{"mode": "NON_TRANSACTIONAL", "mutations": [{"upsert": {"key": '"$key"'}}]}' &&
+    post "$1" $project:lookup '{"keys": ['"$key"']}' &&
+    post "$1" $project:runQuery '{"query": {"kind": [{"name": "ready"}]}}'
+}
+
+serves_documents() {
+  local documents='projects/warm-up/databases/(default)/documents'
+  post "$1" "/v1/$documents:commit" '{"writes": [{"update": {"name": "'"$documents"'/ready/ready"}}]}' &&
+    post "$1" "/v1/$documents:batchGet" '{"documents": ["'"$documents"'/ready/ready"]}' &&
+    post "$1" "/v1/$documents:runQuery" '{"structuredQuery": {"from": [{"collectionId": "ready"}]}}'
+}

@@ -78,6 +78,15 @@ get() {
   grep -q "$2" <&3
 }
 
+# post URL PATH JSON: whether the server responds with 200, on a connection of its own.
+post() {
+  connect "$1" &&
+    printf 'POST %s HTTP/1.1\r\n%b\r\nContent-Length: %d\r\n\r\n%s' "$2" \
+      'Host: localhost\r\nConnection: close\r\nAuthorization: Bearer owner\r\nContent-Type: application/json' \
+      "${#3}" "$3" >&3 &&
+    [[ $(head -n 1 <&3) == 'HTTP/1.1 200'* ]]
+}
+
 # Prints a free port below the kernel's range for automatic ports, so that no other process gets it by chance.
 free_port() {
   local port
