@@ -6,27 +6,28 @@ use super::trial::Trial;
 use super::{Breach, must};
 use pushonce_core::store::record::Record;
 
-/// Longer than any machine needs to read a new record, and far shorter than the time since an epoch.
-const YOUNG: Duration = Duration::from_secs(60);
-
 pub(super) async fn age_starts_near_zero(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
     let mut seen = None;
     for _ in 0..3 {
+        let sent = t.stopwatch();
         seen = Some(t.write(&key, seen.as_ref(), &t.record()).await?);
         let age = t.current(&key).await?.age;
-        must!(age < YOUNG, "a new record is {age:?} old");
+        let most = sent.elapsed() + t.subject().grain();
+        must!(age <= most, "a record written at most {most:?} ago has the age {age:?}");
     }
     Ok(())
 }
 
 pub(super) async fn age_grows(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
+    let sent = t.stopwatch();
     t.write(&key, None, &t.record()).await?;
-    let step = t.short() / 2;
     let mut age = Duration::ZERO;
     for _ in 0..3 {
-        age = t.wait_for_age(&key, age + step).await?.age;
+        age = t.wait_for_age(&key, age + t.noticeable()).await?.age;
+        let most = sent.elapsed() + t.subject().grain();
+        must!(age <= most, "a record written at most {most:?} ago has the age {age:?}");
     }
     Ok(())
 }
@@ -43,7 +44,7 @@ pub(super) async fn reading_does_not_reset_the_age(t: &Trial) -> Result<(), Brea
             age + t.subject().grain() >= before,
             "a read changed a record's age from {before:?} to {age:?}"
         );
-        if age >= t.short() {
+        if age >= t.noticeable() * 3 {
             return Ok(());
         }
         before = before.max(age);
@@ -56,7 +57,7 @@ pub(super) async fn every_write_resets_the_age(t: &Trial) -> Result<(), Breach> 
     let created = t.stopwatch();
     let mut seen = t.write(&key, None, &t.record()).await?;
     for _ in 0..2 {
-        t.wait_for_age(&key, t.short() + t.subject().grain() * 2).await?;
+        t.wait_for_age(&key, t.noticeable()).await?;
         let sent = t.stopwatch();
         seen = t.write(&key, Some(&seen), &t.record()).await?;
         let age = t.current(&key).await?.age;

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use super::client::{Client, expect, put};
-use super::trial::{LONG, Trial};
+use super::trial::{LONG, MOMENT, Trial};
 use super::{Breach, must};
 use pushonce_core::lease::{Claim, ClaimDenied, HolderWrite, Op};
 use pushonce_core::store::record::{Ended, Record, RunMode, State};
@@ -44,7 +44,7 @@ pub(super) async fn a_live_claim_excludes_others(t: &Trial) -> Result<(), Breach
 
 pub(super) async fn a_crashed_holders_key_is_free_after_its_lease(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let crashed = t.client(&key).lease(t.short()).wins().await?;
+    let crashed = t.expired_claim(&key).await?;
     let successor = t.client(&key).wins().await?;
     must!(successor.record.fence > crashed.record.fence, "a take-over did not raise the fence");
     t.client(&key).is_held().await.map(drop)
@@ -70,8 +70,7 @@ pub(super) async fn of_many_claims_one_wins(t: &Trial) -> Result<(), Breach> {
 pub(super) async fn of_many_takeovers_one_wins(t: &Trial) -> Result<(), Breach> {
     for round in 0..2 {
         let key = t.key(&format!("round {round}"))?;
-        t.client(&key).lease(t.short()).crashes().await?;
-        t.wait_for_expiry(&key).await?;
+        let _crashed = t.expired_claim(&key).await?;
         one_wins(&t.client(&key)).await?;
     }
     Ok(())
@@ -153,8 +152,8 @@ pub(super) async fn a_live_key_of_another_verb_is_misuse(t: &Trial) -> Result<()
 pub(super) async fn the_lease_and_ttl_in_the_record_count(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
     let mut holder = t.client(&key).wins().await?;
-    t.wait_for_expiry(&key).await?;
-    let impatient = t.client(&key).lease(t.short()).ttl(t.short());
+    t.rewrite(&mut holder, |record| record.aged = LONG / 2).await?;
+    let impatient = t.client(&key).lease(LONG / 4).ttl(MOMENT);
     impatient.is_held().await?;
     expect(&mut holder, &impatient.completes(), HolderWrite::Recorded).await?;
     t.wait_for_expiry(&key).await?;
@@ -196,7 +195,7 @@ pub(super) async fn client_clocks_do_not_matter(t: &Trial) -> Result<(), Breach>
     early(&live).crashes().await?;
     late(&live).is_held().await?;
     let lapsed = t.key("lapsed")?;
-    late(&lapsed).lease(t.short()).crashes().await?;
+    t.expire(&mut late(&lapsed).wins().await?).await?;
     early(&lapsed).crashes().await?;
     let done = t.key("done")?;
     let mut claim = early(&done).wins().await?;
@@ -217,12 +216,13 @@ pub(super) async fn a_fence_rises_even_if_a_clock_is_behind(t: &Trial) -> Result
     // The first clock is half a day ahead, so the others must raise the fence that they read.
     let mut claim = t.client(&key).clock(ahead(t)).wins().await?;
     let mut fence = claim.record.fence;
-    let others = t.client(&key).ttl(t.short());
+    let others = t.client(&key).ttl(MOMENT);
     for _ in 0..2 {
         expect(&mut claim, &Op::Release(Ended::Failed), HolderWrite::Recorded).await?;
         rises(t, &claim, &mut fence, "a release").await?;
-        claim = others.clone().lease(t.short()).wins().await?;
+        claim = others.wins().await?;
         rises(t, &claim, &mut fence, "a claim after a release").await?;
+        t.expire(&mut claim).await?;
         claim = others.wins().await?;
         rises(t, &claim, &mut fence, "a take-over").await?;
     }

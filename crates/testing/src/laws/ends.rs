@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::client::expect;
-use super::trial::{LONG, Trial, expect_progress};
+use super::trial::{LONG, MOMENT, Trial, expect_progress};
 use super::{Breach, must};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{HolderWrite, Op};
@@ -29,10 +29,10 @@ pub(super) async fn a_completed_key_skips_duplicates_with_its_receipt(t: &Trial)
 
 pub(super) async fn a_rejected_key_skips_duplicates_as_rejected(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let client = t.client(&key).lease(t.short()).message("m-1");
+    let client = t.client(&key).message("m-1");
     let mut claim = client.wins().await?;
     // A completion may be this late too.
-    t.wait_for_expiry(&key).await?;
+    t.expire(&mut claim).await?;
     expect(&mut claim, &client.rejects(), HolderWrite::Recorded).await?;
     let before = t.current(&key).await?;
     must!(before.record.fence == claim.record.fence, "a rejection changed the fence");
@@ -49,7 +49,7 @@ pub(super) async fn a_rejected_key_skips_duplicates_as_rejected(t: &Trial) -> Re
 
 pub(super) async fn a_done_key_is_free_after_its_ttl(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let client = t.client(&key).ttl(t.short());
+    let client = t.client(&key).ttl(MOMENT);
     let first = client.run_to_completion().await?;
     t.wait_for_expiry(&key).await?;
     let second = client.wins().await?;
@@ -64,9 +64,9 @@ pub(super) async fn a_done_key_is_free_after_its_ttl(t: &Trial) -> Result<(), Br
 
 pub(super) async fn a_late_completion_is_recorded(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let client = t.client(&key).lease(t.short());
+    let client = t.client(&key);
     let mut claim = client.wins().await?;
-    let lapsed = t.wait_for_expiry(&key).await?;
+    let lapsed = t.expire(&mut claim).await?;
     must!(
         claim.left().is_zero(),
         "the holder still counts on a lease that lapsed; the record's age is {:?}",
@@ -120,7 +120,7 @@ pub(super) async fn a_release_never_deletes(t: &Trial) -> Result<(), Breach> {
 pub(super) async fn a_renewal_starts_the_lease_anew(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
     let mut claim = t.client(&key).wins().await?;
-    let old = t.wait_for_age(&key, t.short() + t.subject().grain() * 2).await?;
+    let old = t.wait_for_age(&key, t.noticeable()).await?;
     let sent = t.stopwatch();
     expect(&mut claim, &Op::Renew, HolderWrite::Recorded).await?;
     let new = t.current(&key).await?;
@@ -192,7 +192,7 @@ pub(super) async fn a_failed_run_is_remembered(t: &Trial) -> Result<(), Breach> 
 pub(super) async fn a_crash_is_remembered(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
     for runs in 0..3 {
-        let claim = t.client(&key).lease(t.short()).wins().await?;
+        let claim = t.expired_claim(&key).await?;
         let found = (claim.record.ended, claim.record.runs);
         let right = (if runs == 0 { Ended::Fresh } else { Ended::Unknown }, runs);
         must!(found == right, "after {runs} crashed runs a claim found {found:?}");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::client::{Client, expect};
+use super::late::Link;
 use super::trial::Trial;
 use super::{Breach, must};
 use pushonce_core::key::Key;
@@ -66,8 +67,7 @@ pub(super) async fn a_claim_whose_answer_was_lost_is_won_once(t: &Trial) -> Resu
 
 pub(super) async fn a_takeover_whose_answer_was_lost_is_won_once(t: &Trial) -> Result<(), Breach> {
     for (key, fault) in cases(t)? {
-        let crashed = t.client(&key).lease(t.short()).wins().await?;
-        t.wait_for_expiry(&key).await?;
+        let crashed = t.expired_claim(&key).await?;
         let (client, chaos) = faulty(t, &t.client(&key));
         // The claim first tries a create, which fails. The take-over is its second write.
         chaos.next(On::Claim, Fault::Fail);
@@ -154,7 +154,6 @@ pub(super) async fn a_release_whose_answer_was_lost_is_recorded(t: &Trial) -> Re
 }
 
 pub(super) async fn a_late_write_changes_nothing(t: &Trial) -> Result<(), Breach> {
-    let late = t.short();
     for (at, (on, op)) in [
         (On::Renew, Op::Renew),
         (On::Complete, t.client(&t.key("k")?).completes()),
@@ -164,9 +163,11 @@ pub(super) async fn a_late_write_changes_nothing(t: &Trial) -> Result<(), Breach
     .enumerate()
     {
         let key = t.key(&format!("k{at}"))?;
-        let (mut claim, chaos) = holder(t, &key, on, Fault::Late(late)).await?;
+        let link = Link::new(t);
+        let mut claim = t.client(&key).store(link.store(|_| {})).wins().await?;
+        link.chaos.next(on, Fault::LoseBefore);
         expect(&mut claim, &op, HolderWrite::Recorded).await?;
-        must!(!chaos.has_next(), "there was no write for the late fault");
+        must!(!link.chaos.has_next(), "there was no write for the late fault");
         if on == On::Renew {
             expect(&mut claim, &Op::Release(Ended::Fresh), HolderWrite::Recorded).await?;
         }
@@ -174,8 +175,7 @@ pub(super) async fn a_late_write_changes_nothing(t: &Trial) -> Result<(), Breach
             t.client(&key).crashes().await?;
         }
         let before = t.current(&key).await?;
-        // A late write that is lost leaves no trace, so wait well past its time.
-        t.wait_for_age(&key, before.age + late * 2).await?;
+        link.deliver(t).await?;
         must!(t.current(&key).await?.version == before.version, "a late {on:?} was written");
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Conformance tests of `at_most_once`, which marks a key before the work.
 
 use super::client::{Client, expect};
-use super::trial::{LONG, Trial, progress};
+use super::trial::{LONG, MOMENT, Trial, progress};
 use super::{Breach, must};
 use pushonce_core::key::Key;
 use pushonce_core::lease::{HolderWrite, Op};
@@ -21,8 +21,8 @@ async fn learns(client: &Client, right: Progress) -> Result<Option<Receipt>, Bre
 pub(super) async fn a_marked_key_never_runs_again(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
     // After the lease, the holder has crashed. The mark still counts until the ttl ends.
-    let mut claim = marker(t, &key).lease(t.short()).wins().await?;
-    let current = t.wait_for_expiry(&key).await?.record;
+    let mut claim = marker(t, &key).wins().await?;
+    let current = t.expire(&mut claim).await?.record;
     must!(current.state == State::Done, "a marked key is {:?}", current.state);
     learns(&marker(t, &key), Progress::Started).await?;
     learns(&t.client(&key), Progress::Started).await?;
@@ -35,7 +35,7 @@ pub(super) async fn a_finished_mark_keeps_its_ttl(t: &Trial) -> Result<(), Breac
     let key = t.key("k")?;
     let client = marker(t, &key).message("m-1");
     let mut claim = client.wins().await?;
-    let least = t.wait_for_age(&key, t.short()).await?.age;
+    let least = t.wait_for_age(&key, t.noticeable()).await?.age;
     expect(&mut claim, &client.completes(), HolderWrite::Recorded).await?;
     let current = t.current(&key).await?;
     let age = current.record.aged + current.age;
@@ -57,7 +57,7 @@ pub(super) async fn a_rejected_mark_keeps_its_ttl(t: &Trial) -> Result<(), Breac
     let key = t.key("k")?;
     let client = marker(t, &key).message("m-1");
     let mut claim = client.wins().await?;
-    let least = t.wait_for_age(&key, t.short()).await?.age;
+    let least = t.wait_for_age(&key, t.noticeable()).await?.age;
     // A renewal shows that the holder is alive.
     expect(&mut claim, &Op::Renew, HolderWrite::Recorded).await?;
     client.is_held().await?;
@@ -78,7 +78,7 @@ pub(super) async fn a_rejected_mark_keeps_its_ttl(t: &Trial) -> Result<(), Breac
 
 pub(super) async fn a_mark_is_free_after_its_ttl(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let first = marker(t, &key).ttl(t.short()).wins().await?;
+    let first = marker(t, &key).ttl(MOMENT).wins().await?;
     t.wait_for_expiry(&key).await?;
     let second = marker(t, &key).wins().await?;
     must!(second.record.fence > first.record.fence, "a mark over an old one did not raise the fence");

@@ -35,6 +35,7 @@ mod ends;
 #[cfg(test)]
 mod flawed;
 mod keys;
+mod late;
 mod list;
 mod lost;
 mod maintain;
@@ -99,12 +100,6 @@ pub trait Subject: Send + Sync + 'static {
     /// fail, and so does a test that [can't be waived](Law::is_waivable).
     fn waives(&self) -> &'static [Waiver] {
         &[]
-    }
-
-    /// A lease that the tests can wait for. A third of it must be longer than a call and the
-    /// [pace](Self::pace). Default 600 ms.
-    fn short(&self) -> Duration {
-        Duration::from_millis(600)
     }
 
     /// The precision of the ages that the store reports. Default 100 ms.

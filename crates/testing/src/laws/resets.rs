@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::client::{Client, expect, put};
+use super::late::Link;
 use super::lost::LOST;
-use super::trial::{LONG, Trial};
+use super::trial::{LONG, MOMENT, Trial};
 use super::{Breach, must};
 use crate::support::faulty_store::FaultyStore;
 use pushonce_core::key::Key;
 use pushonce_core::lease::{Claim, Force, HolderWrite, Op, Reset};
-use pushonce_core::store::chaos::{Chaos, On};
+use pushonce_core::store::chaos::On;
 use pushonce_core::store::record::{Ended, Record, RunMode, State};
 use pushonce_core::store::{Store, StoreError};
 
@@ -36,8 +37,10 @@ async fn holders(t: &Trial) -> Result<Vec<(Claim, Force)>, Breach> {
     for mode in [RunMode::Lock, RunMode::Mutex, RunMode::AtMostOnce] {
         let live = t.client(&t.key(&format!("{mode} live"))?).mode(mode);
         holders.push((live.wins().await?, Force::Yes));
-        let lapsed = t.client(&t.key(&format!("{mode} lapsed"))?).mode(mode).lease(t.short());
-        holders.push((lapsed.wins().await?, Force::No));
+        let lapsed = t.client(&t.key(&format!("{mode} lapsed"))?).mode(mode);
+        let mut lapsed = lapsed.wins().await?;
+        t.shorten(&mut lapsed).await?;
+        holders.push((lapsed, Force::No));
         if mode != RunMode::Mutex {
             let done = t.client(&t.key(&format!("{mode} done"))?).mode(mode);
             let claim = done.wins().await?;
@@ -47,7 +50,7 @@ async fn holders(t: &Trial) -> Result<Vec<(Claim, Force)>, Breach> {
         }
     }
     for (claim, _) in &holders {
-        if claim.record.lease == t.short() {
+        if claim.record.lease == MOMENT {
             t.wait_for_expiry(&claim.entry.key).await?;
         }
     }
@@ -123,7 +126,7 @@ pub(super) async fn a_reset_key_runs_again(t: &Trial) -> Result<(), Breach> {
         expect(&mut next, &op, HolderWrite::Recorded).await?;
     }
     let key = t.key("expired")?;
-    let client = t.client(&key).ttl(t.short());
+    let client = t.client(&key).ttl(MOMENT);
     expect(&mut client.wins().await?, &client.completes(), HolderWrite::Recorded).await?;
     t.wait_for_expiry(&key).await?;
     frees(t, &key, Force::No).await?;
@@ -138,16 +141,16 @@ pub(super) async fn a_reset_whose_answer_was_lost_is_done_once(t: &Trial) -> Res
         let key = t.key(&format!("k{at}"))?;
         let client = t.client(&key);
         let _completed = client.run_to_completion().await?;
-        let chaos = Chaos::new(t.store().clone());
-        chaos.next(On::Release, fault);
-        let result = Store::from(&chaos).with_clock(t.store().clock().clone()).reset(&key, Force::No).await?;
-        must!(!chaos.has_next(), "there was no reset for the fault {fault:?}");
+        let link = Link::new(t);
+        link.chaos.next(On::Release, fault);
+        let store = link.store(|_| {}).with_clock(t.store().clock().clone());
+        let result = store.reset(&key, Force::No).await?;
+        must!(!link.chaos.has_next(), "there was no reset for the fault {fault:?}");
         must!(result == Reset::Freed, "a reset with the fault {fault:?} returned {result:?}");
         let mut next = client.wins().await?;
         must!(next.record.runs == 1, "{fault:?}: one run was counted {} times", next.record.runs);
         let before = t.current(&key).await?;
-        // A late write that is lost leaves no trace, so wait well past its time.
-        t.wait_for_expiry(&key).await?;
+        link.deliver(t).await?;
         must!(t.current(&key).await?.version == before.version, "{fault:?}: the reset was written twice");
         expect(&mut next, &client.completes(), HolderWrite::Recorded).await?;
     }
@@ -195,8 +198,7 @@ pub(super) async fn a_reset_never_affects_a_later_claim(t: &Trial) -> Result<(),
             .enumerate()
     {
         let key = t.key(&format!("k{at}"))?;
-        t.client(&key).lease(t.short()).crashes().await?;
-        t.wait_for_expiry(&key).await?;
+        let _crashed = t.expired_claim(&key).await?;
         let store = build_overtaking_store(t, &key, taken, completes);
         let result = store.reset(&key, Force::Yes).await?;
         must!(result == Reset::Overtaken, "a reset overtaken {taken:?} its write returned {result:?}");

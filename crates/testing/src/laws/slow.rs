@@ -74,10 +74,6 @@ impl Subject for Slow {
         Box::pin(async {})
     }
 
-    fn short(&self) -> Duration {
-        4 * SECOND
-    }
-
     fn grain(&self) -> Duration {
         SECOND
     }

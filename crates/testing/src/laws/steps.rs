@@ -14,10 +14,12 @@ const STEPS: &[u8] = br#"{"steps":[{"name":"charge","at_us":1,"value":12}]}"#;
 pub(super) async fn a_finished_step_outlives_its_run(t: &Trial) -> Result<(), Breach> {
     for crashes in [false, true] {
         let key = t.key(if crashes { "crashes" } else { "fails" })?;
-        let mut claim = t.client(&key).lease(t.short()).wins().await?;
+        let mut claim = t.client(&key).wins().await?;
         claim.record.data = STEPS.into();
         expect(&mut claim, &Op::Renew, HolderWrite::Recorded).await?;
-        if !crashes {
+        if crashes {
+            t.expire(&mut claim).await?;
+        } else {
             expect(&mut claim, &Op::Release(Ended::Failed), HolderWrite::Recorded).await?;
         }
         let next = t.client(&key).wins().await?;
@@ -28,7 +30,7 @@ pub(super) async fn a_finished_step_outlives_its_run(t: &Trial) -> Result<(), Br
 
 pub(super) async fn a_replaced_holder_records_no_step(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let mut former = t.client(&key).lease(t.short()).wins().await?;
+    let mut former = t.expired_claim(&key).await?;
     let mut holder = t.client(&key).wins().await?;
     holder.record.data = STEPS.into();
     expect(&mut holder, &Op::Renew, HolderWrite::Recorded).await?;

@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use super::{Breach, Subject, must};
 use pushonce_core::key::{Consumer, Key, join};
+use pushonce_core::lease::Claim;
 use pushonce_core::random;
 use pushonce_core::store::record::{Ended, Progress, Receipt, Record, RunMode, State};
 use pushonce_core::store::{Store, StoreError, Stored, Swap, Version};
 use pushonce_core::time::{Clock, Stopwatch, micros};
 
 /// A lease and a ttl that can't end while a test runs.
-pub(super) const LONG: Duration = Duration::from_secs(600);
+pub(super) const LONG: Duration = Duration::from_hours(1);
+/// A lease and a ttl that end at once. No client asks for this lease, because a claim times out after a third of it.
+pub(super) const MOMENT: Duration = Duration::from_millis(1);
 /// How long to wait for a condition. Far shorter than [`LONG`], so no long lease ends meanwhile.
-const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_mins(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One run of a test, with its own keys.
 #[derive(Debug)]
@@ -50,9 +54,9 @@ impl Trial {
         &self.store
     }
 
-    /// A lease that a test can wait for.
-    pub(super) fn short(&self) -> Duration {
-        self.subject.short()
+    /// An age that the store can tell from zero.
+    pub(super) fn noticeable(&self) -> Duration {
+        self.subject.grain() + Duration::from_millis(100)
     }
 
     /// The start of every key of this run, as text.
@@ -140,9 +144,46 @@ impl Trial {
         }
     }
 
-    /// Waits until a [short](Self::short) lease or ttl of the key has expired.
+    /// Changes a claim's record in the store, and lets its holder know the new version.
+    pub(super) async fn rewrite(&self, claim: &mut Claim, change: fn(&mut Record)) -> Result<(), Breach> {
+        let mut poller = self.poller("a claim is rewritten");
+        loop {
+            let Stored { mut record, version, .. } = self.current(&claim.entry.key).await?;
+            change(&mut record);
+            record.token = random::id();
+            match self.store.swap(&claim.entry.key, Some(&version), &record).await {
+                Ok(Swap::Written(version)) => {
+                    *claim.record = record;
+                    claim.version = version;
+                    return Ok(());
+                }
+                Err(error) if !error.is_transient() => return Err(error.into()),
+                Ok(Swap::Lost(_)) | Err(_) => poller.wait().await?,
+            }
+        }
+    }
+
+    /// Cuts a claim's lease to a [`MOMENT`].
+    pub(super) async fn shorten(&self, claim: &mut Claim) -> Result<(), Breach> {
+        self.rewrite(claim, |record| record.lease = MOMENT).await
+    }
+
+    /// Lets a claim's lease expire. The store's own clock must still end it, so a store that never ages is caught.
+    pub(super) async fn expire(&self, claim: &mut Claim) -> Result<Stored, Breach> {
+        self.shorten(claim).await?;
+        self.wait_for_expiry(&claim.entry.key).await
+    }
+
+    /// Claims the key, and returns when the lease has expired.
+    pub(super) async fn expired_claim(&self, key: &Key) -> Result<Claim, Breach> {
+        let mut claim = self.client(key).wins().await?;
+        self.expire(&mut claim).await?;
+        Ok(claim)
+    }
+
+    /// Waits until a lease or ttl of a [`MOMENT`] has expired.
     pub(super) async fn wait_for_expiry(&self, key: &Key) -> Result<Stored, Breach> {
-        self.wait_for_age(key, self.short() + self.subject.grain()).await
+        self.wait_for_age(key, MOMENT + self.subject.grain()).await
     }
 
     /// Waits until the key's record has this age.
@@ -153,7 +194,7 @@ impl Trial {
             if stored.age >= age {
                 return Ok(stored);
             }
-            poller.wait().await?;
+            poller.wait_for(age - stored.age).await?;
         }
     }
 }
@@ -184,12 +225,17 @@ impl Poller {
     }
 
     pub(super) async fn wait(&mut self) -> Result<(), Breach> {
+        self.wait_for(POLL_INTERVAL).await
+    }
+
+    async fn wait_for(&mut self, pause: Duration) -> Result<(), Breach> {
+        // Some tests make the wall clock jump.
         must!(
-            self.since.elapsed() < POLL_TIMEOUT,
+            self.since.steady() < POLL_TIMEOUT,
             "waited {POLL_TIMEOUT:?}, but this did not happen: {}",
             self.what
         );
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(pause).await;
         Ok(())
     }
 }

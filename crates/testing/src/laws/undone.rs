@@ -1,12 +1,12 @@
 //! Conformance tests of abandoned claims, which must be undone.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use super::client::{Client, expect};
-use super::trial::{LONG, Trial, progress};
+use super::late::Link;
+use super::trial::{LONG, MOMENT, Trial, progress};
 use super::{Breach, must};
 use crate::support::faulty_store::FaultyStore;
 use pushonce_core::key::Key;
@@ -16,19 +16,22 @@ use pushonce_core::store::record::{Ended, Progress, Record, RunMode, State};
 use pushonce_core::store::{Store, StoreError};
 use pushonce_core::time::{Clock, duration_micros};
 
-/// Longer than a busy machine needs between a failed claim and its undo.
-const SCHEDULING_MARGIN: Duration = Duration::from_secs(1);
-
-/// A claim that gets no response, on a store that can't be read for a while.
-async fn gives_up(t: &Trial, client: &Client, fault: Fault) -> Result<Arc<Chaos>, Breach> {
-    let chaos = Chaos::new(t.store().clone());
-    chaos.always(On::Claim, fault);
-    // The claim doesn't retry after a refusal, so it fails before a late write arrives.
+/// A claim doesn't retry a read that is refused, so it fails without learning what became of its write.
+fn refuse_reads(chaos: &Chaos) {
     chaos.always(On::Read, Fault::Refuse);
-    let claim = client.clone().store(chaos.clone()).try_claim().await;
+}
+
+/// A claim whose writes meet these faults. The last gets no response, and then the store can't be read for a while.
+async fn gives_up(t: &Trial, client: &Client, faults: &[Fault]) -> Result<Link, Breach> {
+    let link = Link::new(t);
+    for fault in faults {
+        link.chaos.next(On::Claim, *fault);
+    }
+    let claim = client.clone().store(link.store(refuse_reads)).try_claim().await;
     must!(claim.is_err(), "a claim without any response returned {claim:?}");
-    chaos.heal();
-    Ok(chaos)
+    must!(!link.chaos.has_next(), "there was no claim for the faults {faults:?}");
+    link.chaos.heal();
+    Ok(link)
 }
 
 /// Waits until the key is free. An abandoned claim must not block it until its lease ends.
@@ -43,9 +46,9 @@ async fn is_free(t: &Trial, key: &Key) -> Result<Option<Record>, Breach> {
 }
 
 pub(super) async fn a_failed_claim_leaves_the_key_free(t: &Trial) -> Result<(), Breach> {
-    for (at, fault) in [Fault::LoseAnswer, Fault::Late(t.short())].into_iter().enumerate() {
+    for (at, fault) in [Fault::LoseAnswer, Fault::LoseBefore].into_iter().enumerate() {
         let key = t.key(&format!("k{at}"))?;
-        gives_up(t, &t.client(&key), fault).await?;
+        let link = gives_up(t, &t.client(&key), &[fault]).await?;
         let mut poller = t.poller("an abandoned claim is undone");
         let free = loop {
             match is_free(t, &key).await? {
@@ -54,6 +57,7 @@ pub(super) async fn a_failed_claim_leaves_the_key_free(t: &Trial) -> Result<(), 
             }
         };
         must!(free.runs == 0 && free.ended == Ended::Fresh, "a claim without work left a history");
+        link.deliver(t).await?;
         let claim = t.client(&key).wins().await?;
         must!(claim.record.runs == 0, "a claim without work was counted as a run");
     }
@@ -62,43 +66,24 @@ pub(super) async fn a_failed_claim_leaves_the_key_free(t: &Trial) -> Result<(), 
 
 pub(super) async fn a_failed_create_cannot_arrive_later(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let late = t.short() * 2 + SCHEDULING_MARGIN;
-    gives_up(t, &t.client(&key), Fault::Late(late)).await?;
+    let link = gives_up(t, &t.client(&key), &[Fault::LoseBefore]).await?;
     let mut poller = t.poller("a record prevents the late create");
     while t.read(&key).await?.is_none() {
         poller.wait().await?;
     }
     is_free(t, &key).await?;
     let before = t.current(&key).await?;
-    t.wait_for_age(&key, before.age + late + SCHEDULING_MARGIN).await?;
+    link.deliver(t).await?;
     must!(t.current(&key).await?.version == before.version, "a failed create arrived late and was written");
     Ok(())
 }
 
 pub(super) async fn a_failed_takeover_leaves_the_holder_its_claim(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
-    let late = t.short() * 2 + SCHEDULING_MARGIN;
-    let mut holder = t.client(&key).lease(t.short()).wins().await?;
-    let before = t.wait_for_expiry(&key).await?;
-    let chaos = Chaos::new(t.store().clone());
-    // The claim first tries a create, which fails. Then the take-over is delayed.
-    chaos.next(On::Claim, Fault::Fail);
-    chaos.always(On::Claim, Fault::Late(late));
-    let taker = t.client(&key).store(chaos.clone());
-    let mut claim = pin!(taker.try_claim());
-    let gave_up = loop {
-        tokio::select! {
-            biased;
-            result = &mut claim => break result,
-            () = tokio::time::sleep(Duration::from_millis(1)) => {}
-        }
-        // Once the take-over is sent, reads fail.
-        if chaos.trips().swaps >= 2 {
-            chaos.always(On::Read, Fault::Refuse);
-        }
-    };
-    must!(gave_up.is_err(), "a take-over without any response returned {gave_up:?}");
-    chaos.heal();
+    let mut holder = t.expired_claim(&key).await?;
+    let before = t.wait_for_age(&key, t.noticeable()).await?;
+    // The claim first tries a create, which fails. The take-over is its second write.
+    let link = gives_up(t, &t.client(&key), &[Fault::Fail, Fault::LoseBefore]).await?;
     let mut poller = t.poller("an abandoned take-over is undone");
     let undone = loop {
         let stored = t.current(&key).await?;
@@ -117,7 +102,7 @@ pub(super) async fn a_failed_takeover_leaves_the_holder_its_claim(t: &Trial) -> 
         before.age,
         record.aged
     );
-    t.wait_for_age(&key, undone.age + late + SCHEDULING_MARGIN).await?;
+    link.deliver(t).await?;
     expect(&mut holder, &t.client(&key).completes(), HolderWrite::Recorded).await?;
     t.client(&key).is_done().await.map(drop)
 }
@@ -125,7 +110,7 @@ pub(super) async fn a_failed_takeover_leaves_the_holder_its_claim(t: &Trial) -> 
 pub(super) async fn an_unconfirmed_mark_is_undone(t: &Trial) -> Result<(), Breach> {
     let key = t.key("k")?;
     let client = t.client(&key).mode(RunMode::AtMostOnce);
-    gives_up(t, &client, Fault::LoseAnswer).await?;
+    gives_up(t, &client, &[Fault::LoseAnswer]).await?;
     let free = is_free(t, &key).await?;
     must!(free.is_some_and(|record| record.receipt.is_none()), "an undone mark left no record, or a receipt");
     client.wins().await.map(drop)
@@ -139,7 +124,7 @@ pub(super) async fn a_dropped_claim_restores_the_record(t: &Trial) -> Result<(),
     {
         let key = t.key(&format!("k{at}"))?;
         // The first run completes, the second fails, and the third claim is dropped.
-        let first = t.client(&key).ttl(t.short()).message("first");
+        let first = t.client(&key).ttl(MOMENT).message("first");
         let _completed = first.run_to_completion().await?;
         t.wait_for_expiry(&key).await?;
         let mut second = first.wins().await?;

@@ -9,7 +9,7 @@ use pushonce_core::store::record::Ended;
 /// A holder whose lease has expired, and the holder that replaced it.
 async fn replaced(t: &Trial, text: &str) -> Result<(Claim, Claim), Breach> {
     let key = t.key(text)?;
-    let zombie = t.client(&key).lease(t.short()).wins().await?;
+    let zombie = t.expired_claim(&key).await?;
     let successor = t.client(&key).wins().await?;
     Ok((zombie, successor))
 }

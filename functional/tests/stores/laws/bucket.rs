@@ -84,11 +84,6 @@ impl Subject for OnBucket {
         if let Server::FakeGcs(_) = self.server { PACE } else { Duration::ZERO }
     }
 
-    // Longer than the fake's pause, so that a law can write a key again within its lease.
-    fn short(&self) -> Duration {
-        if let Server::FakeGcs(_) = self.server { PACE * 4 } else { Duration::from_millis(600) }
-    }
-
     fn grain(&self) -> Duration {
         GRAIN
     }

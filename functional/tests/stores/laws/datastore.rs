@@ -2,7 +2,6 @@
 
 use pushonce::Store;
 use std::sync::Arc;
-use std::time::Duration;
 
 use pushonce::key::Key;
 use pushonce::store::BoxFuture;
@@ -26,11 +25,6 @@ impl Emulated {
 }
 
 impl Subject for Emulated {
-    // On a busy machine, one call to the emulator can outlast the default.
-    fn short(&self) -> Duration {
-        Duration::from_millis(1500)
-    }
-
     fn store(&self) -> Store {
         self.store.clone().into()
     }

@@ -1,7 +1,6 @@
 //! The Firestore emulator in Native mode: `FIRESTORE_EMULATOR_HOST`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use functional::firestore::Native;
 use pushonce::Store;
@@ -25,11 +24,6 @@ impl Emulated {
 }
 
 impl Subject for Emulated {
-    // On a busy machine, one call to the emulator can outlast the default.
-    fn short(&self) -> Duration {
-        Duration::from_millis(1500)
-    }
-
     fn store(&self) -> Store {
         self.store.clone().into()
     }

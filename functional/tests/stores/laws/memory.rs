@@ -2,7 +2,6 @@
 
 use pushonce::Store;
 use std::sync::Arc;
-use std::time::Duration;
 
 use pushonce::key::Key;
 use pushonce::store::{BoxFuture, Memory};
@@ -30,11 +29,6 @@ impl Subject for InMemory {
 
     fn reports_current(&self) -> Reports {
         Reports::Swaps
-    }
-
-    // Memory is fast, so short waits are enough.
-    fn short(&self) -> Duration {
-        Duration::from_millis(200)
     }
 
     fn waives(&self) -> &'static [Waiver] {

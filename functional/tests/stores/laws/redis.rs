@@ -1,23 +1,23 @@
-//! Redis: a single server (`PUSHONCE_TEST_REDIS`), a promoted replica, and a cluster of three nodes.
+//! Redis: a single server, a promoted replica, and a cluster of three nodes.
 
 use pushonce::Store;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use pushonce::key::{IntoKey, Key};
 use pushonce::store::{Backend, BoxFuture};
 use pushonce_redis::Redis;
 use pushonce_testing::laws::{LAWS, Law, Reports, Subject, Waiver};
-use tokio::runtime::Runtime;
 
 use crate::laws::forwarder::Forwarder;
 use crate::laws::redis_server::{RedisCluster, RedisServer};
 use crate::laws::{report, waivers};
-use crate::redis::{fresh, name, shared, with_prefix};
+use crate::redis::{fresh, name, with_prefix};
 
 struct OnRedis {
     server: &'static str,
     store: Arc<Redis>,
     raw: Raw,
+    _own: Option<RedisServer>,
 }
 
 /// Access to the same records without the store.
@@ -48,74 +48,14 @@ impl OnRedis {
     fn at(server: &'static str, url: String) -> Self {
         let raw = Raw::of(url);
         let store = Arc::new(with_prefix(&raw.url, &raw.prefix));
-        Self { server, store, raw }
+        Self { server, store, raw, _own: None }
     }
 
+    /// On a server of its own, because a list scans the keys of all other tests too.
     fn single() -> Self {
-        Self::at("redis", shared())
-    }
-
-    fn cluster() -> Self {
-        static CLUSTER: OnceLock<RedisCluster> = OnceLock::new();
-        Self::at("redis-cluster", CLUSTER.get_or_init(RedisCluster::start).url())
-    }
-
-    /// A store that wrote to the old primary and now meets the promoted replica.
-    async fn promoted() -> Self {
-        static FAILOVER: OnceLock<Failover> = OnceLock::new();
-        // On another thread, because a runtime can't block inside a runtime.
-        let failover = FAILOVER.get_or_init(|| std::thread::spawn(Failover::start).join().unwrap());
-        let connected = failover.connected.lock().unwrap().pop();
-        let Connected { store, raw, .. } = connected.expect("one store for each law");
-        // Its open connection leads to the old primary, which is a replica now.
-        let error = store.read(&before()).await.unwrap_err();
-        assert!(error.is_transient() && error.to_string().contains("READONLY"), "{error}");
-        let stored = store.read(&before()).await.unwrap();
-        assert!(stored.is_some(), "the record from before the failover is lost");
-        Self { server: "redis-failover", store, raw }
-    }
-}
-
-fn before() -> Key {
-    "written before the failover".into_key().unwrap()
-}
-
-/// A primary that has failed over to its replica, and stores that were connected before.
-struct Failover {
-    _servers: [RedisServer; 2],
-    /// Keeps the old connections open.
-    _runtime: Runtime,
-    connected: Mutex<Vec<Connected>>,
-}
-
-struct Connected {
-    store: Arc<Redis>,
-    raw: Raw,
-    _endpoint: Forwarder,
-}
-
-impl Failover {
-    fn start() -> Self {
-        let old = RedisServer::start(&[]);
-        let new = old.replica();
-        let runtime = Runtime::new().unwrap();
-        let connected: Vec<_> = LAWS.iter().map(|_| Connected::to(&old, &new, &runtime)).collect();
-        for connected in &connected {
-            connected._endpoint.switch(new.port);
-        }
-        new.promote(&old);
-        Self { _servers: [old, new], _runtime: runtime, connected: Mutex::new(connected) }
-    }
-}
-
-impl Connected {
-    fn to(old: &RedisServer, new: &RedisServer, runtime: &Runtime) -> Self {
-        let endpoint = Forwarder::to(old.port);
-        let raw = Raw::of(new.url());
-        let store = Arc::new(with_prefix(endpoint.url(), &raw.prefix));
-        let written: Store = store.clone().into();
-        runtime.block_on(pushonce::lock(before(), &written).run(async { Ok(()) })).unwrap();
-        Self { store, raw, _endpoint: endpoint }
+        let server = RedisServer::start(&[]);
+        let subject = Self::at("redis", server.url());
+        Self { _own: Some(server), ..subject }
     }
 }
 
@@ -149,19 +89,40 @@ mod single {
     pushonce_testing::laws!(super::OnRedis::single());
 }
 
-mod failover {
-    pushonce_testing::laws!(super::OnRedis::promoted().await);
+/// Each law gets a store that wrote to the old primary, and then meets the promoted replica.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_replica_conforms() {
+    let old = RedisServer::start(&[]);
+    let new = old.replica();
+    let endpoint = Forwarder::to(old.port);
+    let key = "written before the failover".into_key().unwrap();
+    let mut subjects = Vec::new();
+    for _ in LAWS {
+        let raw = Raw::of(new.url());
+        let store = Arc::new(with_prefix(endpoint.url(), &raw.prefix));
+        pushonce::lock(&key, &store).run(async { Ok(()) }).await.unwrap();
+        subjects.push(OnRedis { server: "redis-failover", store, raw, _own: None });
+    }
+    endpoint.switch(new.port);
+    new.promote(&old);
+    for OnRedis { store, .. } in &subjects {
+        // Its open connection leads to the old primary, which is a replica now.
+        let error = store.read(&key).await.unwrap_err();
+        assert!(error.is_transient() && error.to_string().contains("READONLY"), "{error}");
+        assert!(store.read(&key).await.unwrap().is_some(), "the record from before the failover is lost");
+    }
+    let subjects = Mutex::new(subjects);
+    super::check_all(async || subjects.lock().unwrap().pop().expect("one store for each law")).await;
 }
 
-mod cluster {
-    pushonce_testing::laws!(super::OnRedis::cluster());
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_conforms() {
+    let cluster = RedisCluster::start();
+    super::check_all(async || OnRedis::at("redis-cluster", cluster.url())).await;
 }
 
-#[test]
-fn the_newest_valkey_conforms() {
-    super::check_all(|| {
-        Box::pin(async {
-            Arc::new(OnRedis::at("valkey", functional::sql::variable("PUSHONCE_TEST_VALKEY"))) as _
-        })
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_newest_valkey_conforms() {
+    let url = functional::sql::variable("PUSHONCE_TEST_VALKEY");
+    super::check_all(async || OnRedis::at("valkey", url.clone())).await;
 }

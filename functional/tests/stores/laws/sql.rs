@@ -1,7 +1,5 @@
 //! The SQL databases, each opened by its URL.
 
-use std::sync::Arc;
-
 use pushonce::Store;
 
 use pushonce::key::{IntoKey as _, Key};
@@ -133,10 +131,11 @@ mod pgbouncer {
     pushonce_testing::laws!(InTable::on("pgbouncer", TestDb::behind_pgbouncer(), Reports::Creates).await);
 }
 
-#[test]
-fn the_newest_postgres_conforms() {
-    super::check_all(|| {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_newest_postgres_conforms() {
+    super::check_all(async || {
         let db = TestDb::<Postgres>::on(&variable("PUSHONCE_TEST_POSTGRES_NEWEST"));
-        Box::pin(async { Arc::new(InTable::on("postgres-newest", db, Reports::Creates).await) as _ })
-    });
+        InTable::on("postgres-newest", db, Reports::Creates).await
+    })
+    .await;
 }
