@@ -11,11 +11,12 @@
 //!   [`fake_pubsub`], [`fake_redis`].
 //! - A service under test: [`process`] starts it, [`front`] balances pushes between its instances, [`supplier`]
 //!   counts the effects of its handler, [`client`] sends requests, [`programs`] finds built programs.
-//! - Small tools: [`local_server`] serves a router, [`temp_dir`] holds files, [`wait`] polls.
+//! - Small tools: [`aging`] expires a lease, [`local_server`] serves a router, [`temp_dir`] holds files, [`wait`] polls.
 //! - Benchmarks: [`load`], [`subject`], [`bare`] (drivers without pushonce), [`by_hand`] (a handwritten service).
 //! - Every test on a server ends with [`report::test`], so that `make test` counts it.
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
 
+pub mod aging;
 pub mod bare;
 pub mod both_emulators;
 pub mod by_hand;

@@ -4,11 +4,10 @@ use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use pushonce_testing::support::deadline::Deadline;
 use rustix::process::{Pid, Signal, kill_process};
-
-const START: Duration = Duration::from_secs(60);
 
 /// A server with its own directory and port. Dropping it stops the server.
 pub struct Private {
@@ -105,9 +104,9 @@ impl Private {
         let process =
             command.current_dir(&self.directory).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         self.process = Some(process.unwrap());
-        let deadline = Instant::now() + START;
+        let deadline = Deadline::until("the server starts");
         while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < deadline, "{:?} does not start", self.kind);
+            deadline.check();
             std::thread::sleep(Duration::from_millis(20));
         }
     }

@@ -65,6 +65,8 @@ struct Wire {
     way: watch::Sender<Way>,
     go_on: Notify,
     landed: Notify,
+    /// Each connection that awaits the server has a clone.
+    awaiting: Arc<()>,
 }
 
 impl Proxy {
@@ -85,6 +87,7 @@ impl Proxy {
             way: watch::Sender::new(Way::Open),
             go_on: Notify::new(),
             landed: Notify::new(),
+            awaiting: Arc::default(),
         });
         let address = listener.local_addr()?;
         let mut serving = JoinSet::new();
@@ -162,6 +165,11 @@ impl Proxy {
         self.wire.landed.notified().await;
     }
 
+    /// Whether the server owes a response, on a connection that the proxy doesn't hold.
+    pub fn awaits_server(&self) -> bool {
+        Arc::strong_count(&self.wire.awaiting) > 1
+    }
+
     /// Whether the marked request has not come yet.
     pub fn is_waiting(&self) -> bool {
         self.wire.fault.lock().unwrap_or_else(PoisonError::into_inner).is_some()
@@ -214,6 +222,13 @@ struct Connection {
     kept: AtomicBool,
     /// Whether a request or an answer was held.
     late: AtomicBool,
+    awaiting: Mutex<Option<Arc<()>>>,
+}
+
+impl Connection {
+    fn set_awaiting(&self, awaiting: Option<Arc<()>>) {
+        *self.awaiting.lock().unwrap_or_else(PoisonError::into_inner) = awaiting;
+    }
 }
 
 /// Forwards one connection until one side ends it, then closes both sockets.
@@ -269,6 +284,7 @@ async fn requests(
         }
         if piece.kind == DATA && !is_pool_check {
             seen.extend_from_slice(&piece.bytes);
+            connection.set_awaiting(None);
             match wire.fault_of(&seen) {
                 Some(Fault::CutBefore) => return Ok(()),
                 Some(Fault::CutAfter) => connection.doomed.store(piece.stream, Ordering::SeqCst),
@@ -282,6 +298,9 @@ async fn requests(
                     connection.late.store(true, Ordering::SeqCst);
                 }
                 None => {}
+            }
+            if !connection.late.load(Ordering::SeqCst) {
+                connection.set_awaiting(Some(wire.awaiting.clone()));
             }
         }
         wire.until(&[Way::Open]).await;
@@ -302,6 +321,9 @@ async fn answers(
             *count += piece.bytes.windows(marker.len()).filter(|some| *some == marker.as_bytes()).count();
         }
         let begins = wire.speech == Speech::Turns || piece.kind == HEADERS;
+        if begins {
+            connection.set_awaiting(None);
+        }
         if begins && piece.stream == connection.doomed.load(Ordering::SeqCst) {
             if !connection.kept.swap(false, Ordering::SeqCst) {
                 return Ok(());

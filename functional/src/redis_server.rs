@@ -8,13 +8,12 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use pushonce_core::random::number;
+use pushonce_testing::support::deadline::Deadline;
 use redis::FromRedisValue;
 
 use crate::process::free_port;
 
-/// How many steps [`eventually`] waits.
-const PATIENCE: u32 = 600;
-const STEP: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Dropping it kills the server.
 #[derive(Debug)]
@@ -85,7 +84,7 @@ impl RedisServer {
 
     fn try_ask<T: FromRedisValue>(&self, command: &[&str]) -> redis::RedisResult<T> {
         let mut connection =
-            redis::Client::open(self.url())?.get_connection_with_timeout(Duration::from_secs(5))?;
+            redis::Client::open(self.url())?.get_connection_with_timeout(Duration::from_mins(1))?;
         let (name, arguments) = command.split_first().unwrap();
         redis::cmd(name).arg(arguments).query(&mut connection)
     }
@@ -185,15 +184,13 @@ impl RedisCluster {
     }
 }
 
-/// Polls until the condition is true. Panics after 30 s.
-pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    for _ in 0..PATIENCE {
-        if condition() {
-            return;
-        }
-        std::thread::sleep(STEP);
+/// Polls until the condition is true.
+fn eventually(what: &'static str, mut condition: impl FnMut() -> bool) {
+    let deadline = Deadline::until(what);
+    while !condition() {
+        deadline.check();
+        std::thread::sleep(POLL_INTERVAL);
     }
-    panic!("timed out waiting until {what}");
 }
 
 /// Spawns from a thread that never ends, because the kernel kills the child together with the thread that started it.

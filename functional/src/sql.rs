@@ -103,9 +103,10 @@ impl<DB: Server> TestDb<DB> {
         builder.acquire_timeout(PATIENCE).request_timeout(PATIENCE).build().unwrap()
     }
 
-    /// A store on the table that uses this pool, with the default timeouts.
+    /// A store on the table that uses this pool, and waits long for a connection.
     pub fn store_on(&self, pool: Pool<DB>) -> Sql<DB> {
-        Sql::builder(pool).table(&self.table).purge_every(Duration::ZERO).build().unwrap()
+        let builder = Sql::builder(pool).table(&self.table).purge_every(Duration::ZERO);
+        builder.acquire_timeout(PATIENCE).build().unwrap()
     }
 
     /// The address of the server.

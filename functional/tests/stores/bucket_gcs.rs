@@ -26,6 +26,7 @@ use pushonce_testing::support::log::Log;
 use tracing::Level;
 
 use crate::bucket::{assert_runs_once, record};
+use crate::clock::slowly_while;
 use crate::support::{assert_duplicate, key, list_keys, written};
 
 const RACERS: u128 = 20;
@@ -70,7 +71,8 @@ async fn a_push_with_a_quick_handler_is_recorded() {
     });
     let app = Router::new().route("/", handler.layer(IdempotentLayer::new("charge", store.clone())));
     let push = Push::json(&serde_json::json!({ "order": 1 }));
-    let first = push.send(&app).await;
+    // The completion must come within a second of the claim.
+    let first = slowly_while(|| fake.put_off() == 0, push.send(&app)).await;
     assert_eq!((first.status, first.outcome), (StatusCode::OK, Some(Outcome::Ran)));
     let second = push.send(&app).await;
     assert_eq!((second.status, second.outcome), (StatusCode::NO_CONTENT, Some(Outcome::Duplicate)));
@@ -245,7 +247,7 @@ async fn a_submission_waits_for_the_write_limit_of_its_key() {
     let fake = FakeGcs::start().await;
     let submitter = Submitter::new(store(&fake), FakeTopic::new(), "projects/p/topics/tasks");
     let submit = || submitter.submit("charge", &1).idempotency_key("k").send();
-    let submitted = submit().await.unwrap();
+    let submitted = slowly_while(|| fake.put_off() == 0, submit()).await.unwrap();
     assert!(!submitted.duplicate && fake.put_off() > 0, "{submitted:?}");
     // The SHA-256 of `11.type:charge|1.k`.
     let key = "pushonce/idempotency/type:charge/a12ffb8a07715e01d05aa056f960ec33103bdb5839c1a993844ea3c797a250d1.json";

@@ -8,7 +8,7 @@ use functional::{datastore_emulator as emulator, proxy};
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use emulator::{Emulator, PROJECT, key, record};
 use functional::on_both_emulators;
@@ -19,7 +19,7 @@ use pushonce::store::record::Id;
 use pushonce::store::{Backend, Clock, Standing, StoreError, Swap};
 use pushonce_datastore::Datastore;
 
-use crate::support::{SetClock, assert_round_trips, awkward_keys, existing, written};
+use crate::support::{SetClock, WAIT_TIMEOUT, assert_round_trips, awkward_keys, existing, time_out, written};
 
 const RACERS: usize = 20;
 /// Marks writes: only they contain this text.
@@ -125,22 +125,20 @@ async fn a_write_resets_the_age(emulator: Emulator) {
     let (store, key) = (emulator.builder(&emulator.host).clock(clock.clone()).build().unwrap(), key());
     let version = written(store.swap(&key, None, &record(1)).await.unwrap());
     let old = Duration::from_millis(300);
-    let aged = async {
-        while existing(&store, &key).await.age < old {
-            clock.set(clock.wall() + Duration::from_millis(50));
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), aged).await.expect("the age grows");
+    while existing(&store, &key).await.age < old {
+        clock.set(clock.wall() + Duration::from_millis(50));
+    }
 
     let mut rewritten = record(2);
     let now = clock.wall().duration_since(UNIX_EPOCH).unwrap();
     rewritten.written = u64::try_from(now.as_micros()).unwrap();
-    let before = existing(&store, &key).await.age;
+    let sent = Instant::now();
+    let is_reset = async || existing(&store, &key).await.age <= sent.elapsed() + old / 3;
     let _ = written(store.swap(&key, Some(&version), &rewritten).await.unwrap());
-    assert!(existing(&store, &key).await.age < before);
+    assert!(is_reset().await);
 
     clock.set(UNIX_EPOCH);
-    assert!(existing(&store, &key).await.age < before, "the age depends on the client's clock");
+    assert!(is_reset().await, "the age depends on the client's clock");
 }
 
 async fn a_write_of_the_same_content_changes_the_version(emulator: Emulator) {
@@ -229,13 +227,14 @@ async fn every_call_is_one_rpc_on_a_shared_connection(emulator: Emulator) {
 
 async fn the_next_call_replaces_a_silent_connection(emulator: Emulator) {
     let proxy = Proxy::start(&emulator.host, Speech::Streams).await.unwrap();
-    let builder = emulator.builder(&proxy.address()).request_timeout(Duration::from_secs(2));
+    let builder = emulator.builder(&proxy.address()).request_timeout(WAIT_TIMEOUT);
     let (store, key) = (builder.build().unwrap(), key());
     assert!(store.read(&key).await.unwrap().is_none());
     for (calls, connections) in [(1, 2), (5, 3)] {
         proxy.hold(WRITE);
         let (next, key) = (record(1), &key);
-        let unanswered = join_all((0..calls).map(|_| store.swap(key, None, &next))).await;
+        let swaps = join_all((0..calls).map(|_| store.swap(key, None, &next)));
+        let unanswered = time_out(WAIT_TIMEOUT, swaps, || !proxy.is_waiting()).await;
         assert!(unanswered.iter().all(|swap| swap.as_ref().is_err_and(StoreError::may_have_written)));
         // The store reconnects at once, and only once for all waiting calls.
         assert!(store.read(key).await.unwrap().is_none());

@@ -2,7 +2,6 @@
 
 use functional::emulator::key;
 use functional::fake_datastore;
-use pushonce_testing::support::deadline::Deadline;
 
 use std::process::Command;
 use std::time::Duration;
@@ -20,6 +19,9 @@ use pushonce::store::record::Record;
 use pushonce::store::{Backend, Standing, StoreError, Swap, Version};
 use pushonce_datastore::Datastore;
 
+use crate::clock::skip;
+use crate::support::{WAIT_TIMEOUT, time_out, wait_until};
+
 const NATIVE: &str =
     "The Cloud Datastore API is not available for Firestore in Native Mode database p1/orders.";
 
@@ -30,7 +32,7 @@ fn record() -> Record {
 fn production(fake: &FakeDatastore) -> Datastore {
     // Without an emulator setting, the store treats the fake as Google Cloud.
     let named = Datastore::builder("p1").database("orders").emulator("").endpoint(fake.url());
-    named.request_timeout(Duration::from_secs(5)).build().unwrap()
+    named.request_timeout(WAIT_TIMEOUT).build().unwrap()
 }
 
 fn written(version: i64) -> Answer {
@@ -94,7 +96,7 @@ async fn a_service_without_permission_does_not_start() {
         .env("PUSHONCE_STORE", "datastore://p1/orders")
         .env("DATASTORE_EMULATOR_HOST", fake.url())
         .kill_on_drop(true);
-    let output = tokio::time::timeout(Duration::from_secs(60), orders.output()).await;
+    let output = tokio::time::timeout(WAIT_TIMEOUT, orders.output()).await;
     let output = output.expect("the service ends").expect("the service starts");
     let line = String::from_utf8_lossy(&output.stderr);
     assert_eq!((output.status.code(), line.trim_end().lines().count()), (Some(1), 1), "{line}");
@@ -158,11 +160,12 @@ async fn a_production_server_must_report_its_time() {
 #[tokio::test]
 async fn a_silent_server_fails_after_the_request_timeout() {
     let fake = FakeDatastore::start([Answer::Silence, Answer::Silence]).await;
-    let store = Datastore::builder("p1").emulator("").endpoint(fake.url());
-    let store = store.request_timeout(Duration::from_millis(200)).build().unwrap();
-    let error = store.swap(&key(), None, &record()).await.unwrap_err();
+    let store = production(&fake);
+    let (key, record) = (key(), record());
+    let swap = store.swap(&key, None, &record);
+    let error = time_out(WAIT_TIMEOUT, swap, || fake.asked().len() == 1).await.unwrap_err();
     assert!(error.is_transient() && error.may_have_written(), "{error:?}");
-    let error = store.read(&key()).await.unwrap_err();
+    let error = time_out(WAIT_TIMEOUT, store.read(&key), || fake.asked().len() == 2).await.unwrap_err();
     assert!(error.is_transient() && !error.may_have_written(), "{error:?}");
 }
 
@@ -170,24 +173,23 @@ async fn a_silent_server_fails_after_the_request_timeout() {
 async fn a_timeout_on_a_live_connection_does_not_replace_it() {
     let fake =
         FakeDatastore::start([Answer::Silence, written(1), written(1), Answer::Silence, written(1)]).await;
-    let store = Datastore::builder("p1").emulator("").endpoint(fake.url());
-    let store = store.request_timeout(Duration::from_secs(2)).build().unwrap();
+    let store = production(&fake);
     // Only this call gets no answer, as if a transaction had locked its key.
     let (key, record) = (key(), record());
     let others = async {
-        let deadline = Deadline::until("the server has a request");
-        while fake.asked().is_empty() {
-            deadline.check();
-            tokio::task::yield_now().await;
-        }
-        store.swap(&key, None, &record).await
+        wait_until("the server has a request", 5, async || !fake.asked().is_empty()).await;
+        let answered = store.swap(&key, None, &record).await;
+        skip(WAIT_TIMEOUT).await;
+        answered
     };
     let (unanswered, answered) = tokio::join!(store.swap(&key, None, &record), others);
     assert!(unanswered.is_err_and(|error| error.may_have_written()) && answered.is_ok());
     assert!(store.swap(&key, None, &record).await.is_ok());
     assert_eq!(fake.connections(), 1);
     // A connection without any answer is replaced.
-    assert!(store.swap(&key, None, &record).await.is_err());
+    assert!(
+        time_out(WAIT_TIMEOUT, store.swap(&key, None, &record), || fake.asked().len() == 4).await.is_err()
+    );
     assert!(store.swap(&key, None, &record).await.is_ok());
     assert_eq!(fake.connections(), 2);
 }

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod bucket_gcs;
+mod clock;
 mod cutting_proxy;
 mod datastore;
 mod datastore_faults;

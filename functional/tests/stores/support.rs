@@ -13,8 +13,9 @@ use pushonce_testing::support::deadline::Deadline;
 
 pub(crate) use functional::sql::written;
 
-/// Long, because the machine may be busy with other tests.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = functional::wait::DEADLINE;
+/// A lease that neither expires nor is renewed during a test.
+pub(crate) const LONG_LEASE: Duration = Duration::from_hours(1);
 
 /// A key of the consumer `orders`.
 pub(crate) fn key(text: impl AsRef<str>) -> Key {
@@ -66,6 +67,19 @@ pub(crate) async fn poll<T>(
 pub(crate) async fn wait_until(what: &str, interval_ms: u64, mut condition: impl AsyncFnMut() -> bool) {
     let interval = Duration::from_millis(interval_ms);
     poll(what, WAIT_TIMEOUT, interval, async || condition().await.then_some(())).await;
+}
+
+/// Awaits a call that gets no response, and lets its timeout fire once the request has arrived.
+pub(crate) async fn time_out<T>(
+    timeout: Duration,
+    call: impl Future<Output = T>,
+    mut has_arrived: impl FnMut() -> bool,
+) -> T {
+    let fire = async {
+        wait_until("the request has arrived", 5, async || has_arrived()).await;
+        crate::clock::skip(timeout).await;
+    };
+    tokio::join!(call, fire).0
 }
 
 /// Checks that another run of the key is skipped as a duplicate.

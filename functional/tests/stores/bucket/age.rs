@@ -62,7 +62,7 @@ async fn a_take_over_waits_for_the_lease_and_the_clock_margin() {
     assert_eq!(existing(&store, &key("po-1")).await.age, Duration::ZERO);
 
     let store = shared(store);
-    let take_over = || lock(key("po-1"), &store).run(async { Ok(()) });
+    let take_over = || lock(key("po-1"), &store).wait(Duration::ZERO).run(async { Ok(()) });
     at(LATE + lease - Duration::from_millis(1));
     let early = take_over().await;
     assert!(matches!(early, Err(RunError::Skipped(Skip::InProgress { .. }))), "{early:?}");
@@ -89,7 +89,7 @@ async fn a_client_with_a_wrong_clock_takes_no_live_key() {
         let holder = lock(key("live"), shared(s3.store())).run({
             let store = store.clone();
             async move {
-                let other = lock(key("live"), &store).run(async { Ok(()) }).await;
+                let other = lock(key("live"), &store).wait(Duration::ZERO).run(async { Ok(()) }).await;
                 assert!(matches!(other, Err(RunError::Skipped(Skip::InProgress { .. }))), "{other:?}");
                 Ok(())
             }

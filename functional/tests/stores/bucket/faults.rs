@@ -1,5 +1,6 @@
 //! Network and server errors: whether a write may have happened, and that handlers still run once.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +14,31 @@ use pushonce_testing::support::deadline::Deadline;
 use crate::bucket::fake_answers::{FakeAnswers, Instead};
 use crate::bucket::s3::S3;
 use crate::bucket::{existing, full_text, is_lost, key, record, report, shared, written};
-use crate::support::assert_duplicate;
+use crate::support::{WAIT_TIMEOUT, assert_duplicate, time_out};
 
 /// A store that reaches the real server through a faulty proxy.
 async fn behind_a_fake() -> (S3, FakeAnswers, Bucket) {
     let s3 = S3::start().await;
     let fake = FakeAnswers::before(&s3.host).await;
-    let store = s3.builder(&fake.host()).request_timeout(Duration::from_secs(2)).build().unwrap();
+    let store = s3.builder(&fake.host()).request_timeout(WAIT_TIMEOUT).build().unwrap();
     (s3, fake, store)
+}
+
+/// The error of a call that gets this answer. Checks that its request is sent only once.
+async fn error_of<T: Debug>(
+    fake: &FakeAnswers,
+    answer: Instead,
+    call: impl Future<Output = Result<T, StoreError>>,
+) -> StoreError {
+    let mut sent = 0;
+    let has_arrived = || {
+        sent += fake.take().len();
+        sent > 0
+    };
+    let ended =
+        if answer == Instead::Silence { time_out(WAIT_TIMEOUT, call, has_arrived).await } else { call.await };
+    assert_eq!(sent + fake.take().len(), 1, "{answer:?} was sent again");
+    ended.unwrap_err()
 }
 
 #[tokio::test]
@@ -40,15 +58,13 @@ async fn each_error_says_whether_the_write_may_have_happened() {
     ] {
         for (key, seen) in [(key("create"), None), (key("update"), Some(&seen))] {
             fake.next_writes([answer]);
-            let error = store.swap(&key, seen, &record(2)).await.unwrap_err();
+            let error = error_of(&fake, answer, store.swap(&key, seen, &record(2))).await;
             assert!(error.is_transient(), "{answer:?}: {error:?}");
             assert_eq!(error.may_have_written(), may_have_written, "{answer:?}: {error:?}");
-            assert_eq!(fake.take().len(), 1, "{answer:?} was sent again");
         }
         fake.next_reads([answer]);
-        let error = store.read(&key("update")).await.unwrap_err();
+        let error = error_of(&fake, answer, store.read(&key("update"))).await;
         assert!(error.is_transient() && !error.may_have_written(), "{answer:?}: {error:?}");
-        assert_eq!(fake.take().len(), 1, "{answer:?} was sent again");
     }
     assert_eq!(existing(&store, &key("update")).await.record, record(1));
     report::test("s3", "each_error_says_whether_the_write_may_have_happened");

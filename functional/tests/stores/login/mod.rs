@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use pushonce::store;
 use pushonce_core::chain::chain;
 
-/// Long, because the machine may be busy.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::WAIT_TIMEOUT;
+
 /// Every password of these tests contains it, and no error may.
 const SECRET: &str = "pa55w0rd";
 
@@ -20,7 +20,7 @@ async fn start(url: &str) -> Result<(), String> {
     let began = Instant::now();
     loop {
         match store.check().await {
-            Err(error) if error.is_transient() => assert!(began.elapsed() < TIMEOUT, "{url}: {error:?}"),
+            Err(error) if error.is_transient() => assert!(began.elapsed() < WAIT_TIMEOUT, "{url}: {error:?}"),
             checked => return checked.map_err(|error| chain(&error)),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -39,7 +39,7 @@ async fn assert_fails(url: &str, cause: &str) {
 /// Waits until a server has applied a new configuration.
 async fn wait_for_failure(url: &str, cause: &str) {
     let began = Instant::now();
-    while !start(url).await.is_err_and(|error| error.contains(cause)) && began.elapsed() < TIMEOUT {
+    while !start(url).await.is_err_and(|error| error.contains(cause)) && began.elapsed() < WAIT_TIMEOUT {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert_fails(url, cause).await;

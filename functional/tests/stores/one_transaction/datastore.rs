@@ -18,17 +18,18 @@ use pushonce::key::IntoKey as _;
 use pushonce::store::record::{Ended, State};
 use pushonce::store::{Backend as _, BoxError};
 use pushonce::{IdempotentLayer, Lease, lock};
+use pushonce_core::execution::DEFAULT_LEASE;
 use pushonce_core::lease::Completion;
 use pushonce_datastore::{CommitExt as _, Datastore};
 use tokio::sync::oneshot;
 
 use super::emulator::{Emulator, PROJECT};
+use crate::clock::skip;
 use crate::cutting_proxy::{Cut, Proxy};
+use crate::support::{LONG_LEASE, WAIT_TIMEOUT};
+use functional::aging::expire_lease;
 use functional::on_both_emulators;
 use pushonce_testing::support::reported::{DUPLICATE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push};
-
-const LEASE: Duration = Duration::from_secs(2);
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A store, and a client for the handler's own entities.
 struct Scene {
@@ -119,8 +120,7 @@ impl Scene {
     }
 
     async fn commit(&self, request: pb::CommitRequest) -> Result<(), BoxError> {
-        let limit = Duration::from_secs(4);
-        tokio::time::timeout(limit, self.api.clone().commit(request)).await??;
+        self.api.clone().commit(request).await?;
         Ok(())
     }
 
@@ -223,7 +223,7 @@ async fn a_replaced_holder_commits_nothing(emulator: Emulator) {
         let id = format!("m-{careless}");
         let (begun, has_begun) = oneshot::channel();
         let begun = Arc::new(std::sync::Mutex::new(Some(begun)));
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+        let app = scene.app(scene.layer().lease(LONG_LEASE), move |scene, lease, _| async move {
             let completion = lease.completion::<Datastore>().await?;
             let mut request = scene.single_use();
             completion.execute(&mut request).await?;
@@ -233,7 +233,7 @@ async fn a_replaced_holder_commits_nothing(emulator: Emulator) {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             };
-            tokio::time::timeout(PATIENCE, replaced).await?;
+            tokio::time::timeout(WAIT_TIMEOUT, replaced).await?;
             let committed = scene.commit(request).await;
             assert!(committed.is_err(), "a replaced holder has committed");
             if careless { Ok(()) } else { committed }
@@ -247,8 +247,9 @@ async fn a_replaced_holder_commits_nothing(emulator: Emulator) {
         // Another instance.
         let store = pushonce_testing::chaos::Chaos::new(&scene.store);
         let key = ("orders", id.as_str()).into_key().unwrap();
+        expire_lease(&scene.store.clone().into(), &key).await;
         let new_holder = tokio::spawn(async move {
-            lock(key, &store).wait(PATIENCE).run(async move { Ok(gone.await?) }).await
+            lock(key, &store).wait(WAIT_TIMEOUT).run(async move { Ok(gone.await?) }).await
         });
         assert_eq!(old_holder.await.unwrap(), UNAVAILABLE, "{careless}");
         assert_eq!(scene.state_of(&id).await, (State::Claimed, Ended::Unknown, 1));
@@ -298,7 +299,16 @@ async fn a_lost_commit_answer_trusts_the_record(emulator: Emulator) {
             if run == 0 {
                 proxy.cut_next(cut, "effect");
             }
-            let committed = effect(scene, lease).await;
+            let has_arrived = async {
+                while scene.state_of(lease.key().text()).await.0 != State::Done {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            };
+            let is_silent = run == 0 && cut == Cut::Silent;
+            let committed = tokio::select! {
+                committed = effect(scene.clone(), lease.clone()) => committed,
+                () = has_arrived, if is_silent => Err("no response".into()),
+            };
             assert!(proxy.was_cut() && committed.is_err() == (run == 0), "{committed:?}");
             if careless { Ok(()) } else { committed }
         });
@@ -338,18 +348,19 @@ async fn a_commit_without_a_transaction_is_refused(emulator: Emulator) {
 
 async fn a_renewed_lease_commits(emulator: Emulator) {
     let scene = Scene::of(&emulator).await;
-    let app = scene.app(scene.layer().lease(LEASE), |scene, lease, _| async move {
+    let app = scene.app(scene.layer(), |scene, lease, _| async move {
         // Wait for a renewal, so that the claim's first version is outdated.
         let version =
             async || scene.store.read(lease.key()).await.map(|stored| stored.map(|found| found.version));
         let claimed = version().await?;
+        skip(DEFAULT_LEASE / 3).await;
         let renewed = async {
             while version().await? == claimed {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             Ok::<_, BoxError>(())
         };
-        tokio::time::timeout(PATIENCE, renewed).await??;
+        tokio::time::timeout(WAIT_TIMEOUT, renewed).await??;
         effect(scene.clone(), lease).await
     });
     assert_eq!(push(&app, "m").await, RAN);

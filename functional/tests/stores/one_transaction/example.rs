@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use functional::aging::expire_lease;
 use functional::process::Instance;
+use pushonce::key::IntoKey as _;
 use pushonce_testing::Push;
 use serde_json::json;
 use sqlx::Connection as _;
@@ -31,8 +33,9 @@ async fn payments(database: &Path) -> i64 {
 #[tokio::test]
 async fn the_example_pays_each_order_once_despite_sigkill() {
     let database = TestDb::<sqlx::Sqlite>::new();
-    let variables = [("DATABASE", database.file().to_str().unwrap()), ("LEASE_SECONDS", "3")];
+    let variables = [("DATABASE", database.file().to_str().unwrap()), ("LEASE_SECONDS", "3600")];
     let start = async || Instance::start("one_transaction", "the example", &variables).await;
+    let store = pushonce::store::connect(&format!("sqlite://{}", database.file().display())).unwrap();
     let orders = functional::by_suite(5, 20_u32);
     for killed in 0..orders {
         let order = format!("po-{killed}");
@@ -45,6 +48,10 @@ async fn the_example_pays_each_order_once_despite_sigkill() {
             () = delay => {}
         }
         service.process.kill_9().await;
+        let key = ("payments", order.as_str()).into_key().unwrap();
+        if store.read(&key).await.unwrap().is_some() {
+            expire_lease(&store, &key).await;
+        }
         let service = start().await;
         wait_until("the push is acked", 50, async || matches!(pay(&service, &order).await, Some(200 | 204)))
             .await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
+use functional::aging::expire_lease;
 use futures_util::FutureExt as _;
 use pushonce::key::Key;
 use pushonce::store::{Backend, BoxError, BoxFuture, Record, StoreError, Stored, Swap, Version};
@@ -23,7 +24,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::sql::{Scene, Transactional};
 use super::{client, report};
-use crate::support::wait_until;
+use crate::support::{LONG_LEASE, WAIT_TIMEOUT, key, wait_until};
 
 /// Set in the child process: the URL and the table of its database.
 const URL: &str = "PUSHONCE_TEST_KILLED_URL";
@@ -36,9 +37,6 @@ const TOGETHER: &str = "together";
 const BY_HAND: &str = "by-hand";
 /// The handler commits its effect without its key.
 const APART: &str = "apart";
-/// How long a killed service blocks its key.
-const LEASE: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Where the process kills itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,7 +122,7 @@ where
     let pool: Pool<DB> = PoolOptions::new().max_connections(3).connect_lazy_with(options);
     let table = std::env::var(TABLE).unwrap();
     let sql = Arc::new(Dying(Sql::builder(pool.clone()).table(&table).build().unwrap()));
-    let layer = IdempotentLayer::new("orders", sql.clone()).lease(LEASE);
+    let layer = IdempotentLayer::new("orders", sql.clone()).lease(LONG_LEASE);
     let handler = move |lease: Lease, delivery: Delivery| {
         let (sql, pool, table) = (sql.clone(), pool.clone(), table.clone());
         async move {
@@ -183,7 +181,7 @@ impl Service {
             }
             panic!("the service ended before it listened")
         };
-        let address = tokio::time::timeout(PATIENCE, listening).await.expect("the service listens");
+        let address = tokio::time::timeout(WAIT_TIMEOUT, listening).await.expect("the service listens");
         // Keep reading, or the service would block on its output.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
         Self { child, address }
@@ -199,7 +197,7 @@ impl Service {
     }
 
     async fn ended(mut self) -> ExitStatus {
-        tokio::time::timeout(PATIENCE, self.child.wait()).await.expect("the process dies").unwrap()
+        tokio::time::timeout(WAIT_TIMEOUT, self.child.wait()).await.expect("the process dies").unwrap()
     }
 }
 
@@ -219,7 +217,7 @@ async fn delivered<DB: Transactional>(
             loop {
                 match service.push(id, how).await {
                     None => return true,
-                    // The killed service still holds the key.
+                    // The server hasn't ended the killed service's transaction yet.
                     Some(503) => tokio::time::sleep(Duration::from_millis(100)).await,
                     // The killed service has committed.
                     Some(204) => return false,
@@ -227,10 +225,11 @@ async fn delivered<DB: Transactional>(
                 }
             }
         };
-        if !tokio::time::timeout(PATIENCE, died).await.expect("the lease expires") {
+        if !tokio::time::timeout(WAIT_TIMEOUT, died).await.expect("the key is free") {
             break;
         }
         assert_eq!(service.ended().await.signal(), Some(9), "{id}: {step:?}");
+        expire_lease(&scene.store, &key(id)).await;
     }
     let service = Service::start(test, scene, url, None).await;
     wait_until("the push is acked", 100, async || matches!(service.push(id, how).await, Some(200 | 204)))

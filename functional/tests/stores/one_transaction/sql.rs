@@ -1,7 +1,6 @@
 //! One transaction on real databases: PostgreSQL, SQLite and MariaDB.
 
 use pushonce::Store;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,22 +8,21 @@ use axum::Router;
 use pushonce::store::record::{Ended, Id, State};
 use pushonce::store::{BoxError, Force, Record, Swap};
 use pushonce::{IdempotentLayer, Lease, lock};
+use pushonce_core::execution::DEFAULT_LEASE;
 use pushonce_core::lease::Completion;
 use pushonce_sql::{CommitExt as _, Sql};
 use pushonce_testing::Push;
+use pushonce_testing::chaos::Chaos;
 use sqlx::{MySql, Pool, Postgres, Sqlite, Transaction};
-use tokio::sync::oneshot;
+use tokio::sync::{Barrier, oneshot};
+use tokio::time::{Instant, sleep_until};
 
 use super::sql_server::{Server, TestDb};
-use crate::support::key;
+use crate::clock::skip;
+use crate::support::{LONG_LEASE, WAIT_TIMEOUT, key};
 use pushonce_testing::support::reported::{
     DUPLICATE, MISUSE, RAN, RAN_LOUDLY, ROLLED_BACK, UNAVAILABLE, push,
 };
-
-/// A third of the lease must be enough for a claim on a busy machine.
-const LEASE: Duration = Duration::from_secs(3);
-/// Long, because the machine may be busy with other tests.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The differences between the databases.
 pub(crate) trait Transactional: Server {
@@ -67,7 +65,8 @@ impl<DB: Transactional> Scene<DB> {
     /// Runs the statements in `first` on each new connection.
     async fn of(db: TestDb<DB>, connections: u32, first: &'static [&'static str]) -> Arc<Self> {
         let pool = db.pool_with(connections, first);
-        let sql = Arc::new(db.store_on(pool.clone()));
+        let builder = Sql::builder(pool.clone()).table(&db.table).purge_every(Duration::ZERO);
+        let sql = Arc::new(builder.build().unwrap());
         sql.create_table().await.unwrap();
         // Without a primary key, so that a repeated effect is visible.
         db.run("CREATE TABLE {table}_effects (name VARCHAR(99) NOT NULL)").await;
@@ -169,7 +168,8 @@ impl<DB: Transactional> Scene<DB> {
             holds();
             Ok(gone.await?)
         };
-        let new_holder = tokio::spawn(async move { lock(key("m"), &store).wait(PATIENCE).run(work).await });
+        let new_holder =
+            tokio::spawn(async move { lock(key("m"), &store).wait(WAIT_TIMEOUT).run(work).await });
         assert_eq!(old_holder.await.unwrap(), UNAVAILABLE, "{case}");
         held.await.unwrap();
         // The record still belongs to the new holder.
@@ -192,7 +192,7 @@ impl<DB: Transactional> Scene<DB> {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, taken).await.expect("another run takes the key over");
+        tokio::time::timeout(WAIT_TIMEOUT, taken).await.expect("another run takes the key over");
     }
 }
 
@@ -264,7 +264,7 @@ async fn each_step_is_committed_once<DB: Transactional>() {
 /// With one connection, which the transaction has.
 async fn a_large_value_is_committed_with_its_step<DB: Transactional>() {
     let scene = Scene::<DB>::of(TestDb::new(), 1, &[]).await;
-    let app = scene.app(scene.layer().lease(PATIENCE), |scene, lease, run| async move {
+    let app = scene.app(scene.layer().lease(LONG_LEASE), |scene, lease, run| async move {
         let work = async |_| scene.begin_effect(&lease).await.map(|tx| (tx, "€".repeat(100_000)));
         assert!(lease.run_step_in_transaction("large", work).await? == "€".repeat(100_000));
         if run == 0 { Err("later".into()) } else { effect(scene.clone(), lease.clone()).await }
@@ -354,7 +354,7 @@ async fn a_replaced_holder_is_fenced_out_in_its_transaction<DB: Transactional>()
     for (hand, careless) in [(false, false), (false, true), (true, false)] {
         let scene = Scene::<DB>::new().await;
         let (begun, has_begun) = signal();
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+        let app = scene.app(scene.layer(), move |scene, lease, _| async move {
             begun();
             scene.until_taken(&lease).await;
             let ended = if hand { by_hand(scene, lease).await } else { effect(scene, lease).await };
@@ -366,32 +366,18 @@ async fn a_replaced_holder_is_fenced_out_in_its_transaction<DB: Transactional>()
 
 async fn a_rival_waits_for_the_row_lock_of_the_commit<DB: Transactional>() {
     let scene = Scene::<DB>::new().await;
-    let (executed, is_executed) = signal();
-    let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+    let app = scene.app(scene.layer().lease(LONG_LEASE), |scene, lease, _| async move {
+        // This expires the lease without changing the version, so only the row lock protects the key.
+        scene.db.run(&format!("UPDATE {{table}} SET written_at = {}", DB::from_now(-86_400))).await;
         let (_completion, tx) = scene.begin_completed(&lease).await?;
-        executed();
-        // After the lease, only the row lock protects the key.
-        lease.lost().await;
-        tokio::time::sleep(LEASE).await;
+        // Another instance, which doesn't know that the holder is alive.
+        let store = Chaos::new(&scene.store);
+        let rival = async move { lock(key("m"), &store).wait(Duration::ZERO).run(async { Ok(()) }).await };
+        let rival = tokio::spawn(rival).await?;
+        assert!(rival.is_err(), "the key was taken over during the transaction");
         Ok(tx.commit().await?)
     });
-    let pushed = app.clone();
-    let holder = tokio::spawn(async move { push(&pushed, "m").await });
-    is_executed.await.unwrap();
-    let store = scene.store.clone();
-    let ran = Arc::new(AtomicBool::new(false));
-    let new_holder = {
-        let ran = ran.clone();
-        let work = async move {
-            ran.store(true, Ordering::SeqCst);
-            Ok(())
-        };
-        tokio::spawn(async move { lock(("orders", "m"), &store).wait(PATIENCE).run(work).await })
-    };
-    assert_eq!(holder.await.unwrap(), RAN);
-    new_holder.await.unwrap().unwrap_err();
-    assert!(!ran.load(Ordering::SeqCst), "the key was taken over during the transaction");
-    scene.is_done_once(&app).await;
+    scene.assert_commits(&app).await;
 }
 
 async fn a_lease_can_commit_only_once<DB: Transactional>() {
@@ -417,11 +403,17 @@ async fn a_transaction_of_another_store_is_rolled_back<DB: Transactional>() {
 
 async fn a_renewal_during_the_transaction_does_not_fence_out<DB: Transactional>() {
     let scene = Scene::<DB>::of(TestDb::new(), 20, &[]).await;
-    // Renewals run every second, so the commits come just before and after them.
-    let one = async |delay: u64| {
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+    let heartbeat = DEFAULT_LEASE / 3;
+    let early = Duration::from_secs(1);
+    // Each handler commits a little before or after a renewal, of which the first is due at a delay of `early`.
+    let one = async |delay: u64, all_begun: Arc<Barrier>| {
+        let app = scene.app(scene.layer(), move |scene, lease, _| async move {
+            let commit_at = Instant::now() + heartbeat - early + Duration::from_millis(delay);
             let tx = scene.begin_effect(&lease).await?;
-            tokio::time::sleep(Duration::from_millis(delay)).await;
+            if all_begun.wait().await.is_leader() {
+                skip(heartbeat - early).await;
+            }
+            sleep_until(commit_at).await;
             Ok(lease.commit(tx).await?)
         });
         let id = delay.to_string();
@@ -432,11 +424,12 @@ async fn a_renewal_during_the_transaction_does_not_fence_out<DB: Transactional>(
     if DB::SHORT == "sqlite" {
         // SQLite has one writer at a time, so run them one after another.
         for delay in [950, 1000, 1050] {
-            one(delay).await;
+            one(delay, Arc::new(Barrier::new(1))).await;
         }
     } else {
-        let delays = [950, 970, 980, 990, 995, 1000, 1005, 1010, 1020, 1990, 2000, 2010];
-        futures_util::future::join_all(delays.map(one)).await;
+        let delays = [950, 970, 980, 990, 995, 1000, 1005, 1010, 1020, 10_990, 11_000, 11_010];
+        let all_begun = Arc::new(Barrier::new(delays.len()));
+        futures_util::future::join_all(delays.map(|delay| one(delay, all_begun.clone()))).await;
     }
 }
 
@@ -513,7 +506,7 @@ async fn a_holder_replaced_during_its_transaction_is_fenced_out<DB: Transactiona
     for level in levels {
         let scene = Scene::<DB>::of(TestDb::new(), 5, level).await;
         let (begun, has_begun) = signal();
-        let app = scene.app(scene.layer().lease(LEASE), move |scene, lease, _| async move {
+        let app = scene.app(scene.layer(), move |scene, lease, _| async move {
             let mut tx = scene.begin_effect(&lease).await?;
             scene.run_in(&mut tx, "SELECT name FROM {table}_effects").await?;
             begun();
@@ -526,7 +519,7 @@ async fn a_holder_replaced_during_its_transaction_is_fenced_out<DB: Transactiona
 
 async fn one_connection_is_enough<DB: Transactional>() {
     let scene = Scene::<DB>::of(TestDb::new(), 1, &[]).await;
-    let app = scene.app(scene.layer().lease(LEASE), |scene, lease, run| async move {
+    let app = scene.app(scene.layer(), |scene, lease, run| async move {
         let (_completion, tx) = scene.begin_completed(&lease).await?;
         if run > 0 {
             tx.commit().await?;

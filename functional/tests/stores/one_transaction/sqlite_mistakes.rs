@@ -1,5 +1,6 @@
 //! Handlers with a transaction on the store's own SQLite file: their mistakes, and how a user tests them.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,6 +15,10 @@ use pushonce::{Ack, IdempotentLayer, Lease, Store};
 use pushonce_sql::CommitExt as _;
 use pushonce_testing::Push;
 use sqlx::{Sqlite, SqlitePool, Transaction};
+use tokio::sync::Notify;
+use tokio::time::error::Elapsed;
+
+use crate::support::wait_until;
 
 async fn shop() -> (TestDb<Sqlite>, SqlitePool) {
     let db = TestDb::<Sqlite>::ready().await;
@@ -30,6 +35,19 @@ async fn save(pool: &SqlitePool) -> sqlx::Result<Transaction<'static, Sqlite>> {
 
 async fn count(pool: &SqlitePool) -> i64 {
     sqlx::query_scalar("SELECT count(*) FROM orders").fetch_one(pool).await.unwrap()
+}
+
+/// A timeout around a step, which counts from the end of the step's work.
+async fn timeout_after<T>(
+    worked: &Notify,
+    limit: Duration,
+    step: impl Future<Output = T>,
+) -> Result<T, Elapsed> {
+    let mut step = pin!(step);
+    tokio::select! {
+        ended = &mut step => Ok(ended),
+        () = worked.notified() => tokio::time::timeout(limit, step).await,
+    }
 }
 
 fn committing(pool: SqlitePool, layer: IdempotentLayer, ignores_step: bool) -> Router {
@@ -97,8 +115,11 @@ async fn a_timeout_around_a_blocked_step_does_not_hide_the_open_transaction() {
     let app_pool = pool.clone();
     let handler = async move |lease: Lease| -> pushonce::Result {
         let mut open = None;
-        let step = lease.run_step("save", async |_| save(&app_pool).await.map(|tx| open = Some(tx)));
-        tokio::time::timeout(Duration::from_secs(2), step).await??;
+        let worked = Notify::new();
+        let step = lease.run_step("save", async |_| {
+            save(&app_pool).await.map(|tx| open = Some(tx)).inspect(|()| worked.notify_one())
+        });
+        timeout_after(&worked, Duration::from_secs(2), step).await??;
         if let Some(tx) = open {
             tx.commit().await?;
         }
@@ -132,26 +153,37 @@ async fn the_lock_of_another_writer_heals_by_itself() {
         let (mails, lock) = (Arc::new(AtomicU32::new(0)), Arc::new(Mutex::new(None)));
         let (sent, taken) = (mails.clone(), lock.clone());
         let handler = async move |lease: Lease| -> pushonce::Result {
+            let worked = Notify::new();
             let step = lease.run_step("mail", async |_| {
                 sent.fetch_add(1, Ordering::SeqCst);
-                save(&pool).await.map(|tx| *taken.lock().unwrap() = Some(tx))
+                save(&pool)
+                    .await
+                    .map(|tx| *taken.lock().unwrap() = Some(tx))
+                    .inspect(|()| worked.notify_one())
             });
-            tokio::time::timeout(timeout, step).await??;
+            timeout_after(&worked, timeout, step).await??;
             Ok(Ack)
         };
         let layer =
             IdempotentLayer::new("orders", Store::new(db.store())).lease(Duration::from_secs(3)).strict();
         let (app, push) = (Router::new().route("/", post(handler).layer(layer)), Push::empty().id("m"));
         let unlock = async {
+            wait_until("the file is locked", 20, async || lock.lock().unwrap().is_some()).await;
             tokio::time::sleep(Duration::from_secs(8)).await;
             drop(lock.lock().unwrap().take());
         };
-        let mut answers = vec![tokio::join!(push.send(&app), unlock).0];
-        while answers.len() < 30 && !answers.iter().any(|answer| answer.acked()) {
-            tokio::time::sleep(Duration::from_millis(300)).await;
+        let mut answers = Vec::new();
+        // The lease must expire during the lock. It is so short that a slow machine may need several deliveries.
+        let has_run = async || {
             answers.push(push.send(&app).await);
-        }
-        assert!(answers.iter().any(|answer| answer.acked()), "{:?}", answers.last());
+            mails.load(Ordering::SeqCst) > 0
+        };
+        tokio::join!(wait_until("the handler has run", 300, has_run), unlock);
+        let is_acked = async || {
+            answers.push(push.send(&app).await);
+            answers.iter().any(|answer| answer.acked())
+        };
+        wait_until("the push is acked", 300, is_acked).await;
         assert!(!format!("{answers:?}").contains("reset"), "{answers:?}");
         assert_eq!(mails.load(Ordering::SeqCst), 1);
     }

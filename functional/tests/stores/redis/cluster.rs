@@ -1,6 +1,6 @@
 //! A Redis cluster: slots that move, nodes that fail or lose their scripts.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use pushonce::lock;
 use pushonce::store::Backend;
@@ -11,12 +11,6 @@ use crate::redis::{
     assert_duplicate, assert_transient, at, existing, fresh, key, name, record, report, store_and_prefix,
     store_at, with_prefix, written,
 };
-
-/// The cluster that tests share if they don't damage it.
-pub(crate) fn shared() -> &'static RedisCluster {
-    static CLUSTER: OnceLock<RedisCluster> = OnceLock::new();
-    CLUSTER.get_or_init(RedisCluster::start)
-}
 
 /// How often the node has redirected a client (`how`: MOVED or ASK).
 fn redirects(node: &RedisServer, how: &str) -> u64 {
@@ -111,7 +105,7 @@ async fn a_failed_node_affects_only_its_own_keys() {
 
 #[tokio::test]
 async fn one_reachable_node_of_the_url_is_enough() {
-    let cluster = shared();
+    let cluster = RedisCluster::start();
     let named = cluster.url().replace("//", "//127.0.0.1:1,");
     let store = at(named);
     store.check().await.unwrap();

@@ -10,9 +10,9 @@ use pushonce::store::Backend;
 use pushonce::store::record::State;
 use pushonce_redis::Redis;
 
-use crate::redis::cluster;
+use crate::clock::slowly;
 use crate::redis::forwarder::{Cut, Forwarder};
-use crate::redis::redis_server::RedisServer;
+use crate::redis::redis_server::{RedisCluster, RedisServer};
 use crate::redis::{assert_duplicate, assert_transient, at, existing, key, record, report, written};
 
 const SHORT: Duration = Duration::from_secs(1);
@@ -22,12 +22,7 @@ async fn a_silent_server_times_out_and_is_dialled_again() {
     let server = RedisServer::start(&[]);
     let line = Forwarder::to(server.port);
     let store = Redis::with_timeout(&line.url(), SHORT).unwrap();
-    let deadline = Deadline::until("the store has connected");
-    // On a busy machine, connecting may take longer than the timeout.
-    while store.read(&key("po-1")).await.is_err() {
-        deadline.check();
-    }
-    let version = written(store.swap(&key("po-1"), None, &record(1)).await);
+    let version = written(slowly(store.swap(&key("po-1"), None, &record(1))).await);
     line.silence();
     assert_transient(&store.swap(&key("po-1"), Some(&version), &record(2)).await.unwrap_err(), true);
     // The new connection is silent too, so the store has not sent the write.
@@ -36,7 +31,7 @@ async fn a_silent_server_times_out_and_is_dialled_again() {
     line.resume();
     let deadline = Deadline::until("the late write has arrived");
     // The first write arrives late.
-    while existing(&store, &key("po-1")).await.record.token != record(2).token {
+    while slowly(existing(&store, &key("po-1"))).await.record.token != record(2).token {
         deadline.check();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -112,8 +107,8 @@ async fn a_handler_runs_once_whichever_answer_is_lost() {
 /// The driver runs on the runtime that connected. Only failing calls show that this runtime has ended.
 #[test]
 fn a_connection_of_an_ended_runtime_is_replaced() {
-    for (server, url, failures) in
-        [("redis", crate::redis::shared(), 1), ("redis-cluster", cluster::shared().url(), 3)]
+    let cluster = RedisCluster::start();
+    for (server, url, failures) in [("redis", crate::redis::shared(), 1), ("redis-cluster", cluster.url(), 3)]
     {
         let store = at(url);
         let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -49,14 +49,16 @@ async fn each_write_sets_the_expiry_anew() {
 #[tokio::test]
 async fn braces_in_a_key_do_not_choose_its_slot() {
     let (store, prefix) = store_and_prefix(shared());
+    // A node computes slots even if it has none.
+    let bus = functional::process::free_port().to_string();
+    let node = RedisServer::start(&["--cluster-enabled", "yes", "--cluster-port", &bus]);
     let mut slots = std::collections::BTreeSet::new();
     for text in ["{same}1", "{same}2", "{same}3", "{same}4", "}{", "{}"] {
         let _ = written(store.swap(&key(text), None, &record(1)).await);
         let name = name(&prefix, &key(text));
         assert_eq!(ask::<u8>(&["EXISTS", &name]).await, 1, "{name}");
         let digits = key(text).stored_name(256)[..4].to_owned();
-        let slot_of =
-            |text: &str| crate::redis::cluster::shared().nodes[0].ask::<u16>(&["CLUSTER", "KEYSLOT", text]);
+        let slot_of = |text: &str| node.ask::<u16>(&["CLUSTER", "KEYSLOT", text]);
         assert_eq!(slot_of(&name), slot_of(&digits), "{name}");
         slots.insert(slot_of(&name));
     }

@@ -7,8 +7,8 @@ use pushonce::store::record::{Record, State};
 use pushonce::store::{Backend as _, Filter, Page, StoreError};
 use pushonce_redis::Redis;
 
-use crate::redis::redis_server::RedisServer;
-use crate::redis::{at, cluster, key, name, record, report, store_and_prefix, written};
+use crate::redis::redis_server::{RedisCluster, RedisServer};
+use crate::redis::{at, key, name, record, report, store_and_prefix, written};
 use crate::support::list_keys;
 
 /// Lists all matching keys in pages, and checks that no page exceeds its limit.
@@ -52,7 +52,8 @@ async fn pages_list_every_key_within_their_limit() {
     // A private server, because a page's limit also counts the keys of others.
     let server = RedisServer::start(&[]);
     lists("redis", server.url()).await;
-    lists("redis-cluster", cluster::shared().url()).await;
+    let cluster = RedisCluster::start();
+    lists("redis-cluster", cluster.url()).await;
 }
 
 #[tokio::test]

@@ -8,14 +8,15 @@ use futures_util::future::join_all;
 use pushonce::guard::{RunError, Skip};
 use pushonce::lock;
 
-use crate::redis::redis_server::RedisServer;
-use crate::redis::{cluster, fresh, report, with_prefix};
+use crate::redis::redis_server::{RedisCluster, RedisServer};
+use crate::redis::{fresh, report, with_prefix};
 
 const RACERS: usize = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_twenty_runs_on_a_cluster() {
-    one_runs_per_round(&cluster::shared().url()).await;
+    let cluster = RedisCluster::start();
+    one_runs_per_round(&cluster.url()).await;
     report::test("redis-cluster", "one_of_twenty_runs");
 }
 

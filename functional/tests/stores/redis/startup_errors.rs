@@ -10,7 +10,7 @@ use pushonce_redis::Redis;
 
 use crate::login::certificates::Certificates;
 use crate::redis::fake_redis::FakeRedis;
-use crate::redis::redis_server::RedisServer;
+use crate::redis::redis_server::{RedisCluster, RedisServer};
 use crate::redis::{assert_refused, assert_transient, at, existing, key, record, report, shared, written};
 
 #[tokio::test]
@@ -119,7 +119,7 @@ async fn a_wrong_database_or_kind_of_server_is_refused() {
     assert_refused(&error, "no database of that number");
     let error = at(format!("{}?cluster=true", shared())).check().await.unwrap_err();
     assert_refused(&error, "remove `cluster=true` from the connection URL");
-    let cluster = crate::redis::cluster::shared();
+    let cluster = RedisCluster::start();
     let numbered = at(cluster.url().replace('?', "/1?"));
     assert_refused(&numbered.check().await.unwrap_err(), "no database of that number");
     let single = at(cluster.url().replace("?cluster=true", ""));

@@ -9,8 +9,8 @@ use pushonce::{Ack, IdempotentLayer, Lease, PubSub, Store};
 use pushonce_redis::Redis;
 use pushonce_testing::{ManualTimer, Push};
 
-use crate::redis::redis_server::RedisServer;
-use crate::redis::{at, cluster, report};
+use crate::redis::redis_server::{RedisCluster, RedisServer};
+use crate::redis::{at, report};
 
 const INDEX: &str = "pushonce:timers:{zzzx}";
 
@@ -41,7 +41,8 @@ fn scans(server: &RedisServer) -> Option<String> {
 #[tokio::test]
 async fn a_poll_reads_the_next_timers_without_a_scan() {
     let server = RedisServer::start(&[]);
-    for url in [server.url(), cluster::shared().url()] {
+    let cluster = RedisCluster::start();
+    for url in [server.url(), cluster.url()] {
         let store = Store::new(at(url));
         let timer = park(&store, &[5, 1, 9, 3, 7, 2]).await;
         let all = listed(&store, 100).await;

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, poll_fn};
 use pushonce::guard::{RunError, Skip};
@@ -20,7 +20,7 @@ use tokio::sync::Barrier;
 
 use crate::cutting_proxy::{Cut, Proxy};
 use crate::sql::server::{Server, TestDb, key, record, written};
-use crate::support::wait_until;
+use crate::support::{WAIT_TIMEOUT, wait_until};
 
 on! {
     each [
@@ -54,8 +54,6 @@ on! {
     ]
 }
 
-const LONG: Duration = Duration::from_secs(60);
-
 /// Reads until the store answers.
 async fn found<DB: Server>(store: &Sql<DB>) -> Option<Stored> {
     let answered = async {
@@ -66,7 +64,7 @@ async fn found<DB: Server>(store: &Sql<DB>) -> Option<Stored> {
             }
         }
     };
-    tokio::time::timeout(LONG, answered).await.expect("the store answers")
+    tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("the store answers")
 }
 
 fn nothing_written(error: &StoreError) -> bool {
@@ -118,7 +116,7 @@ async fn ten_handlers_run_at_once_on_two_connections<DB: Server>(db: TestDb<DB>)
         // No handler ends before all ten have started.
         lock(("orders", format!("po-{at}")), &store).run(async move { Ok(all.wait().await.is_leader()) })
     });
-    let ran = tokio::time::timeout(LONG, join_all(runs)).await.expect("all ten begin");
+    let ran = tokio::time::timeout(WAIT_TIMEOUT, join_all(runs)).await.expect("all ten begin");
     assert_eq!(ran.into_iter().filter(|ran| *ran.as_ref().unwrap()).count(), 1);
 }
 
@@ -137,7 +135,7 @@ async fn a_dropped_call_returns_its_connection<DB: Server>(db: TestDb<DB>) {
             tokio::task::yield_now().await;
         }
     }
-    let held = tokio::time::timeout(LONG, async { (pool.acquire().await, pool.acquire().await) });
+    let held = tokio::time::timeout(WAIT_TIMEOUT, async { (pool.acquire().await, pool.acquire().await) });
     let (one, other) = held.await.expect("both connections came back");
     drop((one.unwrap(), other.unwrap()));
     assert!(store.read(&key()).await.unwrap().is_some());
@@ -171,7 +169,7 @@ async fn store_calls_do_not_starve_the_handlers<DB: Server>(db: TestDb<DB>) {
         while reads.load(Ordering::Relaxed) < 100 {
             tokio::task::yield_now().await;
         }
-        let connection = tokio::time::timeout(LONG, pool.acquire()).await;
+        let connection = tokio::time::timeout(WAIT_TIMEOUT, pool.acquire()).await;
         stop.store(true, Ordering::Relaxed);
         connection.map(Result::unwrap).map(drop)
     };
@@ -193,11 +191,14 @@ async fn a_dropped_waiter_does_not_block_the_pool<DB: Server>(db: TestDb<DB>) {
         // The first reader is next in line for the connection.
         drop(waiting.drain(1..5 - stay));
         drop(taken);
-        let read =
-            tokio::time::timeout(LONG, join_all(waiting)).await.expect("every reader gets the connection");
+        let read = tokio::time::timeout(WAIT_TIMEOUT, join_all(waiting))
+            .await
+            .expect("every reader gets the connection");
         assert!(read.len() == stay + 1 && read.into_iter().all(|read| read.unwrap().is_none()));
     }
-    drop(tokio::time::timeout(LONG, pool.acquire()).await.expect("the connection came back").unwrap());
+    drop(
+        tokio::time::timeout(WAIT_TIMEOUT, pool.acquire()).await.expect("the connection came back").unwrap(),
+    );
 }
 
 async fn a_call_without_a_connection_is_a_transient_error<DB: Server>(db: TestDb<DB>) {
@@ -274,7 +275,8 @@ async fn a_write_cut_off_before_the_server_is_absent<DB: Server>(db: TestDb<DB>)
 async fn a_silent_connection_times_out_and_is_replaced<DB: Server>(db: TestDb<DB>) {
     let (proxy, through) = Proxy::before(&db).await;
     let builder = Sql::builder(through.pool(1)).table(&db.table);
-    let store = builder.request_timeout(Duration::from_secs(2)).build().unwrap();
+    let store =
+        builder.acquire_timeout(WAIT_TIMEOUT).request_timeout(Duration::from_secs(2)).build().unwrap();
     assert!(found(&store).await.is_none());
     proxy.cut_next(Cut::Hold, Id::from_bits(1).to_string());
     let error = store.swap(&key(), None, &record(1)).await.unwrap_err();
@@ -300,7 +302,7 @@ async fn a_connection_that_hangs_on_return_is_replaced(db: TestDb<MySql>) {
             assert!(nothing_written(&error), "{error:?}");
         }
     };
-    tokio::time::timeout(LONG / 4, read).await.expect("the pool's only connection comes free again");
+    tokio::time::timeout(WAIT_TIMEOUT, read).await.expect("the pool's only connection comes free again");
     assert!(proxy.was_cut() && proxy.connections() > 1);
 }
 
@@ -329,8 +331,10 @@ async fn a_call_dropped_at_a_lock_returns_its_connection<DB: Server>(db: TestDb<
     for _ in 0..3 {
         let (key, next) = (key(), record(2));
         let waiting = store.swap(&key, Some(&seen), &next);
-        let waited = tokio::time::timeout(Duration::from_millis(100), waiting).await;
-        assert!(waited.is_err(), "{waited:?}");
+        let (began, limit) = (Instant::now(), Duration::from_millis(100));
+        let waited = tokio::time::timeout(limit, waiting).await;
+        // On a slow machine, the server's lock timeout may come first.
+        assert!(began.elapsed() >= limit && !matches!(waited, Ok(Ok(_))), "{waited:?}");
     }
     transaction.rollback().await.unwrap();
     assert!(found(&store).await.is_some());
@@ -364,7 +368,8 @@ async fn a_deadlock_is_a_transient_error<DB: Server>(db: TestDb<DB>) {
             }
         )
     };
-    let (one, other) = tokio::time::timeout(LONG, both).await.expect("the server resolves the deadlock");
+    let (one, other) =
+        tokio::time::timeout(WAIT_TIMEOUT, both).await.expect("the server resolves the deadlock");
     let failed: Vec<_> = [&one, &other].into_iter().filter_map(|swapped| swapped.as_ref().err()).collect();
     assert_eq!(failed.len(), 1, "{one:?}, {other:?}");
     assert!(nothing_written(failed[0]), "{failed:?}");

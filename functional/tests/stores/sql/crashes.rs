@@ -1,6 +1,6 @@
 //! After the crash of a server or a process, no acknowledged write is lost.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use sqlx::{MySql, Postgres, Sqlite};
 use crate::sql::private::Private;
 use crate::sql::report;
 use crate::sql::server::{Server, TestDb, key, record, written};
-use crate::support::{assert_duplicate, wait_until};
+use crate::support::{WAIT_TIMEOUT, assert_duplicate, wait_until};
 
 /// Set in a child process: the URL of its database.
 const CHILD: &str = "PUSHONCE_TEST_SQL_CHILD";
@@ -58,7 +58,7 @@ async fn a_success_survives_a_server_crash<DB: Server>(server: Private) {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), again).await.expect("the success is recorded");
+        tokio::time::timeout(WAIT_TIMEOUT, again).await.expect("the success is recorded");
         let stored = store.read(&key()).await.unwrap().unwrap();
         assert_eq!(stored.version, held, "the record from before the crash has changed");
     }
@@ -119,29 +119,22 @@ async fn killed_writers_do_not_damage_the_file() {
         let mut children: Vec<_> = (0..3)
             .map(|at| child(NAME, &db).env(CHILD, format!("{}#{round}-{at}", db.url)).spawn().unwrap())
             .collect();
-        let lines: Vec<_> = children
-            .iter_mut()
-            .map(|child| {
-                let out = std::io::BufReader::new(child.stdout.take().unwrap());
-                std::thread::spawn(move || {
-                    std::io::BufRead::lines(out).map_while(Result::ok).collect::<Vec<_>>()
-                })
-            })
-            .collect();
-        // Kill each child while the others write.
-        for (at, child) in children.iter_mut().enumerate() {
-            let enough = std::time::Instant::now() + Duration::from_millis(300 + 97 * at as u64);
-            while std::time::Instant::now() < enough {
-                assert!(child.try_wait().unwrap().is_none(), "it ended by itself");
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            child.kill().unwrap();
-            child.wait().unwrap();
+        let mut readers = Vec::new();
+        for child in &mut children {
+            let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+            let names = lines.filter_map(|line| Some(line.split_once("done:")?.1.to_owned()));
+            let (sender, receiver) = std::sync::mpsc::channel();
+            std::thread::spawn(move || names.for_each(|name| _ = sender.send(name)));
+            readers.push(receiver);
         }
-        let said = lines.into_iter().flat_map(|lines| lines.join().unwrap());
-        done.extend(said.filter_map(|line| line.split_once("done:").map(|(_, name)| name.to_owned())));
+        // Kill each child while the others write.
+        for (child, names) in children.iter_mut().zip(readers) {
+            done.extend((0..5).map(|_| names.recv().expect("the child keeps writing")));
+            child.kill().unwrap();
+            assert_eq!(child.wait().unwrap().code(), None, "it ended by itself");
+            done.extend(names);
+        }
     }
-    assert!(done.len() > 9, "only {} were done before the kills", done.len());
     let store = store::connect(&db.url).unwrap();
     for name in &done {
         assert_duplicate(&store, &("orders", name).into_key().unwrap()).await;

@@ -5,7 +5,6 @@ use std::time::Duration;
 use pushonce::key::IntoKey as _;
 use pushonce::store;
 use pushonce::store::Backend as _;
-use pushonce_testing::support::deadline::Deadline;
 use sqlx::{MySql, Postgres, Sqlite};
 
 use crate::sql::private::Private;
@@ -67,16 +66,23 @@ async fn a_killed_session_may_have_written<DB: Server>(db: TestDb<DB>) {
     assert!(store.read(&key()).await.unwrap().is_some());
     let (key, next) = (key(), record(2));
     let ending = async {
-        let deadline = Deadline::until("the write waits for the lock");
-        // Retry until the write waits for the lock.
-        while !DB::end_waiting(&db).await {
-            deadline.check();
+        loop {
+            DB::end_waiting(&db).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let (swapped, ()) = tokio::join!(store.swap(&key, Some(&seen), &next), ending);
-    let error = swapped.unwrap_err();
-    assert!(error.is_transient() && error.may_have_written(), "{error:?}");
+    // A write waits for the lock only for a second, so its session may be ended during a later one.
+    let writing = async {
+        loop {
+            let error = store.swap(&key, Some(&seen), &next).await.unwrap_err();
+            assert!(error.is_transient(), "{error:?}");
+            if error.may_have_written() {
+                return;
+            }
+            assert!(error.to_string().contains("timeout"), "{error:?}");
+        }
+    };
+    tokio::select! { () = writing => {}, () = ending => {} }
     transaction.rollback().await.unwrap();
 }
 

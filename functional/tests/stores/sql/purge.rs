@@ -14,7 +14,7 @@ use pushonce_testing::support::deadline::Deadline;
 
 use crate::sql::expire;
 use crate::sql::server::{Server, TestDb, key, record, written};
-use crate::support::wait_until;
+use crate::support::{WAIT_TIMEOUT, wait_until};
 
 on! {
     each [
@@ -30,8 +30,6 @@ on! {
     ]
     postgres [one_round_clears_any_backlog]
 }
-
-const LONG: Duration = Duration::from_secs(60);
 
 async fn fill<DB: Server>(db: &TestDb<DB>, count: usize) {
     let store = db.store();
@@ -67,7 +65,7 @@ async fn a_purge_keeps_a_key_with_a_new_claim<DB: Server>(db: TestDb<DB>) {
     store.commit(transaction).await.unwrap();
     let purged = match purged {
         Some(purged) => purged,
-        None => tokio::time::timeout(LONG, purging).await.expect("it ends"),
+        None => tokio::time::timeout(WAIT_TIMEOUT, purging).await.expect("it ends"),
     };
     assert_eq!(purged.unwrap(), 0);
     assert_eq!(store.read(&key()).await.unwrap().unwrap().record, record(2));
@@ -158,7 +156,7 @@ async fn a_short_lived_instance_purges_with_its_first_write<DB: Server>(db: Test
     assert_eq!(count(&*store).await, 3);
     pushonce::lock(key(), &store).run(async { Ok(()) }).await.unwrap();
     let purged = async { while count(&*store).await != 1 {} };
-    tokio::time::timeout(LONG, purged).await.expect("only the new record is left");
+    tokio::time::timeout(WAIT_TIMEOUT, purged).await.expect("only the new record is left");
 }
 
 async fn the_background_purge_ends_with_its_store<DB: Server>(db: TestDb<DB>) {
@@ -175,7 +173,7 @@ async fn the_background_purge_ends_with_its_store<DB: Server>(db: TestDb<DB>) {
     wait_until("the records are purged", 20, async || count(&reader).await == 0).await;
     drop(store);
     let ended = async { while settled().await > before {} };
-    tokio::time::timeout(LONG, ended).await.expect("the purge task ends with its store");
+    tokio::time::timeout(WAIT_TIMEOUT, ended).await.expect("the purge task ends with its store");
 }
 
 /// The number of tasks, after those that return connections to the pool have ended.
@@ -214,7 +212,7 @@ async fn a_filtered_list_includes_unreadable_records<DB: Server>(db: TestDb<DB>)
     found.sort_unstable();
     assert_eq!((found, listing.next), (vec![("orders:2", true), ("orders:broken", false)], None));
     for found in listing.found.into_iter().filter_map(|found| found.stored.ok()) {
-        assert!(found.age < LONG);
+        assert!(found.age < WAIT_TIMEOUT);
     }
     // A page looks at no more records than its limit, even if few match.
     let (mut page, mut pages, mut found) = (Page { after: None, limit: 1 }, 0, 0);

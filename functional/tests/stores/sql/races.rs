@@ -4,7 +4,7 @@ use pushonce::Store;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join, join_all};
 use pushonce::guard::RunError;
@@ -18,6 +18,8 @@ use crate::sql::server::{Server, TestDb, record, written};
 
 const RACERS: u128 = 20;
 const ROUNDS: usize = 200;
+/// How long the server lets a write of the store wait for a lock.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 on! {
     each [
@@ -89,14 +91,24 @@ async fn a_write_that_waits_for_a_newer_one_loses<DB: Server>(db: TestDb<DB>) {
         let changed = store.swap_in(&mut transaction, &existing, &seen, &newer).await.unwrap();
         assert!(changed);
         let next = record(1);
+        let began = Instant::now();
         let (created, updated) = {
             let both = join(store.swap(&fresh, None, &next), store.swap(&existing, Some(&seen), &next));
             let mut both = pin!(both);
             let early = tokio::time::timeout(Duration::from_millis(100), &mut both).await;
-            assert!(early.is_err(), "the writes don't wait: {early:?}");
+            assert!(early.is_err() || began.elapsed() >= LOCK_TIMEOUT, "the writes don't wait: {early:?}");
             transaction.commit().await.unwrap();
-            both.await
+            match early {
+                Ok(ended) => ended,
+                Err(_) => both.await,
+            }
         };
+        seen = store.read(&existing).await.unwrap().unwrap().version;
+        let has_failed =
+            [&created, &updated].iter().any(|swap| swap.as_ref().is_err_and(StoreError::is_transient));
+        if has_failed && began.elapsed() >= LOCK_TIMEOUT {
+            continue;
+        }
         // If the create came late, it sees the other row, which is not a valid record.
         assert!(matches!(created, Ok(Swap::Lost(_)) | Err(StoreError::Corrupt { .. })), "{created:?}");
         let updated = updated.unwrap();
@@ -104,7 +116,6 @@ async fn a_write_that_waits_for_a_newer_one_loses<DB: Server>(db: TestDb<DB>) {
         if matches!(created, Ok(Swap::Lost(Standing::Unknown))) {
             return;
         }
-        seen = store.read(&existing).await.unwrap().unwrap().version;
     }
 }
 

@@ -1,13 +1,13 @@
 //! If a producer crashes during a submission, a retry continues with the same task.
 
-use std::time::Duration;
-
 use pushonce::layer::{End, Follow as _};
 use pushonce_submit::{SubmitError, TaskId};
 use pushonce_testing::support::fake_topic::PublishFault;
 
-use crate::submit::fixture::{World, crash_after, eventually, in_progress, is_conflict, replayed};
+use crate::submit::fixture::{World, crash_after, in_progress, is_conflict, replayed};
 use crate::submit::site::Site;
+use crate::support::LONG_LEASE;
+use functional::aging::expire_lease;
 use functional::on_servers;
 
 on_servers! {
@@ -18,8 +18,6 @@ on_servers! {
         a_task_completed_before_the_retry_is_replayed
     }
 }
-
-const CREATING_LEASE: Duration = Duration::from_secs(1);
 
 /// Where the producer crashes.
 #[derive(Clone, Copy)]
@@ -34,7 +32,7 @@ enum Point {
 async fn died(site: &Site, point: Point) -> Vec<TaskId> {
     let store = site.store();
     let world = crash_after(async move || {
-        let world = World::on(store).with(|submitter| submitter.creating_lease(CREATING_LEASE));
+        let world = World::on(store).with(|submitter| submitter.creating_lease(LONG_LEASE));
         let reached = match point {
             Point::Write(left) => {
                 *world.store.left.lock().unwrap() = Some(left);
@@ -56,22 +54,13 @@ async fn died(site: &Site, point: Point) -> Vec<TaskId> {
 
 /// Checks that retries keep the task, and that one takes over after the creating lease.
 async fn heals(site: &Site, sent: Vec<TaskId>) {
-    let world = World::on(site.store()).with(|submitter| submitter.creating_lease(CREATING_LEASE));
-    let mut known = sent.clone();
-    let taken = eventually("a retry takes over", async || {
-        let answer = world.charge("k").send().await;
-        match &answer {
-            Err(SubmitError::InProgress { task_id, retry_after }) => {
-                assert!(*retry_after <= CREATING_LEASE, "the key is blocked for {retry_after:?}");
-                known.push(*task_id);
-                None
-            }
-            _ => Some(answer.unwrap()),
-        }
-    });
-    let taken = taken.await;
-    let id = taken.task.task_id;
-    assert!(!taken.duplicate && known.iter().all(|known| *known == id), "{known:?} {id}");
+    let world = World::on(site.store()).with(|submitter| submitter.creating_lease(LONG_LEASE));
+    let blocked = world.charge("k").send().await;
+    let Err(SubmitError::InProgress { task_id: id, retry_after }) = blocked else { panic!("{blocked:?}") };
+    assert!(retry_after <= LONG_LEASE, "the key is blocked for {retry_after:?}");
+    assert!(sent.iter().all(|sent| *sent == id), "{sent:?} {id}");
+    expire_lease(&world.store.inner, &world.store.key("pushonce-idempotency")).await;
+    assert_eq!(world.submitted("k").await, id);
     assert_eq!(world.tasks(), [id]);
     assert_eq!(in_progress(&world.charge("k").send().await), Some(id));
     world.submitter.tasks().ended(&id.to_string(), End::Completed(None)).await.unwrap();

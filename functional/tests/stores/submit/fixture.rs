@@ -16,10 +16,7 @@ use serde_json::json;
 use tokio::runtime::Builder;
 use tokio::sync::Notify;
 
-use crate::support::{poll, pushed};
-
-/// Long, because the machine may be busy with other tests.
-const PATIENCE: Duration = Duration::from_secs(120);
+use crate::support::{WAIT_TIMEOUT, poll, pushed};
 
 /// The input of [`World::charge`].
 pub(crate) const CHARGE: &[u8] = br#"{"order":1,"amount":12}"#;
@@ -160,7 +157,7 @@ pub(crate) fn replayed(answer: &Answer) -> Option<TaskId> {
 
 /// Polls until the condition returns something.
 pub(crate) async fn eventually<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
-    poll(what, PATIENCE, Duration::from_millis(50), condition).await
+    poll(what, WAIT_TIMEOUT, Duration::from_millis(50), condition).await
 }
 
 /// Runs `work` on its own runtime, and then abandons that runtime's tasks, as a crashed process does.

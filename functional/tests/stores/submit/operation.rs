@@ -1,17 +1,19 @@
 //! With `at_most_once`, only the first caller within the ttl runs the function and gets its result.
 
 use pushonce::Store;
-use pushonce_testing::support::deadline::Deadline;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pushonce::guard::{RunError, Skip, at_most_once};
+use pushonce::guard::{RunError, at_most_once};
+use pushonce::key::IntoKey as _;
 use tokio::sync::oneshot;
 
 use crate::submit::fixture::{crash_after, eventually};
 use crate::submit::site::Site;
+use crate::support::{LONG_LEASE, WAIT_TIMEOUT};
+use functional::aging::expire_lease;
 use functional::on_servers;
 
 on_servers! {
@@ -24,9 +26,6 @@ on_servers! {
     }
 }
 
-/// The lease of the caller that crashes.
-const LEASE: Duration = Duration::from_secs(3);
-
 /// Returns whether the function ran, and its result.
 async fn operation(
     store: &Store,
@@ -34,7 +33,7 @@ async fn operation(
     ran: &Arc<AtomicUsize>,
 ) -> Result<(bool, Option<usize>), RunError> {
     let ran = ran.clone();
-    let once = at_most_once(("receipts", "receipt:7"), store).ttl(ttl);
+    let once = at_most_once(("receipts", "receipt:7"), store).ttl(ttl).wait(WAIT_TIMEOUT);
     let result = once.run(async move { Ok(ran.fetch_add(1, Ordering::SeqCst) + 1) }).await?;
     Ok((result.is_some(), result))
 }
@@ -45,16 +44,7 @@ async fn only_the_first_caller_runs(site: &Site) {
     let ran = Arc::default();
     assert_eq!(operation(&site.store(), DAY, &ran).await.unwrap(), (true, Some(1)));
     for _ in 0..2 {
-        let deadline = Deadline::until("the first caller has ended");
-        // If the success could not be recorded, the first caller counts as running until its lease ends.
-        let again = loop {
-            deadline.check();
-            match operation(&site.store(), DAY, &ran).await {
-                Err(RunError::Skipped(Skip::InProgress { .. })) => {}
-                again => break again,
-            }
-        };
-        assert_eq!(again.unwrap(), (false, None));
+        assert_eq!(operation(&site.store(), DAY, &ran).await.unwrap(), (false, None));
     }
     assert_eq!(ran.load(Ordering::SeqCst), 1);
 }
@@ -85,13 +75,14 @@ async fn a_crash_after_the_mark_is_not_run_again(site: &Site) {
             std::future::pending::<()>().await;
             Ok(())
         };
-        let once = at_most_once(("receipts", "receipt:7"), &store).ttl(DAY).lease(LEASE);
+        let once = at_most_once(("receipts", "receipt:7"), &store).ttl(DAY).lease(LONG_LEASE);
         tokio::select! {
             ended = once.run(work) => panic!("{ended:?}"),
             begun = begins => begun.unwrap(),
         }
     });
     crashed.await;
+    expire_lease(&site.store(), &("receipts", "receipt:7").into_key().unwrap()).await;
     let ran = Arc::default();
     for _ in 0..2 {
         assert_eq!(operation(&site.store(), DAY, &ran).await.unwrap(), (false, None));

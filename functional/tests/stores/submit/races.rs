@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use pushonce_submit::Submitter;
 use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
-use crate::submit::fixture::{World, eventually, in_progress, is_conflict, tasks_of};
+use crate::submit::fixture::{World, in_progress, is_conflict, tasks_of};
 use crate::submit::site::Site;
+use crate::support::LONG_LEASE;
+use functional::aging::expire_lease;
 use functional::on_servers;
 
 const AT_ONCE: usize = 64;
@@ -57,7 +58,7 @@ async fn submissions_with_other_inputs_are_conflicts(site: &Site) {
 }
 
 async fn racing_retries_get_the_same_task(site: &Site) {
-    let crashed = World::on(site.store()).with(|submitter| submitter.creating_lease(Duration::from_secs(1)));
+    let crashed = World::on(site.store()).with(|submitter| submitter.creating_lease(LONG_LEASE));
     *crashed.store.left.lock().unwrap() = Some(1);
     let mut creating = tokio::spawn(crashed.charge("k").send());
     tokio::select! {
@@ -80,7 +81,9 @@ async fn racing_retries_get_the_same_task(site: &Site) {
         assert!(made <= 1, "{answers:?}");
         (made == 1).then(|| ids.into_iter().next().flatten().unwrap())
     };
-    let id = eventually("one takes over", race).await;
+    assert_eq!(race().await, None);
+    expire_lease(&crashed.store.inner, &crashed.store.key("pushonce-idempotency")).await;
+    let id = race().await.expect("one takes over");
     creating.abort();
     assert_eq!(tasks_of(&publisher), [id]);
 }

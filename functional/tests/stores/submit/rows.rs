@@ -8,6 +8,7 @@ use pushonce_submit::{Cancelled, Overload, Scope, SubmitError, TaskState, Why};
 
 use crate::submit::fixture::{CHARGE, World, eventually, in_progress, is_conflict, replayed};
 use crate::submit::site::Site;
+use crate::support::LONG_LEASE;
 use functional::on_servers;
 
 on_servers! {
@@ -85,7 +86,7 @@ async fn a_finished_key_replays_its_task(site: &Site) {
 }
 
 async fn another_input_is_always_a_conflict(site: &Site) {
-    let world = World::on(site.store()).with(|submitter| submitter.creating_lease(Duration::from_secs(300)));
+    let world = World::on(site.store()).with(|submitter| submitter.creating_lease(LONG_LEASE));
     // The first submission never finishes.
     *world.store.left.lock().unwrap() = Some(1);
     let mut creating = tokio::spawn(world.charge("k").send());

@@ -11,9 +11,11 @@ use pushonce::store::BoxError;
 use pushonce::store::record::State;
 use tokio::sync::oneshot;
 
-use crate::support::{existing, poll};
+use crate::clock::slowly;
+use crate::support::LONG_LEASE;
 use crate::trips::counted::Counted;
 use crate::trips::site::Site;
+use functional::aging::age;
 use functional::on_servers;
 
 /// The columns of the table in `trips.md`.
@@ -25,9 +27,6 @@ const TABLE: [(RunMode, [(usize, usize); 5]); 3] = [
     (RunMode::Mutex, [(3, 3), (3, 3), (1, 1), (3, 3), (3, 3)]),
     (RunMode::AtMostOnce, [(2, 2), (1, 2), (1, 2), (3, 4), (3, 4)]),
 ];
-
-/// A third of the lease must be enough for a claim on a busy machine.
-const LEASE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RunMode {
@@ -51,10 +50,10 @@ impl RunMode {
         W: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
         let ran = match self {
-            Self::Lock => lock(key, store).lease(LEASE).wait(Duration::ZERO).run(work).await,
-            Self::Mutex => mutex(key, store).lease(LEASE).wait(Duration::ZERO).run(work).await,
+            Self::Lock => lock(key, store).lease(LONG_LEASE).wait(Duration::ZERO).run(work).await,
+            Self::Mutex => mutex(key, store).lease(LONG_LEASE).wait(Duration::ZERO).run(work).await,
             Self::AtMostOnce => {
-                let guarded = at_most_once(key, store).lease(LEASE).ttl(LEASE).wait(Duration::ZERO);
+                let guarded = at_most_once(key, store).lease(LONG_LEASE).ttl(LONG_LEASE).wait(Duration::ZERO);
                 let marked = guarded.run(work).await;
                 return matches!(marked, Ok(Some(())));
             }
@@ -70,8 +69,8 @@ impl RunMode {
     async fn crash(self, key: &Key, store: &Store) {
         let (limit, work) = (Duration::from_millis(1), std::future::pending());
         let ended = match self {
-            Self::Lock => lock(key, store).lease(LEASE).time_limit(limit).run::<(), _>(work).await,
-            Self::Mutex => mutex(key, store).lease(LEASE).time_limit(limit).run::<(), _>(work).await,
+            Self::Lock => lock(key, store).lease(LONG_LEASE).time_limit(limit).run::<(), _>(work).await,
+            Self::Mutex => mutex(key, store).lease(LONG_LEASE).time_limit(limit).run::<(), _>(work).await,
             // A mark blocks its key until its ttl ends.
             Self::AtMostOnce => return assert!(self.run(key, store, async { Ok(()) }).await),
         };
@@ -92,10 +91,6 @@ async fn counted(on: &Counted) -> Vec<(RunMode, Vec<usize>)> {
         let warm = key(mode, "warm");
         assert!(!RunMode::Lock.run(&warm, store, async { Err("no".into()) }).await);
         assert!(mode.run(&warm, store, async { Ok(()) }).await);
-    }
-    // Start with the leases that must expire, so that they expire while the others are counted.
-    for mode in modes {
-        mode.crash(&key(mode, "reclaim"), store).await;
     }
     let mut column = Vec::new();
     for mode in modes {
@@ -140,8 +135,8 @@ async fn prepared(mode: RunMode, case: &str, key: &Key, store: &Store) -> Holder
             return Some((release, held));
         }
         "reclaim" => {
-            let expired = async || (existing(&**store, key).await.age > LEASE).then_some(());
-            poll("the lease expires", 10 * LEASE, Duration::from_millis(50), expired).await;
+            mode.crash(key, store).await;
+            age(store, key, LONG_LEASE).await;
         }
         "after release" => {
             // A failure doesn't release a mark, so `lock` releases the key here.
@@ -166,7 +161,7 @@ on_servers! {
 
 async fn each_verb_costs_what_the_docs_say(site: &Site) {
     let returns_record = ["memory", "sqlite", "redis", "postgres", "mariadb"].contains(&site.name);
-    let counts = counted(&Counted::on(site).await).await;
+    let counts = slowly(counted(&Counted::on(site).await)).await;
     assert_eq!(
         counts,
         expected(|(with_record, without)| if returns_record { *with_record } else { *without })

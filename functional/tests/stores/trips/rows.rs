@@ -8,6 +8,7 @@ use pushonce::guard::{RunError, Skip};
 use pushonce::{Ack, Failure, IdempotentLayer, lock};
 use tower::ServiceExt as _;
 
+use crate::clock::slowly;
 use crate::trips::counted::Counted;
 use crate::trips::report;
 use crate::trips::site::Site;
@@ -92,7 +93,7 @@ async fn every_store_meets_its_target() {
         Site::fake_gcs().await,
         Site::object_store_memory().await,
     ] {
-        let Row { store, first, duplicate, failure, fresh } = count(&site).await;
+        let Row { store, first, duplicate, failure, fresh } = slowly(count(&site)).await;
         writeln!(text, "{store:<20} {first:>5} {duplicate:>9} {failure:>7} {fresh:>+16}").unwrap();
         let (message, again) = target(store);
         if first > message || duplicate > again || failure > message {
@@ -114,7 +115,7 @@ on_servers! {
 
 async fn a_run_costs_what_the_docs_say(site: &Site) {
     let expected = ROWS.iter().find(|row| row.store == site.name).expect("a row for each store");
-    assert_eq!(count(site).await, *expected);
+    assert_eq!(slowly(count(site)).await, *expected);
 }
 
 async fn a_push_costs_the_same_as_a_run(site: &Site) {
@@ -133,7 +134,7 @@ async fn a_push_costs_the_same_as_a_run(site: &Site) {
         let body = format!(r#"{{"message":{{"messageId":"{id}","data":"eyJwbyI6MTJ9"}}}}"#);
         let push = http::Request::post("/").body(Body::from(body)).unwrap();
         counted.take();
-        let answer = app.clone().oneshot(push).await.unwrap();
+        let answer = slowly(app.clone().oneshot(push)).await.unwrap();
         let found = answer.headers()["pushonce-outcome"].to_str().unwrap();
         assert_eq!((answer.status().as_u16(), found), (status, outcome));
         let took = counted.take();

@@ -7,6 +7,7 @@ use pushonce_submit::{SubmitError, Submitted, Submitter};
 use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 
+use crate::clock::slowly;
 use crate::trips::counted::Counted;
 use crate::trips::site::Site;
 use functional::on_servers;
@@ -57,7 +58,7 @@ on_servers! {
 
 async fn a_submission_costs_what_the_docs_say(site: &Site) {
     let returns_record = ["memory", "sqlite", "redis", "postgres", "mariadb"].contains(&site.name);
-    let row = count(site).await;
+    let row = slowly(count(site)).await;
     println!("{:<20} {row:?}", site.name);
     assert_eq!(row, if returns_record { WITH_RECORD } else { WITHOUT_RECORD });
 }

@@ -18,23 +18,15 @@ use super::injector::{CallEnd, Injection, Injector};
 use super::rows::{Call, Row};
 use crate::faults::fixture::eventually;
 use crate::faults::proxy::Proxy;
+use crate::support::LONG_LEASE;
 
 /// How long a delayed request may take to arrive.
 const LANDING: Duration = Duration::from_secs(5);
-
-/// The leases of a cell's runs.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Leases {
-    pub(crate) plain: Duration,
-    /// For renewals: long enough that a server that fails during a renewal comes back in time.
-    pub(crate) renewed: Duration,
-}
 
 pub(crate) struct Cell {
     pub(crate) row: Row,
     pub(crate) fault: Fault,
     pub(crate) key: Key,
-    pub(crate) leases: Leases,
     /// The store with the fault.
     pub(crate) store: Arc<Injector>,
     /// The same records without faults, as another process sees them.
@@ -61,6 +53,11 @@ impl Cell {
 
     pub(crate) fn direct(&self) -> Store {
         self.direct.clone()
+    }
+
+    /// Whether a call waits for the server, and not for a fault to end.
+    pub(crate) fn awaits_server(&self) -> bool {
+        self.store.is_calling() && self.proxy.as_ref().is_some_and(|proxy| proxy.awaits_server())
     }
 
     /// Sets the faults. The step may begin.
@@ -146,14 +143,15 @@ impl Cell {
         T: Send + 'static,
         W: Future<Output = Result<T, pushonce::store::BoxError>> + Send + 'static,
     {
-        let lease = self.leases.plain;
         match mode {
-            RunMode::Mutex => mutex(&self.key, store).wait(Duration::ZERO).lease(lease).run_with(work).await,
-            _ => lock(&self.key, store).lease(lease).run_with(work).await,
+            RunMode::Mutex => {
+                mutex(&self.key, store).wait(Duration::ZERO).lease(LONG_LEASE).run_with(work).await
+            }
+            _ => lock(&self.key, store).wait(Duration::ZERO).lease(LONG_LEASE).run_with(work).await,
         }
     }
 
-    /// Checks that the next run gets the key, at once or after the lease.
+    /// Checks that the next run gets the key.
     pub(crate) async fn next(self: &Arc<Self>, mode: RunMode) -> (u64, History) {
         let direct = self.direct();
         eventually("the next run has the key", async || {

@@ -1,15 +1,11 @@
 //! A column: one fault of a whole server that hits all cells at once, each during its own call.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::watch;
 
 use super::faults::Fault;
 use super::rows::Row;
-
-/// Far longer than a step may take.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How many cells have reached each point.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,6 +14,8 @@ struct Count {
     slow: usize,
     at_the_call: usize,
     answered: usize,
+    /// A cell that has failed never arrives. It reports its own error, so the others don't wait.
+    has_failed: bool,
 }
 
 /// Synchronizes the cells of one column.
@@ -51,10 +49,15 @@ impl Column {
         !row.is_slow() && !outlasts
     }
 
-    /// Waits until all cells are at their calls.
-    pub(crate) async fn at_the_call(&self) {
+    /// Waits for the cells whose call comes late.
+    pub(crate) async fn prepared(&self) {
         let slow = Row::ALL.iter().filter(|row| row.is_slow()).count();
         self.until(|count| count.slow == slow).await;
+    }
+
+    /// Starts the other steps, and waits until all cells are at their calls. The first ones must not time out
+    /// meanwhile, so slow the clock from here to the strike.
+    pub(crate) async fn at_the_call(&self) {
         self.stage.send_replace(Stage::Begun);
         self.until(|count| count.at_the_call == Row::ALL.len()).await;
     }
@@ -70,10 +73,8 @@ impl Column {
         self.until(|count| count.answered == all).await;
     }
 
-    async fn until(&self, all: impl FnMut(&Count) -> bool) {
-        let mut count = self.count.subscribe();
-        // A failed cell never arrives. It reports its own error, so the others go on.
-        let _ = tokio::time::timeout(PATIENCE, count.wait_for(all)).await;
+    async fn until(&self, all: impl Fn(&Count) -> bool) {
+        let _ = self.count.subscribe().wait_for(|count| count.has_failed || all(count)).await;
     }
 
     async fn reach(&self, stage: Stage) {
@@ -103,6 +104,10 @@ impl Member {
             count.at_the_call += 1;
         });
         self.column.reach(Stage::Struck).await;
+    }
+
+    pub(crate) fn fail(&self) {
+        self.column.count.send_modify(|count| count.has_failed = true);
     }
 
     /// Reports that the step has ended.

@@ -51,11 +51,19 @@ pub(crate) struct Injector {
     admin: Store,
     aims: Mutex<VecDeque<(Call, Injection)>>,
     said: watch::Sender<Option<CallEnd>>,
+    /// Each call in flight has a clone.
+    calls: Arc<()>,
 }
 
 impl Injector {
     pub(crate) fn new(keys: Store, admin: Store) -> Arc<Self> {
-        Arc::new(Self { keys, admin, aims: Mutex::default(), said: watch::Sender::new(None) })
+        Arc::new(Self {
+            keys,
+            admin,
+            aims: Mutex::default(),
+            said: watch::Sender::new(None),
+            calls: Arc::default(),
+        })
     }
 
     /// Injects the fault into the next call of this kind, after the faults that were set before.
@@ -72,6 +80,10 @@ impl Injector {
     pub(crate) async fn struck(&self) {
         let mut said = self.said.subscribe();
         let _ = said.wait_for(|said| said.is_some() && self.is_spent()).await;
+    }
+
+    pub(crate) fn is_calling(&self) -> bool {
+        Arc::strong_count(&self.calls) > 1
     }
 
     fn is_spent(&self) -> bool {
@@ -94,6 +106,7 @@ impl Injector {
         marker: impl FnOnce() -> String,
         send: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
+        let _in_flight = self.calls.clone();
         let Some(strike) = self.strike(call) else { return send.await };
         let mut ending = Ending { said: &self.said, how: CallEnd::GivenUp };
         match &strike {

@@ -52,7 +52,7 @@ async fn check(name: &'static str, test: &str) {
         StoreUnderTest::of(name, Traffic::Alone).await.cells(test).await
     };
     let cells = LocalSet::new().run_until(cells).await;
-    page::check(name, cells);
+    page::check(name, &cells);
     crate::faults::report::test(name, "faults::matrix::every_cell_matches_the_docs");
 }
 

@@ -6,29 +6,27 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
 
+use functional::aging::expire_lease;
 use pushonce::guard::{RunError, Skip, at_most_once};
 use pushonce::store::record::RunMode;
 use pushonce_testing::chaos::Chaos;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{Connection as _, Executor as _};
 
-use super::cell::{Cell, Leases};
+use super::cell::Cell;
 use super::column::Column;
 use super::faults::Fault;
 use super::rows::Row;
 use super::runner::{Cells, Link, RunningCells, cell, file};
 use super::{operator, steps};
+use crate::clock::slowly;
 use crate::faults::fixture::eventually;
 use crate::faults::site::Site;
 
 /// The role of a child, `killed` or `locks`, and the path of the file.
 const PART: &str = "PUSHONCE_TEST_FAULTS_PART";
 const READY: &str = "at the call";
-/// Short, because the next run waits for the lease of a killed process. But a third of `renewed` must be enough for
-/// all cells to reach their calls.
-const LEASES: Leases = Leases { plain: Duration::from_secs(12), renewed: Duration::from_secs(27) };
 
 /// In a child process, plays its role until the parent kills it.
 pub(crate) async fn play() {
@@ -43,12 +41,16 @@ pub(crate) async fn play() {
     for row in Row::ALL {
         let link = Link::InProcess(Chaos::new(site.store()));
         let member = column.member(row);
-        let cell = cell(&site, (row, Fault::Restarted), "", Some(member), &link, LEASES);
+        let cell = cell(&site, (row, Fault::Restarted), Some(member), &link);
         made.make(&cell, steps::make(cell.clone()));
     }
-    column.at_the_call().await;
-    println!("\n{READY}");
-    std::future::pending::<()>().await;
+    column.prepared().await;
+    slowly(async {
+        column.at_the_call().await;
+        println!("\n{READY}");
+        std::future::pending::<()>().await;
+    })
+    .await;
 }
 
 async fn lock(path: &str) {
@@ -96,7 +98,10 @@ pub(crate) async fn killed(test: &str, name: &str, site: &Site) -> Cells {
     let mut made = RunningCells::default();
     for row in Row::ALL {
         let link = Link::InProcess(Chaos::new(site.store()));
-        let cell = cell(site, (row, Fault::Restarted), "", None, &link, LEASES);
+        let cell = cell(site, (row, Fault::Restarted), None, &link);
+        if cell.direct.read(&cell.key).await.expect("the store responds").is_some() {
+            expire_lease(&cell.direct, &cell.key).await;
+        }
         made.make(&cell, found(cell.clone()));
     }
     made.cells().await

@@ -1,8 +1,6 @@
-//! Prints the table, and compares it with `faults.md`.
+//! Compares the cells with the table in `faults.md`, or writes them there.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::fs::{self, File};
 
 use super::STORES;
 use super::faults::Fault;
@@ -10,7 +8,7 @@ use super::rows::Row;
 use super::runner::Cells;
 
 const PAGE: &str = include_str!("faults.md");
-/// If this is set, the table in the docs is replaced.
+/// If this is set, each store replaces its column in the docs.
 const WRITE: &str = "PUSHONCE_FAULTS_WRITE";
 
 fn writes() -> bool {
@@ -29,29 +27,13 @@ pub(crate) fn is_whole() -> bool {
     functional::by_suite(writes(), true)
 }
 
-/// The finished columns. The last one prints the table.
-static COLUMNS: Mutex<BTreeMap<&'static str, Cells>> = Mutex::new(BTreeMap::new());
-
 /// Fails if a cell is empty, has failed, or differs from the docs.
-pub(crate) fn check(name: &'static str, cells: Cells) {
-    let wrong = wrong(name, &cells);
-    let is_taken = writes() && cells.values().all(Result::is_ok);
-    let mut columns = COLUMNS.lock().unwrap_or_else(PoisonError::into_inner);
-    columns.insert(name, cells);
-    if is_whole() && STORES.iter().all(|store| columns.contains_key(store)) {
-        let table = table(&columns);
-        println!("\n{table}");
-        keep(&table);
+pub(crate) fn check(name: &str, cells: &Cells) {
+    if writes() && cells.values().all(Result::is_ok) {
+        return write_column(name, cells);
     }
-    drop(columns);
-    let wrong = if is_taken { Vec::new() } else { wrong };
-    assert!(
-        wrong.is_empty(),
-        "{name}: {} cells are wrong:
-{}",
-        wrong.len(),
-        wrong.join("\n")
-    );
+    let wrong = wrong(name, cells);
+    assert!(wrong.is_empty(), "{name}: {} cells are wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
 
 /// The cells of a column that differ from the docs.
@@ -60,7 +42,7 @@ pub(crate) fn wrong(name: &str, cells: &Cells) -> Vec<String> {
     let all = Row::ALL.into_iter().flat_map(|row| Fault::ALL.map(|fault| (row, fault)));
     for (row, fault) in all.filter(|(row, fault)| is_made(name, *row, *fault)) {
         let said = said(cells, row, fault);
-        let expected = expected(name, row, fault);
+        let expected = expected(PAGE, name, row, fault);
         if expected.as_deref() != Some(&*said) {
             let expected = expected.unwrap_or_default();
             wrong.push(format!("{row}, {fault}: found `{said}`, the docs say `{expected}`"));
@@ -78,34 +60,51 @@ fn said(cells: &Cells, row: Row, fault: Fault) -> String {
 }
 
 /// The cell in the docs.
-pub(crate) fn expected(name: &str, row: Row, fault: Fault) -> Option<String> {
+fn expected(page: &str, name: &str, row: Row, fault: Fault) -> Option<String> {
     let column = 2 + STORES.iter().position(|store| *store == name)?;
     let begins = format!("| {row} | {fault} |");
-    let line = PAGE.lines().find(|line| line.starts_with(&begins))?;
+    let line = page.lines().find(|line| line.starts_with(&begins))?;
     line.trim_matches('|').split('|').nth(column).map(|cell| cell.trim().to_owned())
 }
 
-fn table(columns: &BTreeMap<&'static str, Cells>) -> String {
-    let mut lines = vec![format!("| step: call | fault | {} |", STORES.join(" | "))];
+/// The page with this store's column replaced.
+fn with_column(page: &str, name: &str, cells: &Cells) -> String {
+    let before = page.split("| step: call |").next().unwrap_or_default();
+    let mut lines = vec![format!("{before}| step: call | fault | {} |", STORES.join(" | "))];
     lines.push("|---".repeat(STORES.len() + 2) + "|");
     for row in Row::ALL {
         for fault in Fault::ALL {
-            let cells = STORES.iter().map(|store| said(&columns[store], row, fault));
-            lines.push(format!("| {row} | {fault} | {} |", cells.collect::<Vec<_>>().join(" | ")));
+            let cell = |store: &&str| {
+                if *store == name {
+                    said(cells, row, fault)
+                } else {
+                    expected(page, store, row, fault).unwrap_or_default()
+                }
+            };
+            lines.push(format!(
+                "| {row} | {fault} | {} |",
+                STORES.iter().map(cell).collect::<Vec<_>>().join(" | ")
+            ));
         }
     }
     lines.join("\n") + "\n"
 }
 
-/// Writes the table to the report, and to the docs if requested.
-fn keep(table: &str) {
-    if let Some(report) = std::env::var_os("PUSHONCE_TEST_REPORT") {
-        std::fs::create_dir_all(&report).expect("a directory for the report");
-        std::fs::write(Path::new(&report).join("faults.md"), table).expect("the report can be written");
-    }
-    if writes() {
-        let before = PAGE.split("| step: call |").next().unwrap_or_default();
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stores/faults/matrix/faults.md");
-        std::fs::write(page, format!("{before}{table}")).expect("the page can be written");
-    }
+fn write_column(name: &str, cells: &Cells) {
+    let path = functional::root().join("functional/tests/stores/faults/matrix/faults.md");
+    // The tests of the other stores write their columns from other processes.
+    let lock = File::open(&path).expect("the page exists");
+    lock.lock().expect("the page can be locked");
+    let page = fs::read_to_string(&path).expect("the page can be read");
+    fs::write(&path, with_column(&page, name, cells)).expect("the page can be written");
+}
+
+#[test]
+fn writing_a_column_changes_no_other() {
+    let cells = Cells::from([((Row::List, Fault::CutAfter), Ok("new"))]);
+    let page = with_column(PAGE, "redis", &cells);
+    assert_eq!(expected(&page, "redis", Row::List, Fault::CutAfter).as_deref(), Some("new"));
+    let without_column = |page| with_column(page, "redis", &Cells::new());
+    assert_eq!(without_column(&page), without_column(PAGE));
+    assert_eq!(with_column(PAGE, "no store", &cells), PAGE);
 }

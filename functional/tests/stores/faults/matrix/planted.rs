@@ -11,15 +11,14 @@ use super::cell::Cell;
 use super::faults::Fault;
 use super::injector::{Injection, Injector};
 use super::rows::Row;
-use super::runner::{Cells, LEASES, Link, RunningCells, Traffic, cell};
+use super::runner::{Cells, Link, RunningCells, Traffic, cell};
 use super::{page, steps};
 use crate::faults::site::Site;
 
 /// The failure of a cell after `tamper` has broken it.
 async fn failed(site: &Site, link: Link, row: Row, fault: Fault, tamper: impl FnOnce(&mut Cell)) -> String {
     let cells = async {
-        let mut cell =
-            Arc::into_inner(cell(site, (row, fault), "", None, &link, LEASES)).expect("the only reference");
+        let mut cell = Arc::into_inner(cell(site, (row, fault), None, &link)).expect("the only reference");
         tamper(&mut cell);
         let (cell, mut made) = (Arc::new(cell), RunningCells::default());
         made.make(&cell, steps::make(cell.clone()));

@@ -1,9 +1,12 @@
 //! Runs all cells of one store, with its server and its connections.
+//!
+//! A cell's text depends on which timeouts fire. So the clock is slowed whenever the test waits for the machine instead
+//! of for a fault.
 
 use pushonce::Store;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pushonce::key::IntoKey as _;
@@ -13,12 +16,13 @@ use tokio::task::{JoinError, JoinSet, spawn_local};
 use tokio::time::timeout;
 
 use super::batched::among_others;
-use super::cell::{Activity, Cell, Leases};
+use super::cell::{Activity, Cell};
 use super::column::{Column, Member};
 use super::faults::Fault;
 use super::injector::{Injection, Injector};
 use super::rows::Row;
 use super::{other_process, page, steps};
+use crate::clock::{slowly, slowly_while};
 use crate::faults::proxy::Proxy;
 use crate::faults::server::Server;
 use crate::faults::site::Site;
@@ -28,17 +32,11 @@ pub(crate) type CellResult = Result<&'static str, String>;
 pub(crate) type At = (Row, Fault);
 pub(crate) type Cells = BTreeMap<At, CellResult>;
 
-/// With these leases, the time limit of a claim (10 s) is longer than that of a call (5 s).
-pub(crate) const LEASES: Leases = Leases { plain: Duration::from_secs(30), renewed: Duration::from_secs(45) };
-
-/// How many cells run at once. Few, so that each call meets its deadline on a busy machine.
+/// How many cells run at once. Each has its own connections.
 const AT_ONCE: usize = 8;
 
 /// A cell that takes longer fails.
 const LONGEST: Duration = Duration::from_secs(300);
-
-/// How many cells are repeated at most. If more differ from the docs, a busy machine isn't the reason.
-const FEW: usize = 12;
 
 pub(crate) struct StoreUnderTest {
     name: &'static str,
@@ -77,7 +75,6 @@ impl StoreUnderTest {
 
     pub(crate) async fn cells(mut self, test: &str) -> Cells {
         let mut cells = self.each_alone(&Fault::OF_THE_WIRE).await;
-        self.once_more(&mut cells).await;
         cells.extend(match self.name {
             "memory" | "sqlite" => other_process::killed(test, self.name, &self.site).await,
             _ => self.column(Fault::Restarted, test).await,
@@ -91,36 +88,22 @@ impl StoreUnderTest {
 
     async fn each_alone(&self, faults: &[Fault]) -> Cells {
         let (mut made, turns) = (RunningCells::default(), Arc::new(Semaphore::new(AT_ONCE)));
+        let mut cells = Vec::new();
         for fault in faults.iter().copied() {
             for row in Row::ALL.into_iter().filter(|row| page::is_made(self.name, *row, fault)) {
                 let link = self.link().await;
-                let cell = cell(&self.site, (row, fault), "", None, &link, LEASES);
+                let cell = cell(&self.site, (row, fault), None, &link);
                 let (its, turns) = (cell.clone(), turns.clone());
                 made.make(&cell, async move {
                     // Cells that wait for a renewal cost nothing meanwhile.
                     let _turn = if row.is_slow() { None } else { turns.acquire().await.ok() };
                     steps::make(its).await
                 });
+                cells.push(Arc::downgrade(&cell));
             }
         }
-        made.cells().await
-    }
-
-    /// Repeats cells that differ from the docs, one at a time, because a busy machine may have missed a deadline. Cells
-    /// that failed a check are not repeated.
-    async fn once_more(&self, cells: &mut Cells) {
-        let differ = |(at, said): (&At, &CellResult)| {
-            let differs = said
-                .as_ref()
-                .is_ok_and(|said| page::expected(self.name, at.0, at.1).as_deref() != Some(*said));
-            differs.then_some(*at)
-        };
-        for at in cells.iter().filter_map(differ).take(FEW).collect::<Vec<_>>() {
-            let cell = cell(&self.site, at, "-once-more", None, &self.link().await, LEASES);
-            let mut made = RunningCells::default();
-            made.make(&cell, steps::make(cell.clone()));
-            cells.extend(made.cells().await);
-        }
+        let awaits_server = || cells.iter().filter_map(Weak::upgrade).any(|cell| cell.awaits_server());
+        slowly_while(awaits_server, made.cells()).await
     }
 
     /// Runs all cells at once, and injects a fault into their server.
@@ -128,25 +111,33 @@ impl StoreUnderTest {
         let (column, mut links, mut made) = (Column::of(fault), Vec::new(), RunningCells::default());
         for row in Row::ALL {
             let link = self.link().await;
-            let cell = cell(&self.site, (row, fault), "", Some(column.member(row)), &link, LEASES);
+            let cell = cell(&self.site, (row, fault), Some(column.member(row)), &link);
             made.make(&cell, steps::make(cell.clone()));
             links.push(link);
         }
-        column.at_the_call().await;
+        column.prepared().await;
         let mut lock = None;
         // Emulators lose their data in a restart, so only the connections break.
         let forgets = self.name.ends_with("-emulator") || self.name == "firestore-native";
-        match (fault, &mut self.server) {
-            (Fault::Restarted, Some(server)) if !forgets => server.kill(),
-            (Fault::Restarted, _) => links.iter().filter_map(Link::wire).for_each(|proxy| proxy.go_down()),
-            (_, Some(server)) => server.stop().await,
-            (_, None) if self.name == "sqlite" => lock = Some(other_process::locks(test, &self.site).await),
-            (_, None) => links.iter().filter_map(Link::wire).for_each(|proxy| proxy.fall_silent()),
-        }
+        slowly(async {
+            column.at_the_call().await;
+            match (fault, &mut self.server) {
+                (Fault::Restarted, Some(server)) if !forgets => server.kill(),
+                (Fault::Restarted, _) => {
+                    links.iter().filter_map(Link::wire).for_each(|proxy| proxy.go_down());
+                }
+                (_, Some(server)) => server.stop().await,
+                (_, None) if self.name == "sqlite" => {
+                    lock = Some(other_process::locks(test, &self.site).await);
+                }
+                (_, None) => links.iter().filter_map(Link::wire).for_each(|proxy| proxy.fall_silent()),
+            }
+        })
+        .await;
         column.strike();
         column.answered().await;
         match (fault, &mut self.server) {
-            (Fault::Restarted, Some(server)) if !forgets => server.restart().await,
+            (Fault::Restarted, Some(server)) if !forgets => slowly(server.restart()).await,
             (Fault::Stalled, Some(server)) => server.go_on(),
             _ => links.iter().filter_map(Link::wire).for_each(|proxy| proxy.come_back()),
         }
@@ -184,14 +175,7 @@ impl Link {
     }
 }
 
-pub(crate) fn cell(
-    site: &Site,
-    (row, fault): At,
-    time: &str,
-    member: Option<Member>,
-    link: &Link,
-    leases: Leases,
-) -> Arc<Cell> {
+pub(crate) fn cell(site: &Site, (row, fault): At, member: Option<Member>, link: &Link) -> Arc<Cell> {
     let (keys, admin, proxy): (Store, Store, _) = match link {
         Link::InProcess(chaos) => (chaos.clone().into(), site.store(), None),
         Link::Wire(proxy, traffic) => {
@@ -204,13 +188,13 @@ pub(crate) fn cell(
         }
     };
     // Its own consumer, so that a list has only this key.
-    let name = format!("{row:?}-{fault:?}{time}");
+    let name = format!("{row:?}-{fault:?}");
     let key = (&*format!("of-{name}"), &*name).into_key().expect("a key");
     let strike = link.strike(fault, member.as_ref());
     let lost = link.strike(Fault::CutAfter, None);
     let (direct, activity) = (site.store(), Activity::default());
     let store = Injector::new(keys, admin);
-    Arc::new(Cell { row, fault, key, leases, store, direct, proxy, member, lost, strike, activity })
+    Arc::new(Cell { row, fault, key, store, direct, proxy, member, lost, strike, activity })
 }
 
 /// Running cells.
@@ -222,7 +206,16 @@ impl RunningCells {
     pub(crate) fn make(&mut self, cell: &Arc<Cell>, how: impl Future<Output = &'static str> + 'static) {
         let at = (cell.row, cell.fault);
         let made = async { timeout(LONGEST, how).await.expect("the cell hangs") };
-        self.0.spawn_local(async move { (at, spawn_local(made).await.map_err(reason)) });
+        let member = cell.member.clone();
+        self.0.spawn_local(async move {
+            let result = spawn_local(made).await.map_err(reason);
+            if result.is_err()
+                && let Some(member) = member
+            {
+                member.fail();
+            }
+            (at, result)
+        });
     }
 
     pub(crate) async fn cells(self) -> Cells {

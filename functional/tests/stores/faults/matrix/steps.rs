@@ -5,21 +5,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use functional::aging::expire_lease;
 use pushonce::guard::{RunError, Skip, at_most_once};
 use pushonce::key::Key;
 use pushonce::store::record::{Ended, RunMode, State};
 use pushonce::{History, Lease, lock};
-use pushonce_testing::chaos::{self, Chaos, On};
+use pushonce_testing::chaos::Chaos;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::cell::Cell;
 use super::operator;
 use super::rows::Row;
+use crate::clock::RuntimeClock;
 use crate::faults::fixture::{assert_done, eventually, existing, settled};
+use crate::support::LONG_LEASE;
 
-/// The lease of the holder that is replaced.
-const OLD_LEASE: Duration = Duration::from_secs(3);
+/// Long enough that a server that fails during a renewal comes back in time.
+const RENEWED_LEASE: Duration = Duration::from_secs(45);
 
 pub(crate) async fn make(cell: Arc<Cell>) -> &'static str {
     let said = match cell.row {
@@ -72,9 +75,7 @@ async fn first_claim(cell: &Arc<Cell>) -> &'static str {
 async fn reclaim(cell: &Arc<Cell>, mode: RunMode) -> &'static str {
     // The old holder is still alive and tries to complete later.
     let old_holder = StaleHolder::holds(cell).await;
-    let lapsed =
-        async || cell.direct.read(&cell.key).await.ok().flatten().filter(|stored| stored.age > OLD_LEASE);
-    eventually("the lease expires", lapsed).await;
+    expire_lease(&cell.direct, &cell.key).await;
     cell.aim().await;
     let (said, (fence, history)) = claimed(cell, mode).await;
     assert!(fence > old_holder.fence, "the fence did not rise");
@@ -90,48 +91,36 @@ async fn reclaim(cell: &Arc<Cell>, mode: RunMode) -> &'static str {
 struct StaleHolder {
     fence: u64,
     back: oneshot::Sender<()>,
-    line: Arc<Chaos>,
     uncertain: Arc<AtomicBool>,
     ran: JoinHandle<Result<(), RunError>>,
 }
 
 impl StaleHolder {
-    /// Claims the key. Retries, because on a busy machine the claim may take longer than the short lease.
     async fn holds(cell: &Cell) -> Self {
-        eventually("a holder has the key", async || {
-            let (back, comes_back) = oneshot::channel::<()>();
-            let (holds, held) = oneshot::channel();
-            let uncertain = Arc::new(AtomicBool::new(false));
-            let is_uncertain = uncertain.clone();
-            let key = cell.key.clone();
-            let line = Chaos::new(cell.direct());
-            let (store, cut): (Store, _) = (line.clone().into(), line.clone());
-            let ran = tokio::spawn(async move {
-                lock(&key, &store)
-                    .lease(OLD_LEASE)
-                    .on_uncertain(move |_| is_uncertain.store(true, Ordering::SeqCst))
-                    .run_with(move |lease| async move {
-                        // The holder can neither renew its lease nor see its successor.
-                        cut.always(On::Renew, chaos::Fault::Fail);
-                        cut.always(On::Read, chaos::Fault::Fail);
-                        let _ = holds.send(lease.fence());
-                        Ok(comes_back.await?)
-                    })
-                    .await
-            });
-            let fence = held.await.ok()?;
-            Some(Self { fence, back, line, uncertain, ran })
-        })
-        .await
+        let (back, comes_back) = oneshot::channel::<()>();
+        let (holds, held) = oneshot::channel();
+        let uncertain = Arc::new(AtomicBool::new(false));
+        let is_uncertain = uncertain.clone();
+        // Another instance, because a store never takes a key from a run that it knows to be alive.
+        let store = Store::from(Chaos::new(cell.direct()));
+        let key = cell.key.clone();
+        let ran = tokio::spawn(async move {
+            lock(&key, &store)
+                .lease(LONG_LEASE)
+                .on_uncertain(move |_| is_uncertain.store(true, Ordering::SeqCst))
+                .run_with(move |lease| async move {
+                    let _ = holds.send(lease.fence());
+                    Ok(comes_back.await?)
+                })
+                .await
+        });
+        let fence = held.await.expect("the old holder gets the key");
+        Self { fence, back, uncertain, ran }
     }
 
     /// Lets the handler succeed. Returns whether the holder learned that it was replaced.
     async fn comes_back(self) -> bool {
-        // The completion must be sent before a read shows the successor.
-        self.line.next(On::Complete, chaos::Fault::Stall(Duration::ZERO));
         self.back.send(()).expect("the old holder waits");
-        eventually("its completion is sent", async || (!self.line.has_next()).then_some(())).await;
-        self.line.heal();
         self.ran.await.expect("the run panicked").expect("the run returns its success");
         self.uncertain.load(Ordering::SeqCst)
     }
@@ -139,28 +128,25 @@ impl StaleHolder {
 
 async fn renew(cell: &Arc<Cell>) -> &'static str {
     cell.aim().await;
-    let lease = cell.leases.renewed;
-    let ran = held(async || {
-        let worker = cell.clone();
-        let work = move |held: Lease| async move {
-            worker.store.struck().await;
-            worker.land().await;
-            // `left` rises once the holder knows of the renewal.
-            let renewed = async {
-                while held.left() <= lease * 2 / 3 {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            };
-            let said = tokio::select! {
-                () = renewed => "renewed",
-                () = held.lost() => "lost",
-            };
-            Ok((worker.work(RunMode::Lock, held).await.0, said))
+    let worker = cell.clone();
+    let work = move |held: Lease| async move {
+        worker.store.struck().await;
+        worker.land().await;
+        // `left` rises once the holder knows of the renewal.
+        let renewed = async {
+            while held.left() <= RENEWED_LEASE * 2 / 3 {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
         };
-        let uncertain = |key: &Key| panic!("{key} is uncertain");
-        lock(&cell.key, cell.store()).lease(lease).on_uncertain(uncertain).run_with(work).await
-    });
-    let ran = ran.await;
+        let said = tokio::select! {
+            () = renewed => "renewed",
+            () = held.lost() => "lost",
+        };
+        Ok((worker.work(RunMode::Lock, held).await.0, said))
+    };
+    let uncertain = |key: &Key| panic!("{key} is uncertain");
+    let store = cell.store().with_clock(Arc::new(RuntimeClock::new()));
+    let ran = lock(&cell.key, store).lease(RENEWED_LEASE).on_uncertain(uncertain).run_with(work).await;
     let (fence, said) = ran.expect("the run returns its success");
     assert_done(&cell.direct(), &cell.key, fence).await;
     assert_eq!(cell.runs(), 1, "the handler did not run once");
@@ -169,18 +155,15 @@ async fn renew(cell: &Arc<Cell>) -> &'static str {
 
 async fn complete(cell: &Arc<Cell>) -> &'static str {
     let uncertain = Arc::new(AtomicBool::new(false));
-    let ran = held(async || {
-        let (worker, is_uncertain) = (cell.clone(), uncertain.clone());
-        lock(&cell.key, cell.store())
-            .lease(cell.leases.plain)
-            .on_uncertain(move |_| is_uncertain.store(true, Ordering::SeqCst))
-            .run_with(move |lease| async move {
-                let (fence, _) = worker.clone().work(RunMode::Lock, lease).await;
-                worker.aim().await;
-                Ok(fence)
-            })
-            .await
-    });
+    let (worker, is_uncertain) = (cell.clone(), uncertain.clone());
+    let ran = lock(&cell.key, cell.store())
+        .lease(LONG_LEASE)
+        .on_uncertain(move |_| is_uncertain.store(true, Ordering::SeqCst))
+        .run_with(move |lease| async move {
+            let (fence, _) = worker.clone().work(RunMode::Lock, lease).await;
+            worker.aim().await;
+            Ok(fence)
+        });
     // The caller gets the success, even if it could not be recorded yet.
     let fence = ran.await.expect("the run returns its success");
     cell.answered().await;
@@ -190,16 +173,11 @@ async fn complete(cell: &Arc<Cell>) -> &'static str {
 }
 
 async fn release(cell: &Arc<Cell>) -> &'static str {
-    let failed = held(async || {
-        let worker = cell.clone();
-        lock(&cell.key, cell.store())
-            .lease(cell.leases.plain)
-            .run_with(move |lease| async move {
-                worker.clone().work(RunMode::Lock, lease).await;
-                worker.aim().await;
-                Err::<(), _>("no".into())
-            })
-            .await
+    let worker = cell.clone();
+    let failed = lock(&cell.key, cell.store()).lease(LONG_LEASE).run_with(move |lease| async move {
+        worker.clone().work(RunMode::Lock, lease).await;
+        worker.aim().await;
+        Err::<(), _>("no".into())
     });
     let failed = failed.await;
     assert!(matches!(&failed, Err(RunError::Work(error)) if error.to_string() == "no"), "{failed:?}");
@@ -212,18 +190,6 @@ async fn release(cell: &Arc<Cell>) -> &'static str {
     "released, then won"
 }
 
-/// Retries a claim, which comes before the fault and may fail on a busy machine.
-async fn held<T>(mut claim: impl AsyncFnMut() -> Result<T, RunError>) -> Result<T, RunError> {
-    loop {
-        match claim().await {
-            Err(RunError::Store(_) | RunError::Skipped(Skip::InProgress { .. })) => {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            ran => return ran,
-        }
-    }
-}
-
 async fn mark(cell: &Arc<Cell>) -> &'static str {
     cell.aim().await;
     let attempt = async |store: &Store| {
@@ -232,7 +198,7 @@ async fn mark(cell: &Arc<Cell>) -> &'static str {
             worker.enter();
             Ok(())
         };
-        at_most_once(&cell.key, store).lease(cell.leases.plain).run(work).await
+        at_most_once(&cell.key, store).lease(LONG_LEASE).run(work).await
     };
     let said = match attempt(&cell.store()).await {
         Ok(Some(())) => "won",
