@@ -1,7 +1,6 @@
 //! Leases are renewed while the work runs, and a holder notices when it has lost its lease.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::FutureExt as _;
@@ -111,26 +110,27 @@ async fn a_lease_is_renewed_after_an_outage() {
     assert_eq!((runs.count(), world.key_state("k").await), (0, Some(State::Done)));
 }
 
-/// Runs on real time and real threads, because the handler blocks its thread.
+/// Renewals run on real time and real threads, because the handler blocks its thread. The lease ages only when the test
+/// moves the store's clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_that_blocks_its_thread_keeps_its_lease() {
-    let (world, lease) = (World::on(Arc::new(pushonce::store::SystemClock)), Duration::from_millis(600));
-    let blocking = world.lock("k").lease(lease).run(async move {
-        std::thread::sleep(lease * 4);
-        Ok(())
-    });
-    let holder = tokio::spawn(blocking);
+    let (world, clock) = World::manual();
+    let lease = Duration::from_millis(300);
+    let (finish, is_finished) = std::sync::mpsc::channel();
+    let holder = tokio::spawn(world.lock("k").lease(lease).run(async move { Ok(is_finished.recv()?) }));
     world.until("k", State::Claimed).await;
-    let (claimed, began) = (world.record("k").await.unwrap().token, std::time::Instant::now());
-    let deadline = Deadline::until("the holder has finished");
-    while !holder.is_finished() {
-        deadline.check();
-        if began.elapsed() > lease {
-            assert_ne!(world.record("k").await.unwrap().token, claimed, "never renewed");
+    let deadline = Deadline::until("the lease is renewed");
+    // Four leases in all.
+    for _ in 0..12 {
+        clock.advance(lease / 3);
+        let before = world.record("k").await.unwrap().token;
+        while world.record("k").await.unwrap().token == before {
+            deadline.check();
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        assert!(world.lock("k").run(async { Ok(()) }).await.is_err() || holder.is_finished());
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        assert_in_progress(world.lock("k").run(async { Ok(()) }).await);
     }
+    finish.send(()).unwrap();
     holder.await.unwrap().unwrap();
 }
 
@@ -138,11 +138,12 @@ async fn a_handler_that_blocks_its_thread_keeps_its_lease() {
 #[test]
 fn a_handler_that_blocks_after_a_wait_keeps_its_lease() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
-    let (world, lease) = (World::on(Arc::new(pushonce::store::SystemClock)), Duration::from_millis(600));
+    let (world, _clock) = World::manual();
+    let lease = Duration::from_millis(600);
     let (renewed, is_renewed) = std::sync::mpsc::channel();
     let holder = runtime.spawn(world.lock("k").lease(lease).run(async move {
         tokio::time::sleep(lease / 20).await;
-        Ok(is_renewed.recv_timeout(Duration::from_secs(60))?)
+        Ok(is_renewed.recv()?)
     }));
     let mut tokens = HashSet::new();
     let deadline = Deadline::until("the holder has finished");
@@ -161,7 +162,7 @@ fn a_handler_that_blocks_after_a_wait_keeps_its_lease() {
 #[tokio::test]
 async fn a_blocked_runtime_is_logged() {
     let (log, _guard) = Log::capture();
-    let world = World::on(Arc::new(pushonce::store::SystemClock));
+    let (world, _clock) = World::manual();
     let lease = Duration::from_millis(300);
     let blocking = async {
         std::thread::sleep(Duration::from_millis(1500));

@@ -171,7 +171,7 @@ async fn the_route_holds_back_a_message_that_is_older_than_its_own_ttl() {
     assert_eq!(shop.runs(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crashed_key_without_an_origin_holds_back_the_messages_of_its_time() {
     let ((world, clock), letter) = (World::manual(), forwarded("d-1"));
     clock.advance(600 * SECOND);

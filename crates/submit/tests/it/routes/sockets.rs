@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::fixture::World;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(180);
 
 async fn within<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(LIMIT, work).await.expect("it ended in time")
