@@ -92,7 +92,7 @@ const CASES: [(&str, &str); 63] = [
     ("a step is removed, and an accepted one is retried", "check log~ @day; log @day"),
 ];
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_table_of_findings_is_current() {
     let mut table = "| case | runs | result |\n|---|---|---|\n".to_owned();
     for (name, runs) in CASES {
@@ -184,7 +184,7 @@ fn with_fault(rng: &mut Rng, parts: &[String]) -> String {
     words.join(" ")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deploy_that_renames_nothing_lists_nothing() {
     for seed in 0..functional::by_suite(200, 20_000) {
         let (rng, mut event, mut runs) = (&mut Rng::new(seed), Scripted::new(), Vec::new());
@@ -216,7 +216,7 @@ async fn a_deploy_that_renames_nothing_lists_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_step_that_is_renamed_during_a_sleep_is_listed_once() {
     for seed in 0..functional::by_suite(100, 10_000) {
         let (rng, mut event, mut runs) = (&mut Rng::new(seed), Scripted::new(), Vec::new());

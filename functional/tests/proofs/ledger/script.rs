@@ -11,12 +11,19 @@ use pushonce::__private::timer::Manual;
 use pushonce::error::StepError;
 use pushonce::inbox::{Finding, Inbox};
 use pushonce::key::IntoKey as _;
+use pushonce::store::Memory;
 use pushonce::{Ack, IdempotentLayer, Lease, Store};
-use pushonce_testing::Push;
 use pushonce_testing::support::deadline::Deadline;
+use pushonce_testing::{Push, TokioClock};
 use tower::ServiceExt as _;
 
 const HOUR: Duration = Duration::from_secs(3600);
+
+/// A store on tokio's paused clock, so that no lease or timeout depends on the machine's speed.
+pub(super) fn paused_store() -> Store {
+    let clock = Arc::new(TokioClock::new());
+    Store::new(Memory::with_clock(clock.clone())).with_clock(clock)
+}
 
 pub(super) struct Scripted {
     script: Arc<Mutex<String>>,
@@ -35,7 +42,7 @@ impl Scripted {
 
     /// The route has two paths, `/` and `/other`.
     pub(super) fn with(options: fn(IdempotentLayer) -> IdempotentLayer, push: Push) -> Self {
-        let (script, store) = (Arc::<Mutex<String>>::default(), Store::memory());
+        let (script, store) = (Arc::<Mutex<String>>::default(), paused_store());
         let current = script.clone();
         let handler = async move |lease: Lease| -> pushonce::Result {
             let script = current.lock().unwrap().clone();
@@ -90,6 +97,8 @@ impl Scripted {
     }
 
     pub(super) async fn signal(&self, name: &str) {
+        // The audit orders signals by their time, so move the paused clock.
+        tokio::time::advance(Duration::from_millis(1)).await;
         self.inbox.signal(&("shop", "m").into_key().unwrap(), name, &()).await.unwrap();
     }
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 use axum::{Router, routing::post};
 use pushonce::inbox::{Cancelled, Inbox, ReplayOutcome, SignalError};
 use pushonce::key::{IntoKey as _, json_pointer, message_id};
-use pushonce::{Ack, IdempotentLayer, Lease, Store};
+use pushonce::{Ack, IdempotentLayer, Lease};
 use pushonce_core::__private::Mailbox;
 use pushonce_testing::{ManualTimer, Push};
 use serde_json::json;
 
-use super::script::Scripted;
+use super::script::{Scripted, paused_store};
 use crate::simulation::rng::Rng;
 
 fn version(number: u32, id: &str) -> Push {
@@ -44,7 +44,7 @@ fn seeds() -> impl Iterator<Item = (u64, Rng)> {
     (0..functional::by_suite(60, 5000)).map(|seed| (seed, Rng::new(seed)))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replaced_event_is_a_finding_only_if_it_was_between_two_steps() {
     for (seed, mut rng) in seeds() {
         let (words, last) = (draw_words(&mut rng), rng.pick(&["last!", "!", "X", "@last"]));
@@ -71,7 +71,7 @@ async fn a_replaced_event_is_a_finding_only_if_it_was_between_two_steps() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_newer_version_under_a_waiting_key_stays_listed() {
     for (seed, mut rng) in seeds() {
         let (words, number) = (draw_words(&mut rng), rng.pick(&[1, 2, 3]));
@@ -91,7 +91,7 @@ async fn only_a_newer_version_under_a_waiting_key_stays_listed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_newer_version_runs_once_its_advice_is_followed() {
     let mut event = Scripted::with(by_state, version(1, "m"));
     event.run("mail @silence").await;
@@ -110,7 +110,7 @@ async fn a_newer_version_runs_once_its_advice_is_followed() {
     assert_eq!(event.inbox.failures().await.unwrap().found.len(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_run_with_another_paths_steps_is_a_finding_unless_they_share_on_purpose() {
     for (seed, mut rng) in seeds() {
         let (is_shared, path, steps) = (rng.chance(0.3), rng.pick(&["/", "/other"]), rng.pick(&["", "call"]));
@@ -124,7 +124,7 @@ async fn a_run_with_another_paths_steps_is_a_finding_unless_they_share_on_purpos
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_key_that_no_event_can_have_is_refused() {
     type Options = fn(IdempotentLayer) -> IdempotentLayer;
     let rules: [(Options, usize); 4] = [
@@ -148,7 +148,7 @@ async fn only_a_key_that_no_event_can_have_is_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_signal_after_its_timeout_is_shown_as_late() {
     for (seed, mut rng) in seeds() {
         let (mut words, mut event, is_late) = (draw_words(&mut rng), Scripted::new(), rng.chance(0.5));
@@ -164,11 +164,11 @@ async fn only_a_signal_after_its_timeout_is_shown_as_late() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_list_is_refused_before_its_first_item_or_runs_whole() {
     for (seed, mut rng) in seeds() {
         let items: Vec<_> = (0..rng.below(8)).map(|_| rng.below(12)).collect();
-        let (store, billed) = (Store::memory(), Arc::new(Mutex::new(Vec::new())));
+        let (store, billed) = (paused_store(), Arc::new(Mutex::new(Vec::new())));
         let (list, noted) = (items.clone(), billed.clone());
         let handler = async move |lease: Lease| -> pushonce::Result {
             let work = async |item, _| {
@@ -187,10 +187,10 @@ async fn a_list_is_refused_before_its_first_item_or_runs_whole() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_newest_deferred_version_acts_unless_it_is_cancelled() {
     for (seed, mut rng) in seeds() {
-        let (store, reminded) = (Store::memory(), Arc::new(Mutex::new(Vec::new())));
+        let (store, reminded) = (paused_store(), Arc::new(Mutex::new(Vec::new())));
         let noted = reminded.clone();
         let handler = async move |lease: Lease| -> pushonce::Result {
             lease.sleep("due", Duration::from_secs(3600)).await?;

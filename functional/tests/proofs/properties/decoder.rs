@@ -202,7 +202,7 @@ fn ask(push: &Push) -> Result<bool, TestCaseError> {
 /// Counts the cases that can be decoded.
 fn decoding(pushes: &impl Strategy<Value = Push>) -> u32 {
     let decoded = Cell::new(0);
-    let config = Config { cases: CASES, failure_persistence: None, ..Config::default() };
+    let config = Config { cases: CASES, ..super::seeded() };
     TestRunner::new(config)
         .run(pushes, |push| {
             decoded.set(decoded.get() + u32::from(ask(&push)?));
@@ -221,6 +221,8 @@ fn no_input_panics() {
 }
 
 proptest! {
+    #![proptest_config(super::seeded())]
+
     #[test]
     fn valid_trace_headers_are_read_back(id in 1..=u128::MAX, span in 1..=u64::MAX, flags: u8) {
         let w3c = Trace::from_traceparent(&format!("00-{id:032x}-{span:016x}-{flags:02x}"));

@@ -1,4 +1,4 @@
-//! Property tests. `PUSHONCE_SEED` chooses other cases for those that use [`seeded`].
+//! Property tests. Their seed is fixed, and `PUSHONCE_SEED` chooses other cases.
 
 mod decoder;
 mod digest;

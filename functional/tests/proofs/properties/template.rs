@@ -8,7 +8,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use pushonce::sender::{Encoding, SignedWebhook};
+use pushonce::store::Clock as _;
 use pushonce_core::key::hex;
+use pushonce_testing::ManualClock;
 use pushonce_testing::support::hmac::signature;
 use serde_json::json;
 
@@ -24,7 +26,8 @@ proptest! {
         spelling in 0..3,
         cut: Index,
     ) {
-        let (body, now) = (json!({ "token": token }).to_string(), UNIX_EPOCH.elapsed().unwrap().as_secs().to_string());
+        let body = json!({ "token": token }).to_string();
+        let now = ManualClock::new().wall().duration_since(UNIX_EPOCH).unwrap().as_secs().to_string();
         let placeholders =
             [("{body}", &*body), ("{time}", &now), ("{method}", "POST"), ("{/token}", &token), ("{query:q}", "1")];
         let (mut template, mut text) = ("{time}".to_owned(), now.clone());

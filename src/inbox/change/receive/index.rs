@@ -45,7 +45,8 @@ struct Keys {
 }
 
 /// Stored messages without their data, by the hashes of their subscription and publish time, and their length.
-type Messages = HashMap<(u32, u32, u64), Vec<Listed>>;
+/// The map is ordered, so that a command makes the same store calls in the same order each time.
+type Messages = BTreeMap<(u32, u32, u64), Vec<Listed>>;
 
 /// Only what tells twins apart, because a command keeps one for every stored message.
 #[derive(Debug)]

@@ -1,17 +1,22 @@
 //! A guarded route `/{tenant}` that responds with its key.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::body::Body;
 use axum::routing::post;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::BodyExt as _;
+use pushonce::store::Memory;
 use pushonce::{IdempotentLayer, Lease, Store};
+use pushonce_testing::ManualClock;
 use tower::ServiceExt as _;
 
-/// A layer on an empty store.
+/// A layer on an empty store, whose clock stands still.
 pub(crate) fn layer() -> IdempotentLayer {
-    IdempotentLayer::new("fuzzed", Store::memory())
+    let clock = Arc::new(ManualClock::new());
+    IdempotentLayer::new("fuzzed", Store::new(Memory::with_clock(clock.clone())).with_clock(clock))
 }
 
 /// Returns the response's status and body.
