@@ -4,6 +4,8 @@ use futures_util::future::try_join_all;
 
 use super::decide::{Arrival, Candidate, Keys, Request, Snapshot};
 use crate::document::read_key;
+use crate::inbox::state::rerun::{Rerun, rerun};
+use crate::inbox::storage::progress::Binding;
 use crate::inbox::storage::records;
 use crate::inbox::storage::request::StoredRequest;
 use crate::inbox::storage::wait::WaitReason;
@@ -102,6 +104,15 @@ async fn both_keys(
         None => Ok(None),
     };
     let (mut stored, mut current) = tokio::try_join!(read(stored), read(current))?;
+    // A late copy of a restarted event inherits the restart's key. A deferred copy hasn't read its usual key on arrival,
+    // so its wake must look for a cancel there.
+    let is_deferred = request.meta.wait.as_ref().is_some_and(|wait| wait.reason == WaitReason::Deferred);
+    if current.is_none() && writer.is_wake() && is_deferred && request.binding() == Binding::Restart {
+        let is_cancelled =
+            |key: &Stored| key.record.is_cancelled() && rerun(Some(key), request) == Rerun::Done;
+        current =
+            read(request.named_key()).await?.filter(|usual| usual.record.as_ref().is_some_and(is_cancelled));
+    }
     if stored.is_some() && current.as_ref().is_some_and(Candidate::has_steps) {
         for candidate in stored.iter_mut().chain(&mut current) {
             let Some(key) = &candidate.record else { continue };

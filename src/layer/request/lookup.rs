@@ -4,6 +4,7 @@ use futures_util::future::try_join_all;
 
 use super::{RequestWriter, identity};
 use crate::inbox::storage::marker::Marker;
+use crate::inbox::storage::progress::Binding;
 use crate::inbox::storage::records::{self, RequestRecord, id_of_key};
 use crate::inbox::storage::request::StoredRequest;
 use crate::layer::read::key::Event;
@@ -41,7 +42,13 @@ impl RequestWriter {
         let older = self.bytewise_ids(event).into_iter().filter(|id| may_be_bytewise || is_named(id));
         let ids = identity::ids(arrived).into_iter().chain(older).map(|id| (Space::Requests, id));
         let letter = event.key().map(id_of_key).filter(is_named).map(|id| (Space::Letters, id));
-        let others = self.read_same_event(arrived, ids.chain(letter).collect()).await?;
+        let correction = key.and_then(|key| self.id_as_correction(event, key));
+        let places = ids.chain(letter).chain(correction.clone().map(|id| (Space::Requests, id)));
+        let mut others = self.read_same_event(arrived, places.collect()).await?;
+        // A skipped event stays apart from its copies, unless a replay has run it under the key.
+        others.retain(|found| {
+            Some(&found.id) != correction.as_ref() || (found.has_run() && found.binding() == Binding::Named)
+        });
 
         let earlier = match others.iter().find(|found| found.is_open() || found.is_discarded()) {
             Some(found) if found.is_open() || self.discard_stands(found, event).await? => found.clone(),

@@ -13,7 +13,7 @@ use crate::inbox::storage::upsert::{Merge, upsert};
 use crate::layer::read::key::Event;
 use crate::layer::read::per_route::without_route;
 use crate::layer::rejection::Rejection;
-use pushonce_core::__private::OtherWork;
+use pushonce_core::__private::{KeyHistory, OtherWork};
 use pushonce_core::key::spaces::Space;
 use pushonce_core::lease::Status;
 use pushonce_core::store::{StoreError, Stored};
@@ -44,7 +44,10 @@ impl RequestWriter {
         else {
             return Err(Rejection::NotKept);
         };
-        if self.head.has_parameters && other == OtherWork::Route {
+        // After a new key rule, only the event's own request leads its copies to the steps under the earlier key.
+        let has_earlier_steps =
+            self.open_record().is_some_and(|own| own.has_run() && own.meta.rule != self.config.rule_tag());
+        if (self.head.has_parameters && other == OtherWork::Route) || has_earlier_steps {
             return Ok(self.list_under_usual_id(event, other).await?);
         }
         let mut request: StoredRequest = self.arrived(event).clone();
@@ -144,8 +147,8 @@ impl RequestWriter {
         }
     }
 
-    /// Whether the event was skipped under this key, which is free again, and an operator has since restarted it. A run under
-    /// this key would repeat the steps of that restart.
+    /// Whether the event was skipped under this key, which is free again, and an operator has since replayed it. A run under
+    /// this key would repeat the steps of that replay.
     pub(in crate::layer) async fn has_left_key(
         &self,
         event: &Event,
@@ -160,11 +163,25 @@ impl RequestWriter {
         let skipped =
             records::read(&self.config.store, Space::Requests, &self.skipped_id(event, OtherWork::Event))
                 .await?;
-        Ok(match skipped.filter(|skipped| skipped.binding() == Binding::Restart) {
+        // A correction has run under this very key, and other work has replaced its steps since.
+        let is_replaced = |skipped: &RequestRecord| {
+            skipped.has_run() && !skipped.is_done() && own.has_content_of(&key.record) == Some(false)
+        };
+        Ok(match skipped.filter(|skipped| skipped.binding() == Binding::Restart || is_replaced(skipped)) {
             Some(done) if done.is_done() => done.read_work_key().await?.is_some_and(|own| own.is_in_use()),
             Some(skipped) => skipped.is_open() || self.discard_stands(&skipped, event).await?,
             None => false,
         })
+    }
+
+    /// The id under which the event was skipped, if the key names that request and has since become the event's own.
+    pub(super) fn id_as_correction(&self, event: &Event, key: &Stored) -> Option<String> {
+        let history = KeyHistory::of(&key.record);
+        if self.identity.content.is_none() || !history.is_work_of(&self.arrived(event).name()?) {
+            return None;
+        }
+        let id = self.skipped_id(event, OtherWork::Event);
+        history.into_requests().contains(&id).then_some(id)
     }
 
     /// All copies of an event get one id, so that an operator can't run it twice.

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::routing::post;
 use http::Request;
 use pushonce::inbox::{ReplayOutcome, Signalled};
+use pushonce::layer::PayloadCheck;
 use pushonce::publish::Topic;
 use pushonce::store::Backend as _;
 use pushonce::store::Force;
@@ -263,6 +264,72 @@ async fn a_copy_that_finds_the_key_free_repeats_nothing_of_its_restart() {
         shop.ids.take();
         assert_eq!(order("4", "cove").send(&app).await.status, 200);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_copy_of_a_discarded_correction_does_not_run() {
+    for (options, is_reused) in KINDS.into_iter().flat_map(|options| [(options, false), (options, true)]) {
+        let (world, shop) = (World::paused(), Shop::default());
+        let app = shop.app(options(world.layer().key("/id")));
+        let right = order("2", "right");
+        shop.set_broken(0, true);
+        assert_eq!(statuses(&app, [&order("1", "wrong"), &right]).await, [500, 204]);
+        let listed = world.failures().await.into_iter().find(|failure| failure.can_correct).unwrap();
+        let id = listed.request.unwrap().id;
+        let replayed = world.inbox().replay(&id).as_correction().send(app.clone()).await.unwrap();
+        assert_eq!(replayed.outcome, ReplayOutcome::Failed);
+        let _ = world.inbox().discard(&id).await.unwrap();
+        shop.set_broken(0, false);
+        shop.ids.take();
+        if is_reused {
+            sleep(8 * DAY).await;
+            assert_eq!(order("3", "later").send(&app).await.status, 200);
+        }
+        shop.take();
+        sleep(8 * DAY).await;
+        assert_eq!(statuses(&app, [&right]).await, [204]);
+        assert_eq!(shop.take(), "");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_stops_a_deferred_copy_of_a_restarted_event() {
+    let (world, shop) = (World::paused(), Shop::default());
+    let app = shop.app(world.layer().key("/id").deferred());
+    let timer = ManualTimer::new(&app);
+    let bolt = order("2", "bolt");
+    assert_eq!(order("1", "acme").send(&app).await.status, 202);
+    timer.skip().await;
+    assert_eq!(bolt.send(&app).await.status, 202);
+    timer.skip().await;
+    let replay = world.inbox().replay(world.failure().await.request.unwrap().id);
+    assert_eq!(replay.from_start().send(app.clone()).await.unwrap().outcome, ReplayOutcome::Succeeded);
+    assert_eq!(shop.take(), "a charge acme, a ship acme, a charge bolt, a ship bolt");
+
+    sleep(8 * DAY).await;
+    let _ = world.inbox().cancel(&key("1001")).await.unwrap();
+    shop.ids.take();
+    assert_eq!(bolt.send(&app).await.status, 202);
+    timer.skip().await;
+    assert_eq!((shop.take().as_str(), world.listed().await), ("", 0));
+}
+
+#[tokio::test]
+async fn a_retry_that_is_listed_under_its_earlier_key_keeps_its_steps() {
+    let (world, shop) = (World::new(), Shop::default());
+    let layer = || world.layer().keep_requests().payload_check(PayloadCheck::Off);
+    let acme = order("1", "acme").publish_time("2026-01-01T00:00:01Z");
+    let bolt = order("2", "bolt").publish_time("2026-01-01T00:00:02Z");
+    shop.set_broken(0, true);
+    assert_eq!(statuses(&shop.app(layer().key("/id")), [&acme, &bolt]).await, [500, 500]);
+    shop.set_broken(0, false);
+
+    let app = shop.app(layer());
+    assert_eq!(statuses(&app, [&acme, &acme]).await, [204, 204]);
+    let mut listed = world.letters().await.into_iter();
+    let held = listed.find(|letter| letter.source_message_id.as_deref() == Some("1")).unwrap();
+    assert_eq!(world.inbox().replay(held.id).send(app).await.unwrap().outcome, ReplayOutcome::Succeeded);
+    assert_eq!(shop.take(), "a charge acme, a ship acme");
 }
 
 #[tokio::test]
