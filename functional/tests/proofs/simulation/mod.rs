@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use faults::Plant;
 use invariants::Violation;
-use totals::Totals;
+use totals::{Seen, Totals};
 use world::World;
 
 /// Enough to exercise every case. The long suite runs 10,000.
@@ -110,6 +110,18 @@ fn the_rules_hold_in_random_schedules() {
     assert!(broken.is_empty(), "the seeds {seeds:?} broke rules; repeat one with PUSHONCE_SEED=<seed>");
     if count >= SCHEDULES {
         assert!(totals.missing().is_empty(), "never exercised: {:?}", totals.missing());
+    }
+}
+
+#[test]
+fn a_retry_is_held_back_after_other_work_has_taken_its_key() {
+    for seed in [1236, 7820, 9907] {
+        let played = play(seed, None, false);
+        assert_eq!(played.violations, [], "seed {seed}");
+        assert!(
+            played.totals.count(Seen::HeldBack) > 0,
+            "seed {seed} holds nothing back: find one that does"
+        );
     }
 }
 

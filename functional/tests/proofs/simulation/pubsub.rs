@@ -1,15 +1,17 @@
-//! The simulated Pub/Sub. It delivers a message until it is acked or goes to the dead-letter topic.
+//! The simulated Pub/Sub. It delivers a message until it is acked, is held back or goes to the dead-letter topic.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use pushonce::key::{IntoKey as _, Key};
+use pushonce::store::Clock as _;
 use tokio::time::Instant;
 
+use crate::simulation::invariants::Delivered;
 use crate::simulation::schedule::{Message, secs};
 use crate::simulation::service::{consumer, push, sent};
 use crate::simulation::totals::Seen;
-use crate::simulation::world::World;
+use crate::simulation::world::{Inner, World};
 
 /// Delivers one message until its end.
 pub(crate) async fn published(world: Arc<World>, message: Message) {
@@ -25,6 +27,10 @@ pub(crate) async fn published(world: Arc<World>, message: Message) {
             world.seen(Seen::AckLost);
         } else if acked {
             world.seen(Seen::Acked);
+            break;
+        }
+        // Only an operator is sure to end a hold.
+        if world.inner().ledger.held.remove(&message.id) && !world.chaotic() {
             break;
         }
         if world.schedule.attempts.is_some_and(|most| attempt >= most) {
@@ -61,7 +67,13 @@ async fn delivered(world: &Arc<World>, message: &Message) -> bool {
     let delivery = {
         let ledger = &mut world.inner().ledger;
         ledger.totals.add(Seen::Deliveries);
-        ledger.delivered.push(Instant::now());
+        let key = message.key.clone();
+        ledger.delivered.push(Delivered {
+            at: Instant::now(),
+            wall: instance.wall(),
+            message: message.id,
+            key,
+        });
         ledger.delivered.len() as u64 - 1
     };
     world.trace("delivers", &message.key, delivery);
@@ -77,6 +89,12 @@ async fn delivered(world: &Arc<World>, message: &Message) -> bool {
         return false;
     };
     world.trace(&outcome, &message.key, delivery);
+    if outcome == "conflict" {
+        let Inner { ledger, records, .. } = &mut *world.inner();
+        ledger.held_back(&world.schedule, records, delivery, status);
+        ledger.held.insert(message.id);
+        return false;
+    }
     let route = world.schedule.route;
     let key: Key = (consumer(route), message.key.as_str()).into_key().unwrap();
     world.inner().ledger.answered(route, &key, delivery, status, &outcome);

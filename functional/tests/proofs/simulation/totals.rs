@@ -61,6 +61,7 @@ seen!(
     DeadLettered,
     AckLost,
     Twins,
+    HeldBack,
 );
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,15 +76,19 @@ impl Totals {
         self.0[seen as usize] += 1;
     }
 
+    pub(crate) fn count(&self, seen: Seen) -> u64 {
+        self.0[seen as usize]
+    }
+
     pub(crate) fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0) {
             *mine += theirs;
         }
     }
 
-    /// The events that never happened.
+    /// The events that never happened. A hold is too rare to be expected, so it has stored seeds instead.
     pub(crate) fn missing(&self) -> Vec<Seen> {
-        ALL.iter().copied().filter(|seen| self.0[*seen as usize] == 0).collect()
+        ALL.iter().copied().filter(|seen| self.0[*seen as usize] == 0 && *seen != Seen::HeldBack).collect()
     }
 }
 

@@ -6,9 +6,9 @@ mod runs;
 mod steps;
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use pushonce::key::Key;
 use pushonce::store::record::{Progress, Record, State};
@@ -64,7 +64,9 @@ pub(crate) enum Rule {
     ChunksAreIntact,
     /// An abandoned claim doesn't hold its key.
     AbandonedIsUndone,
-    /// Every message is acked or dead-lettered in the end.
+    /// A retry gets 409 only if it is stored, is a ttl old by the instances' clocks, and shares its key with another message.
+    HoldHasCause,
+    /// Every message is acked, dead-lettered or held back in the end.
     EveryMessageEnds,
 }
 
@@ -91,6 +93,16 @@ struct Run {
     delivery: u64,
     instance: usize,
     end: Option<(End, Instant)>,
+}
+
+/// The beginning of a delivery.
+#[derive(Debug)]
+pub(crate) struct Delivered {
+    pub(crate) at: Instant,
+    /// The same time by its instance's wall clock.
+    pub(crate) wall: SystemTime,
+    pub(crate) message: usize,
+    pub(crate) key: String,
 }
 
 /// A claim that landed.
@@ -155,8 +167,9 @@ pub(crate) struct Ledger {
     pub(crate) totals: Totals,
     pub(crate) violations: Vec<Violation>,
     runs: Vec<Run>,
-    /// When each delivery began.
-    pub(crate) delivered: Vec<Instant>,
+    pub(crate) delivered: Vec<Delivered>,
+    /// The messages whose current attempt was held back.
+    pub(crate) held: BTreeSet<usize>,
     /// When the last freeze ended. A push that comes at that moment may be handled before the work that was frozen.
     pub(crate) thawed: Option<Instant>,
     keys: BTreeMap<Key, Log>,
@@ -177,6 +190,7 @@ impl Ledger {
             violations: Vec::new(),
             runs: Vec::new(),
             delivered: Vec::new(),
+            held: BTreeSet::new(),
             thawed: None,
             keys: BTreeMap::new(),
             won: BTreeMap::new(),

@@ -2,6 +2,8 @@
 
 use pushonce::key::Key;
 use pushonce::store::record::State;
+use pushonce_core::key::spaces::Space;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{End, Health, Ledger, QUIET, Records, Rule, UNDOING, finished};
@@ -39,6 +41,29 @@ impl Ledger {
         // A mutex records nothing, and `at_most_once` has recorded its mark before the work.
         if outcome == "ran" && !mine && !route.marks() && route != Route::MutexVerb {
             self.violated(Rule::RanIsRecorded, said);
+        }
+    }
+
+    /// Checks the outcome `conflict`. After its ttl, a retry whose key another message has taken could repeat its steps. So it
+    /// is nacked, and stays stored for an operator.
+    pub(crate) fn held_back(&mut self, schedule: &Schedule, records: &Records, delivery: u64, status: u16) {
+        let own = &self.delivered[delivery as usize];
+        let is_old = self.delivered[..delivery as usize]
+            .iter()
+            .any(|earlier| earlier.message == own.message && earlier.wall + schedule.ttl <= own.wall);
+        let has_rival =
+            self.delivered.iter().any(|other| other.key == own.key && other.message != own.message);
+        let has_run = self.runs.iter().any(|run| run.delivery == delivery);
+        let is_stored = records.iter().any(|(key, entry)| {
+            let request: Value = serde_json::from_slice(&entry.record.data).unwrap_or_default();
+            *key.consumer() == Space::Requests.consumer()
+                && request["state"] == "kept"
+                && request["source_message_id"] == format!("m{}", own.message)
+        });
+        self.totals.add(Seen::HeldBack);
+        if !(status == 409 && is_old && has_rival && is_stored && !has_run) {
+            let text = format!("{}: delivery {delivery} was answered {status} conflict", own.key);
+            self.violated(Rule::HoldHasCause, text);
         }
     }
 

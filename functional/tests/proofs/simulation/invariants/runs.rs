@@ -83,7 +83,7 @@ impl Ledger {
         let recorded = self.keys.get(key).is_some_and(|log| log.recorded.contains(&run.fence));
         // The instance knows it once the entity is released, at most five seconds later.
         let known_from = if schedule.route == Route::Serialize { at + secs(5) } else { at };
-        let delivered = self.delivered[*delivery as usize];
+        let delivered = self.delivered[*delivery as usize].at;
         let known = !recorded && run.instance == *instance && delivered > known_from;
         let known = known && Some(delivered) != self.thawed;
         known && !matches!(schedule.route, Route::MutexVerb | Route::AtMostOnce | Route::AtMostOnceVerb)
