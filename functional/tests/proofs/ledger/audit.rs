@@ -1,5 +1,6 @@
 //! Compares the book with the operator's listing and with the store's raw records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,6 +117,10 @@ impl World {
             self.audit_signals(&events, &text).await;
         }
         self.audit_statuses(&requests, listed.as_ref()).await;
+        let held_twins = match &listed {
+            Some(listed) => self.find_held_twins(listed).await,
+            None => BTreeSet::new(),
+        };
         let mut book = self.book();
         let now = book.now();
         for event in 0..book.accounts.len() {
@@ -144,6 +149,8 @@ impl World {
                 is_stored_anew && book.excused.note(Excuse::DecisionLosesKey, has_lost_steps);
             let account = &mut book.accounts[event];
             account.discarded_at.take_if(|_| now + SLACK > account.last_stored + RETENTION);
+            account.was_given_up =
+                requests.iter().any(|request| request.event == event && request.is_given_up);
             let was_stored = std::mem::replace(&mut account.was_stored, is_stored);
             // A success under today's key has closed it, and only its request led to its steps under an earlier key.
             if was_stored && !is_stored && is_covered && !account.was_discarded {
@@ -166,19 +173,27 @@ impl World {
                 || expired.iter().any(|request| request.event == event);
             let (is_discarded, may_have_orphans) = (account.discarded_at.is_some(), account.may_have_orphans);
             let is_forwarded = account.forwards > 0;
-            if is_open && !has_stored_twin && was_stored {
+            let is_missing = is_open
+                && !has_stored_twin
+                && !book.excused.note(Excuse::SettledTwin, has_settled_twin && !was_stored)
+                && !book.close_if_equal_is_done(event);
+            if is_missing && was_stored {
                 book.violate(Invariant::Untouched, event, "has lost its stored request");
-            } else if is_open && !has_stored_twin && !book.excused.note(Excuse::SettledTwin, has_settled_twin)
-            {
+            } else if is_missing {
                 book.violate(Invariant::Accounted, event, "is neither done nor stored");
             }
-            if is_discarded && is_stored && !book.excused.note(Excuse::UncheckedCopy, is_unchecked) {
+            let id = &book.accounts[event].event.id;
+            let shares_id = book.accounts.iter().filter(|other| other.event.id == *id).count() > 1;
+            let unchecked = if shares_id { Excuse::UncheckedCopy } else { Excuse::CopyMissesDiscard };
+            if is_discarded && is_stored && !book.excused.note(unchecked, is_unchecked) {
                 book.violate(Invariant::DecisionStays, event, "is stored again after its discard");
             }
             let must_be_gone =
                 (is_done && !may_stay_open) || (is_discarded && !is_unchecked && !is_forwarded);
             let may_stay = may_have_orphans || !must_be_gone;
-            if lists
+            if held_twins.contains(&event) {
+                book.held_twins.insert(event);
+            } else if lists
                 && has_payload
                 && (is_done || is_discarded)
                 && !book.excused.note(Excuse::PayloadStays, may_stay)

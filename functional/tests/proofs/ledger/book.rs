@@ -15,7 +15,7 @@ use super::forwarding::Forwarded;
 use super::history::{Entry, Target};
 use super::operator::Row;
 use super::process::{Fault, Process};
-use super::route::{Event, Route, Rule, TOKEN};
+use super::route::{Event, RegionIn, Route, Rule, TOKEN};
 use super::signals::Signals;
 use super::timers::{RETRY_DELAY, Task, Waits};
 
@@ -53,6 +53,11 @@ pub(super) enum Invariant {
     TrueStatus,
 }
 
+/// Whether `--from-start` has given this key to an event whose usual key belongs to other work.
+pub(super) fn is_restart_key(key: &str) -> bool {
+    key.starts_with("6.replay|")
+}
+
 #[derive(Debug)]
 pub(super) struct Account {
     pub(super) event: Event,
@@ -73,10 +78,12 @@ pub(super) struct Account {
     /// What the rules have derived for its deliveries, replays and wakes, since it last had no record at all.
     pub(super) derived_keys: BTreeSet<Option<String>>,
     /// Whether a copy has arrived under another key, on a route without kept requests or with an id that another tenant
-    /// has too. Only then does the search for its request depend on the key.
+    /// has too, or after its replay as a skipped event. Only then does the search for its request depend on the key.
     pub(super) may_miss_request: bool,
     /// The key under which its sender's last copy ran, or a later replay has succeeded.
-    last_key: Option<String>,
+    pub(super) last_key: Option<String>,
+    /// Whether the last audit has found it stored as a dead letter.
+    pub(super) was_given_up: bool,
     pub(super) was_stored: bool,
     pub(super) last_stored: Duration,
     /// When a run of it recorded its success.
@@ -137,6 +144,9 @@ pub(super) struct Call {
     pub(super) event: usize,
     pub(super) key: Option<String>,
     pub(super) at: Duration,
+    /// True for a wake too.
+    pub(super) is_replay: bool,
+    from_start: bool,
     /// The steps whose side effects it has had.
     pub(super) effects: BTreeSet<&'static str>,
     /// The steps that have returned to it, including those that it skipped.
@@ -181,6 +191,10 @@ pub(super) struct Book {
     pub(super) signals: Signals,
     /// The dead letters that Pub/Sub has forwarded and nobody has redriven, by event.
     pub(super) forwarded: BTreeMap<usize, Forwarded>,
+    /// The event of each dead letter that was ever received, by its id.
+    pub(super) letters: BTreeMap<String, usize>,
+    /// The events that were held as possible twins.
+    pub(super) held_twins: BTreeSet<usize>,
     /// Each call of the handler, in order.
     pub(super) calls: Vec<Call>,
     /// The stored requests that the last audit has found.
@@ -224,6 +238,8 @@ impl Book {
             last_wake_at: None,
             signals: Signals::default(),
             forwarded: BTreeMap::new(),
+            letters: BTreeMap::new(),
+            held_twins: BTreeSet::new(),
             calls: Vec::new(),
             rows: Vec::new(),
             entries: Vec::new(),
@@ -276,6 +292,7 @@ impl Book {
             derived_keys: BTreeSet::new(),
             may_miss_request: false,
             last_key: None,
+            was_given_up: false,
             was_stored: false,
             last_stored: Duration::ZERO,
             done_at: None,
@@ -366,10 +383,15 @@ impl Book {
             account.derived_keys.clear();
         }
         account.derived_keys.insert(route.key(&account.event));
-        account.may_miss_request = account.derived_keys.len() > 1 && (shares_id || !route.keeps);
+        let is_found_by_key = shares_id || !route.keeps;
+        // The id of a skipped event's request depends on its key, on every route.
+        let was_replayed_apart =
+            account.was_skipped && self.calls.iter().any(|call| call.event == event && call.is_replay);
+        account.may_miss_request = account.derived_keys.len() > 1 && (is_found_by_key || was_replayed_apart);
         if account.may_miss_request {
             let had_decision = account.discarded_at.take().is_some();
-            self.excused.note(Excuse::CopyMissesRequest, had_decision || !account.resumable.is_empty());
+            let excuse = if is_found_by_key { Excuse::CopyMissesRequest } else { Excuse::CopyMissesReplay };
+            self.excused.note(excuse, had_decision || !account.resumable.is_empty());
             account.resumable.clear();
         }
     }
@@ -397,6 +419,10 @@ impl Book {
         let (now, account) = (self.now(), &mut self.accounts[event]);
         account.derived_keys.insert(self.route.key(&account.event));
         account.keys.extend(self.route.key_of_copies(&account.event));
+        // As on its arrival, it is a duplicate of an original that has succeeded since.
+        account.keys.extend(
+            self.route.key_of_original(&account.event).filter(|key| self.successes.contains_key(key)),
+        );
         // A redriven copy that has taken its original's key is not looked for under its own.
         let has_moved =
             stored_key.is_some() && account.event.attributes["pushonce-redriven-from"].as_str() == stored_key;
@@ -478,7 +504,7 @@ impl Book {
         {
             self.violate(Invariant::DecisionStays, event, "is woken under a key of its own after a cancel");
         }
-        if is_duplicate {
+        if is_duplicate && self.open_restart(event, key.as_deref()).is_none() {
             self.violate(Invariant::NotRepeated, event, "runs again within the ttl of its success");
         }
         if process.is_replay {
@@ -491,14 +517,65 @@ impl Book {
             if !is_same || delivery.is_replay() == process.is_wake {
                 self.violate(Invariant::Faithful, event, "is replayed with another payload");
             }
-            if is_done && !process.from_start {
+            if is_done && !process.from_start && self.open_restart(event, key.as_deref()).is_none() {
                 self.violate(Invariant::NotRepeated, event, "is replayed although it is done");
             }
         }
         self.running.extend(key.clone().zip(lease.map(Lease::fence)).map(|claim| (claim, event)));
         let (effects, recorded) = Default::default();
-        self.calls.push(Call { event, key: key.clone(), at: self.now(), effects, recorded });
+        let Process { is_replay, from_start, .. } = *process;
+        self.calls.push(Call {
+            event,
+            key: key.clone(),
+            at: self.now(),
+            is_replay,
+            from_start,
+            effects,
+            recorded,
+        });
         Run { event, key, fence: lease.map(Lease::fence), call: self.calls.len() - 1 }
+    }
+
+    /// The call with which `--from-start` has begun the event under this key of its own, unless that work has ended. Its
+    /// later runs finish what the operator has asked for, even if a copy has succeeded under the usual key meanwhile.
+    fn open_restart(&self, event: usize, key: Option<&str>) -> Option<usize> {
+        let key = key.filter(|key| is_restart_key(key))?;
+        let ended = self.successes.get(key).and_then(|times| times.last().copied());
+        self.calls.iter().position(|call| {
+            call.event == event
+                && call.from_start
+                && call.key.as_deref() == Some(key)
+                && Some(call.at) > ended
+        })
+    }
+
+    /// Whether an earlier call for the same event has had the side effect of this step.
+    fn has_had_effect(&self, run: &Run, step: &'static str) -> bool {
+        self.calls[..run.call].iter().any(|call| call.event == run.event && call.effects.contains(step))
+    }
+
+    /// Whether a replay or a wake may run a step that the event has recorded under another key.
+    fn may_replay_step(&mut self, run: &Run, step: &'static str) -> bool {
+        if let Some(first) = self.open_restart(run.event, run.key.as_deref()) {
+            return self.calls[first..]
+                .iter()
+                .all(|call| call.key != run.key || !call.recorded.contains(step));
+        }
+        let account = &self.accounts[run.event];
+        let mut earlier = self.calls[..run.call].iter().filter(|call| call.event == run.event);
+        if earlier.any(|call| call.key == run.key && call.recorded.contains(step)) {
+            return false;
+        }
+        // A copy has moved its request to today's key, and was cut short.
+        let has_moved =
+            account.arrived_at > Some(account.recorded_at) && self.route.key(&account.event) == run.key;
+        let is_inherited = has_moved && !self.has_had_effect(run, step);
+        let is_finished_by_other = account.done_at.is_none()
+            && account.last_key != run.key
+            && account.last_key.as_ref().is_some_and(|key| self.has_succeeded(key));
+        let misses_copy = !self.route.keeps && account.may_miss_request && is_finished_by_other;
+        self.excused.note(Excuse::InheritedSteps, is_inherited)
+            || self.excused.note(Excuse::ReplayMissesCopy, misses_copy)
     }
 
     fn check_order(&mut self, event: usize) {
@@ -536,6 +613,7 @@ impl Book {
             && !process.from_start
             && run.key.is_some()
             && self.accounts[run.event].recorded.contains(step)
+            && !self.may_replay_step(run, step)
         {
             self.violate(
                 Invariant::NotRepeated,
@@ -561,7 +639,11 @@ impl Book {
         }
         let is_retained = at + SLACK > last_stored && self.now() + SLACK < last_stored + RETENTION;
         let is_still_stored = was_stored && !was_discarded && is_retained && is_own;
-        if !process.is_replay && (is_within_ttl || is_still_stored) {
+        let is_inherited = run.key.as_ref() != Some(&key) && !self.has_had_effect(run, step);
+        if !process.is_replay
+            && (is_within_ttl || is_still_stored)
+            && !self.excused.note(Excuse::InheritedSteps, is_inherited)
+        {
             self.violate(Invariant::NotRepeated, run.event, &format!("repeats its step `{step}` in a retry"));
         }
     }
@@ -708,6 +790,28 @@ impl Book {
             // Its stored events get tombstones, which ack their copies even after the ttl.
             account.was_discarded = true;
         }
+    }
+
+    /// Equal events under one key are one piece of work. So a skipped event is done once an equal one has succeeded, unless
+    /// it has arrived more than a ttl after that success. Returns whether it is done.
+    pub(super) fn close_if_equal_is_done(&mut self, event: usize) -> bool {
+        let own = &self.accounts[event];
+        let is_equal = |other: &&Account| {
+            let has_same_path =
+                self.route.region_in == RegionIn::Query || other.event.region == own.event.region;
+            other.event.number != event
+                && other.event.payload == own.event.payload
+                && has_same_path
+                && !other.keys.is_disjoint(&own.keys)
+        };
+        let succeeded_at = self.accounts.iter().filter(is_equal).filter_map(|other| other.succeeded_at).max();
+        let is_covered =
+            succeeded_at.is_some_and(|at| own.owed.iter().all(|arrival| *arrival < at + self.route.ttl));
+        let is_done = own.was_skipped && is_covered;
+        if self.excused.note(Excuse::SharedKey, is_done) {
+            self.accounts[event].owed.clear();
+        }
+        is_done
     }
 
     /// Whether an arrival of the event is neither done nor past its retention.

@@ -49,6 +49,14 @@ excuses! {
     DoneShownAsDiscarded: "src/inbox/README.md", "and so show as `discarded`";
     /// A process that fails between noting a wait and creating its timer leaves an event that is listed as waiting until it is overdue.
     TimerNeverCreated: "src/timer/README.md", "a lost timer";
+    /// After a new key rule, the copy of a skipped event misses its replay's steps or its discard. Seeds 2534, 2611 and 3864.
+    CopyMissesReplay: "docs/limits.md", "repeats the steps of that replay, even after a discard";
+    /// A redriven copy repeats its steps if a new rule gives it no key, and lets it run without one. Seed 4002571.
+    RedriveRunsUnguarded: "docs/limits.md", "a redriven message runs from the start";
+    /// After a new key rule, a replay repeats a copy's steps if another event has finished the copy's key. Seed 4006741.
+    ReplayMissesCopy: "docs/limits.md", "can repeat the steps that its copy has finished under the new key";
+    /// A copy of a skipped event is cut short before it finds the event's discard, and stays stored. Seed 2611.
+    CopyMissesDiscard: "docs/limits.md", "a crash or a store outage can leave its copy listed";
 }
 
 /// How often each excuse has been used.

@@ -15,6 +15,7 @@ use pushonce_testing::Push;
 
 use super::audit::read_raw;
 use super::book::{Book, Call, Invariant, RETENTION, SLACK};
+use super::excuses::Excuse;
 use super::history::Entry;
 use super::plant::Plant;
 use super::process::Process;
@@ -86,6 +87,8 @@ impl World {
         let listed = Inbox::new(cli.store()).failures().await.unwrap();
         Inbox::new(cli.store()).tidy(&listed).await;
         let listed = listed.found;
+        let is_listed = listed.iter().any(|row| row.request.as_ref().is_some_and(|own| own.id == letter.id));
+        let is_held = is_listed && letter.key.is_none() && self.is_held(&letter.id).await;
 
         let mut book = self.book();
         if letter.published_at != published_at {
@@ -97,13 +100,21 @@ impl World {
         let is_alone = matches!(book.entries.last(), Some(Entry::Round { acts, .. }) if acts.len() == 1);
         // A link has only the digest of the bytes, so the success of a reformatted copy leaves such a dead letter open.
         let needs_own_payload = book.route.check != Check::Off || book.route.has_versions;
+        let has_run_unguarded = book.calls.iter().any(|call| call.event == number && call.key.is_none());
         let account = &mut book.accounts[number];
         account.may_have_orphans |= letter.key.is_none() || needs_own_payload || account.forwards > 1;
-        // A link serves one dead letter. After a new key rule, it may lead to a request under the earlier key.
-        let is_simple = is_alone && account.forwards == 1 && account.keys.len() == 1;
+        // A link serves one dead letter. After a new key rule, it may lead to a request under the earlier key, or to one
+        // that has run without a key.
+        let has_one_key = account.keys.len() == 1 && !has_run_unguarded;
+        let is_simple = is_alone && account.forwards == 1 && has_one_key;
         let is_linked = is_sound && is_simple && event.publish_time().is_some() && !book.route.at_most_once;
+        let key = call.and_then(|call| book.calls[call].key.as_deref());
+        let is_held_twin = is_held && key.is_some_and(|key| book.has_stored_twin(number, key));
+        if is_held_twin {
+            book.held_twins.insert(number);
+        }
         let resumes = call
-            .filter(|_| is_linked)
+            .filter(|_| is_linked && !is_held_twin)
             .and_then(|call| Some((call, book.key_of_last_call(call, None)?.clone())));
         if let Some((_, key)) = &resumes {
             let rows: Vec<_> =
@@ -118,6 +129,7 @@ impl World {
                 );
             }
         }
+        book.letters.insert(letter.id.clone(), number);
         book.forwarded.insert(number, Forwarded { id: letter.id, resumes });
     }
 
@@ -138,7 +150,9 @@ impl World {
         if has_moved_on || again.at + SLACK > last.at + RETENTION {
             return;
         }
-        if again.key.as_ref() != Some(&key) || !again.effects.is_disjoint(&last.recorded) {
+        if again.key.is_none() && book.route.key(&book.accounts[number].event).is_none() {
+            book.excused.note(Excuse::RedriveRunsUnguarded, true);
+        } else if again.key.as_ref() != Some(&key) || !again.effects.is_disjoint(&last.recorded) {
             book.violate(Invariant::NotRepeated, number, "is forwarded, and its redrive doesn't resume");
         } else if !last.recorded.is_empty() {
             book.seen.insert("forward resumed".to_owned());

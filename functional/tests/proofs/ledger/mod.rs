@@ -3,7 +3,8 @@
 //!
 //! `PUSHONCE_SEED=n` repeats one history, and `PUSHONCE_HISTORIES` sets how many run, of each kind or from that seed. A
 //! history that has found a bug goes into `regressions.jsonl`, as the line that its failure prints, with a name that says
-//! what it guards. `excuses.rs` lists what the ledger accepts although an invariant forbids it.
+//! what it guards. `excuses.rs` lists what the ledger accepts although an invariant forbids it, and `twins.rs` says
+//! when it accepts a hold.
 
 mod audit;
 mod book;
@@ -23,6 +24,7 @@ mod signals;
 mod skipped;
 mod status;
 mod timers;
+mod twins;
 mod world;
 
 use std::collections::BTreeSet;
@@ -114,6 +116,7 @@ struct Played {
     violations: Vec<(Invariant, String)>,
     seen: BTreeSet<String>,
     excused: Tally,
+    held_twins: usize,
 }
 
 /// Runs a history in its own runtime, which drops the tasks of crashed processes at the end.
@@ -133,6 +136,7 @@ fn run(seed: u64, route: Route, plant: Option<Plant>, play: impl AsyncFnOnce(&Wo
             violations: take(&mut book.violations),
             seen: take(&mut book.seen),
             excused: take(&mut book.excused),
+            held_twins: book.held_twins.len(),
         }
     })
 }
@@ -194,12 +198,14 @@ fn every_event_is_accounted_for() {
     );
 }
 
-/// Prints how often each excuse was used, and returns those that never were.
+/// Prints how many events were held and how often each excuse was used. Returns the excuses that never were.
 fn count_excuses(played: &[Played]) -> Vec<Excuse> {
     let count = |excuse| played.iter().map(|played| played.excused.count(excuse)).sum::<usize>();
     let counts: Vec<_> = excuses::ALL.iter().map(|(excuse, ..)| (*excuse, count(*excuse))).collect();
+    let held: usize = played.iter().map(|played| played.held_twins).sum();
+    let line =
+        format!("{} histories hold {held} possible twins, and use these excuses: {counts:?}\n", played.len());
     // Not `println!`, which the test harness would hide.
-    let line = format!("excuses in {} histories: {counts:?}\n", played.len());
     std::io::stderr().write_all(line.as_bytes()).unwrap();
     counts.into_iter().filter(|(_, count)| *count == 0).map(|(excuse, _)| excuse).collect()
 }

@@ -229,6 +229,15 @@ impl Route {
         key.filter(|_| matches!(self.rule, Rule::EventId | Rule::TenantHeaderAndId))
     }
 
+    /// The key of a redriven copy's original, if that is only its message id.
+    pub(super) fn key_of_original(&self, event: &Event) -> Option<String> {
+        if self.rule != Rule::EventId {
+            return None;
+        }
+        let id = event.attributes["pushonce-redriven-from"].as_str()?.to_owned();
+        self.key(&Event { id, ..event.clone() })
+    }
+
     fn keys_per_route(&self) -> bool {
         self.has_keys_per_route && matches!(self.region_in, RegionIn::Query) && !self.shares_consumer
     }

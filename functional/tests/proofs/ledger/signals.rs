@@ -9,7 +9,7 @@ use pushonce::error::StepError;
 use pushonce::inbox::{Inbox, Signalled, WaitReason};
 use pushonce::key::IntoKey as _;
 
-use super::book::{Book, Invariant, Run, SLACK};
+use super::book::{Book, Invariant, Run, SLACK, is_restart_key};
 use super::excuses::Excuse;
 use super::process::Process;
 use super::route::Bug;
@@ -99,7 +99,7 @@ impl Book {
         let (signals, account) = (&mut self.signals, &self.accounts[run.event]);
         // An event that `--from-start` has moved to a key of its own gets the signals to its usual key.
         let is_own = |to: &String| {
-            to == key || (key.starts_with("6.replay|") && account.derived_keys.contains(&Some(to.clone())))
+            to == key || (is_restart_key(key) && account.derived_keys.contains(&Some(to.clone())))
         };
         let earlier = signals.branches.insert(key.clone(), value);
         let fault = match value.map(|value| &signals.sent[value]) {

@@ -79,7 +79,8 @@ impl Book {
     ) -> bool {
         match status {
             Done | Cancelled => {
-                !(is_only && self.is_open(event)) && self.allows_closed(event, request.key.as_ref(), status)
+                let is_owed = is_only && self.is_open(event) && !self.close_if_equal_is_done(event);
+                !is_owed && self.allows_closed(event, request.key.as_ref(), status)
             }
             Stale => self.is_outdated(event),
             Waiting => self.route.timers.is_some() && !request.is_given_up,
@@ -94,11 +95,11 @@ impl Book {
         let account = &self.accounts[event];
         // Another tenant's event with the same id may have taken over the request's id.
         let namesakes = self.accounts.iter().filter(|other| other.event.id == account.event.id);
-        let mut keys = namesakes.flat_map(|account| &account.keys).chain(key);
+        let mut keys = namesakes.clone().flat_map(|account| &account.keys).chain(key);
         match status {
             Done => account.settled_at.is_some() || keys.any(|key| self.has_succeeded(key)),
             Cancelled => keys.any(|key| self.cancelled.contains(key)),
-            Stale => self.is_outdated(event),
+            Stale => namesakes.clone().any(|other| self.is_outdated(other.event.number)),
             Discarded => account.settled_at.is_some(),
             _ => false,
         }

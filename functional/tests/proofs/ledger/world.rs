@@ -10,7 +10,7 @@ use pushonce_testing::support::fake_topic::FakeTopic;
 use serde_json::json;
 use tower::ServiceExt as _;
 
-use super::book::{Book, Invariant};
+use super::book::{Book, Invariant, is_restart_key};
 use super::excuses::Excuse;
 use super::history::{Act, Action, Entry, Trouble};
 use super::operator::{self, Options, Row};
@@ -223,7 +223,8 @@ impl World {
         let shares_id = book.accounts.iter().filter(|other| other.event.id == event.id).count() > 1;
         let account = &mut book.accounts[number];
         account.waits.is_owned |= outcome == "waiting" && !has_lost_task;
-        account.may_have_unchecked_copy |= fault.is_some() && shares_id;
+        let has_second_id = shares_id || (account.was_skipped && account.discarded_at.is_some());
+        account.may_have_unchecked_copy |= fault.is_some() && has_second_id;
         if outcome == "dead-lettered" && status == 200 {
             // Like a run, it stands for the earlier arrivals.
             account.owed.retain(|arrival| *arrival >= process.started);
@@ -238,7 +239,11 @@ impl World {
             || (outcome == "waiting" && shares_id)
             || (!route.keeps && route.key(&event).is_none());
         let is_known = account.was_discarded || (!route.keeps && account.was_stored);
-        if is_owed && !is_discarded && !(is_copy && is_known) {
+        // While other work has its usual key, the copy of a restarted event is recognized even after the ttl.
+        let has_restarted =
+            account.succeeded_at.is_some() && account.last_key.as_deref().is_some_and(is_restart_key);
+        let is_done_copy = has_restarted && outcome == "conflict" && status == 204;
+        if is_owed && !is_discarded && !(is_copy && is_known) && !is_done_copy {
             account.owed.push(process.started);
         }
         if is_discarded && route.keeps && fault.is_none() && status >= 300 {
