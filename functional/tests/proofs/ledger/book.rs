@@ -797,17 +797,19 @@ impl Book {
     pub(super) fn close_if_equal_is_done(&mut self, event: usize) -> bool {
         let own = &self.accounts[event];
         let is_equal = |other: &&Account| {
-            let has_same_path =
-                self.route.region_in == RegionIn::Query || other.event.region == own.event.region;
+            let ignores_path = self.route.region_in == RegionIn::Query || self.route.shares_consumer;
+            let has_same_path = ignores_path || other.event.region == own.event.region;
+            // Equal events restart under one key, whether or not they were skipped on arrival.
+            let is_apart = own.was_skipped || other.last_key.as_deref().is_some_and(is_restart_key);
             other.event.number != event
                 && other.event.payload == own.event.payload
                 && has_same_path
+                && is_apart
                 && !other.keys.is_disjoint(&own.keys)
         };
         let succeeded_at = self.accounts.iter().filter(is_equal).filter_map(|other| other.succeeded_at).max();
-        let is_covered =
+        let is_done =
             succeeded_at.is_some_and(|at| own.owed.iter().all(|arrival| *arrival < at + self.route.ttl));
-        let is_done = own.was_skipped && is_covered;
         if self.excused.note(Excuse::SharedKey, is_done) {
             self.accounts[event].owed.clear();
         }

@@ -99,7 +99,12 @@ impl Book {
         match status {
             Done => account.settled_at.is_some() || keys.any(|key| self.has_succeeded(key)),
             Cancelled => keys.any(|key| self.cancelled.contains(key)),
-            Stale => namesakes.clone().any(|other| self.is_outdated(other.event.number)),
+            Stale => {
+                // Under `supersede`, a copy with a request of its own replaces the first request, like any equal version.
+                let has_two_requests = self.requests.values().filter(|(own, _)| *own == event).count() > 1;
+                namesakes.clone().any(|other| self.is_outdated(other.event.number))
+                    || (self.route.supersedes() && has_two_requests)
+            }
             Discarded => account.settled_at.is_some(),
             _ => false,
         }
@@ -135,6 +140,11 @@ impl Book {
                 let today =
                     self.accounts.iter().filter(|other| self.route.key(&other.event).as_deref() == Some(key));
                 let events = accounts.chain(today).map(|account| account.event.number);
+                // A replay can give an event a key of its own, and then refuse it as stale.
+                let restarted = open
+                    .iter()
+                    .filter(|request| request.own_key.as_ref().is_some_and(|id| key.ends_with(id)));
+                let events = events.chain(restarted.map(|request| request.event));
                 events.chain(moved.map(|(event, _)| *event)).any(|event| self.is_outdated(event))
             }
             Some(Waiting) => self.route.timers.is_some(),
