@@ -168,6 +168,8 @@ pub(super) struct Book {
     fenced_out: BTreeMap<String, u64>,
     /// The event and the last key of each request that an audit has found.
     pub(super) requests: BTreeMap<String, (usize, Option<String>)>,
+    /// What the key of each restart that an audit has found is named after, with its event.
+    pub(super) restart_ids: BTreeSet<(String, usize)>,
     /// When each key's unfinished work first waited.
     first_parked: BTreeMap<String, Duration>,
     /// The key, fence and time of each success.
@@ -225,6 +227,7 @@ impl Book {
             rejected: BTreeSet::new(),
             fenced_out: BTreeMap::new(),
             requests: BTreeMap::new(),
+            restart_ids: BTreeSet::new(),
             first_parked: BTreeMap::new(),
             receipts: BTreeSet::new(),
             waited: Vec::new(),

@@ -24,6 +24,8 @@ impl World {
         self.book()
             .requests
             .extend(open.iter().map(|request| (request.id.clone(), (request.event, request.key.clone()))));
+        let restarted = open.iter().filter_map(|request| Some((request.own_key.clone()?, request.event)));
+        self.book().restart_ids.extend(restarted);
         let requests = self.book().requests.clone();
         for (id, (event, key)) in requests {
             let (status, mut book) = (inbox.status(&id).await.unwrap(), self.book());
@@ -141,10 +143,8 @@ impl Book {
                     self.accounts.iter().filter(|other| self.route.key(&other.event).as_deref() == Some(key));
                 let events = accounts.chain(today).map(|account| account.event.number);
                 // A replay can give an event a key of its own, and then refuse it as stale.
-                let restarted = open
-                    .iter()
-                    .filter(|request| request.own_key.as_ref().is_some_and(|id| key.ends_with(id)));
-                let events = events.chain(restarted.map(|request| request.event));
+                let restarted = self.restart_ids.iter().filter(|(id, _)| key.ends_with(id));
+                let events = events.chain(restarted.map(|(_, event)| *event));
                 events.chain(moved.map(|(event, _)| *event)).any(|event| self.is_outdated(event))
             }
             Some(Waiting) => self.route.timers.is_some(),
