@@ -25,6 +25,7 @@ pub(super) struct RawRequest {
     pub(super) is_given_up: bool,
     /// What its key is named after, if it has restarted under one of its own.
     pub(super) own_key: Option<String>,
+    pub(super) is_skipped: bool,
     is_expired: bool,
 }
 
@@ -64,6 +65,7 @@ async fn read_with_expired(memory: &Memory) -> (Vec<RawRequest>, String) {
                 own_key: (entry["restart_id"].as_str().or(entry["id"].as_str()))
                     .filter(|_| entry["progress"]["has_own_key"] == true)
                     .map(str::to_owned),
+                is_skipped: entry["is_skipped"] == true,
                 is_expired: Status::of(&stored) == Status::Expired,
             });
         }

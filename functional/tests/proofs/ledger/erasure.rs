@@ -37,12 +37,14 @@ impl World {
             let has_one_key = own.len() == 1 && account.keys.len() == 1 && !account.may_miss_request;
             // A concurrent cancel may have closed it first, which lasts only for the ttl.
             let is_erased = matches!(found, Some(Cancelled::Unfinished | Cancelled::Running));
+            // A crash may have kept its sender from hearing that it was skipped.
+            let was_skipped = account.was_skipped || own.iter().any(|request| request.is_skipped);
             if was_here
                 && has_one_key
                 && is_erased
                 && account.done_at.is_none()
                 && !has_come
-                && !book.excused.note(Excuse::Skipped, account.was_skipped)
+                && !book.excused.note(Excuse::Skipped, was_skipped)
             {
                 account.discarded_at.get_or_insert(now);
                 account.may_have_orphans &= account.waits.faulted_at >= Some(process.started);
