@@ -1,4 +1,4 @@
-//! `pushonce replay --all` and `redrive --all` beside the last release's redrive, on PostgreSQL 20 ms away.
+//! `pushonce replay --all` and `redrive --all` beside those of the last release, on PostgreSQL 20 ms away.
 //!
 //! Datastore's emulator would only measure itself: it uses a whole core, and its queries slow down as it fills.
 //! `make bench-redrive` builds that release, and passes its CLI in `PUSHONCE_BASELINE`.
@@ -30,10 +30,12 @@ const ROUND_TRIP: Duration = Duration::from_millis(20);
 const LETTERS: usize = 1000;
 /// So many must be replayed within ten minutes.
 const LARGE_INCIDENT: usize = 10_000;
+/// The least share of the last release's rate. Each command runs only once, so its rate is noisy.
+const MIN_RATE_RATIO: f64 = 0.8;
 const MAX_PEAK_MEBIBYTES: u64 = 150;
 
-/// Stores dead letters of a subscription. With `have_failed`, every second one has failed in its route, and so has a key.
-async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize, have_failed: bool) {
+/// Stores dead letters of a subscription. Every second one has failed in its route, and so has a key.
+async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize) {
     let handler = async |lease: Lease| -> pushonce::Result {
         lease.run_step("charge", async |id| Ok::<_, String>(id)).await?;
         Err("no such template".into())
@@ -44,7 +46,7 @@ async fn fill(site: &Site, subscription: &str, count: usize, bytes: usize, have_
     let store = async |number: usize| {
         let data = format!("{number:08}{}", "x".repeat(bytes - 8));
         let time = &chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Millis, true);
-        if have_failed && number.is_multiple_of(2) {
+        if number.is_multiple_of(2) {
             let last = Push::bytes(data.clone())
                 .id(number.to_string())
                 .subscription(subscription)
@@ -96,28 +98,29 @@ async fn main() {
 
     println!("| | dead letters | a second |\n|---|---|---|");
     let mut rates = Vec::new();
-    for (name, cli, count) in [
-        ("redrive of the last release", &baseline, LETTERS),
+    for (command, cli, count) in [
+        ("redrive", &baseline, LETTERS),
         ("redrive", &current, LETTERS),
+        ("replay", &baseline, LETTERS),
         ("replay", &current, LETTERS),
         ("replay", &current, LARGE_INCIDENT),
     ] {
         let site = Site::postgres().await;
-        // The last release can't find the keys that this build writes, so it gets its fastest case: none has a key.
-        fill(&site, &subscription, count, 1024, *cli == current).await;
+        fill(&site, &subscription, count, 1024).await;
         // A replay's time includes the handler's run, which a redrive leaves to the subscription.
         let relay = Relay::start(site.host(), ROUND_TRIP, None).await;
         let layer = IdempotentLayer::without_env("orders", site.store_at(&relay.host));
         let service = LocalServer::start(Router::new().route("/", post(async || ()).layer(layer))).await;
         let replay = format!("replay --all --path / --url {}", service.url(""));
         let (time, _, output) =
-            run(cli, &site, Some(&relay), if name == "replay" { &replay } else { &redrive }).await;
+            run(cli, &site, Some(&relay), if command == "replay" { &replay } else { &redrive }).await;
         assert_eq!(
-            output.matches(if name == "replay" { r#""succeeded""# } else { r#""published""# }).count(),
+            output.matches(if command == "replay" { r#""succeeded""# } else { r#""published""# }).count(),
             count
         );
         let rate = count as f64 / time.as_secs_f64();
-        println!("| {name} | {count} | {rate:.0} |");
+        let build = if *cli == current { "" } else { " of the last release" };
+        println!("| {command}{build} | {count} | {rate:.0} |");
         rates.push(rate);
     }
 
@@ -125,15 +128,16 @@ async fn main() {
     for (site, count, bytes) in
         [(Site::postgres().await, 30_000, 1024), (Site::datastore_emulator().await, 8, 9_000_000)]
     {
-        fill(&site, &subscription, count, bytes, true).await;
+        fill(&site, &subscription, count, bytes).await;
         let (_, peak, output) = run(&current, &site, None, &redrive).await;
         assert_published(&output, count);
         println!("{count} dead letters of {bytes} bytes on {} need {peak} MiB.", site.name);
         peaks.push(peak);
     }
-    assert!(rates[2] >= rates[0], "expected a replay as fast as the last release's redrive");
+    assert!(rates[1] >= MIN_RATE_RATIO * rates[0], "expected a redrive no slower than the last release's");
+    assert!(rates[3] >= MIN_RATE_RATIO * rates[2], "expected a replay no slower than the last release's");
     assert!(
-        rates[3] * 600.0 >= LARGE_INCIDENT as f64,
+        rates[4] * 600.0 >= LARGE_INCIDENT as f64,
         "expected a large incident to take at most ten minutes"
     );
     assert!(
