@@ -2,8 +2,6 @@
 
 SHELL := /bin/bash
 CARGO := cargo
-# Where the tests note what ran against which server. Absolute, because tests run in different folders.
-REPORT := $(CURDIR)/target/report
 DEMO_CRATES := 77
 TLS := rustls|ring|aws-lc-rs|aws-lc-sys|openssl|openssl-sys|native-tls
 DRIVERS := $(TLS)|tonic|prost|gcloud-sdk|google-cloud-.*|reqwest|redis|sqlx|sqlx-.*|object_store
@@ -14,7 +12,7 @@ MERMAID := target/tools/mermaid-$(MERMAID_VERSION).js
 # Where functional/tool installs what is missing.
 export PATH := $(CURDIR)/target/tools/bin:$(PATH)
 
-.PHONY: help demo local quick test test-tools test-build functional lint book test-long test-packages test-install side-by-side crates deps instructions terraform image storm fuzz soak mutants benchmarks console packages pictures clean
+.PHONY: help demo local quick test test-extended programs functional lint book test-long test-packages test-install side-by-side crates deps instructions terraform image storm fuzz soak mutants benchmarks console packages pictures clean
 
 LIST = @awk -F ':.*\#\# ' '/^\#\#@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*\#\# / { printf "  make %-14s %s\n", $$1, $$2 }'
 
@@ -33,36 +31,26 @@ SCRATCH = $(shell findmnt --noheadings --bytes --output AVAIL,OPTIONS /dev/shm 2
 demo: ## shows what happens to duplicates, failures and crashes
 	$(CARGO) run --example demo
 
-local: ## runs the example `orders` and the console on Google's Pub/Sub and Datastore emulators, until Ctrl-C
-	$(CARGO) build --workspace --all-features --bins --examples
+local: programs ## runs the example `orders` and the console on Google's Pub/Sub and Datastore emulators, until Ctrl-C
 	functional/with-servers --only=datastore-emulator,pubsub-emulator functional/local
 
 quick: ## runs the tests that need no server, within a minute once they are built
 	$(TESTS) --lib --test it
 
-test: ## installs what is missing, runs the tests with their servers, and prints what ran against each
-	@echo "== Building the tests while their servers are installed. The first time, this takes about seven minutes on two cores."
-	@$(MAKE) --no-print-directory --jobs=2 test-tools test-build
-	@echo "== Running the tests, which takes about nine minutes. Each group prints its output when it ends."
-	rm -rf $(REPORT) && mkdir -p $(REPORT)
-	export PUSHONCE_TEST_REPORT=$(REPORT) PUSHONCE_BIND=127.0.0.1 $(SCRATCH); status=0; \
-	functional/with-servers functional/suite || status=$$?; functional/summary || status=1; exit $$status
+test: ## installs what is missing, and tests every feature once, with real databases and Google's emulators
+	@echo "== On two slow cores, the first build takes about BUILD minutes, and the tests about BASIC."
+	@$(SCRATCH) functional/suite basic
 
-test-tools:
-	for tool in python3 openssl node terraform; do functional/tool $$tool || exit 1; done
-	functional/interpreter python
-	functional/packages/check --prepare
-	functional/with-servers --install
-	@echo "== The servers and tools are installed."
+test-extended: ## runs the rest of CI's tests: the other stores, the fault matrix, storms, the browser and the frameworks
+	@echo "== On two slow cores, this takes about EXTENDED minutes after \`make test\`."
+	@$(SCRATCH) functional/suite extended
 
-# Without MAKEFLAGS, because Cargo would take make's two jobs as its own limit.
-test-build:
-	env -u MAKEFLAGS -u MFLAGS $(CARGO) fetch --locked
-	env -u MAKEFLAGS -u MFLAGS $(CARGO) build --workspace --all-features --bins --examples --tests
-	env -u MAKEFLAGS -u MFLAGS $(CARGO) test --no-run $(if $(PUSHONCE_TEST_LONG),,--lib)
+functional: programs ## runs the Rust tests whose names contain TEST, with all servers: make functional TEST=name
+	functional/tool cargo-nextest
+	functional/with-servers $(CARGO) nextest run --workspace --all-features $(TEST)
 
-functional: ## runs the functional tests whose names contain TEST, with their servers: make functional TEST=name
-	functional/with-servers $(TESTS) --test stores --test services --test proofs -- --nocapture $(if $(PUSHONCE_TEST_LONG),,--skip=::the_newest_) $(TEST)
+programs: ## builds the programs that tests start
+	$(CARGO) build --workspace --all-features --bins --examples
 
 lint: ## checks format, lock files, clippy, rustdoc, scripts, workflows and manifests; a warning is a failure
 	$(CARGO) fmt --all --check
@@ -90,8 +78,7 @@ book: $(MDBOOK) $(MERMAID) ## builds the docs as a site with search: target/book
 ##@ Before a release
 
 test-long: ## runs the tests with all repetitions and store variants, and the Terraform module's seeded mistakes
-	PUSHONCE_TEST_LONG=1 $(CARGO) test --profile search --package functional --test proofs
-	PUSHONCE_TEST_LONG=1 $(MAKE) test
+	$(SCRATCH) functional/suite long
 	MISTAKES=1 $(MAKE) terraform
 
 test-packages: ## installs the wheel and the npm package outside the checkout, and tests them with real frameworks and without Rust
@@ -99,7 +86,7 @@ test-packages: ## installs the wheel and the npm package outside the checkout, a
 	$(MAKE) packages
 	functional/packages/check --packages target/packages
 
-test-install: ## builds and runs the quick start and the service of `pushonce new`, and installs from git and the crate archives
+test-install: programs ## builds and runs the quick start and the service of `pushonce new`, and installs from git and the crate archives
 	for tool in python3 node terraform; do functional/tool $$tool || exit 1; done
 	$(CARGO) fetch --locked
 	$(TESTS) --test projects
@@ -127,8 +114,7 @@ instructions: ## counts the instructions that the layer adds to a message, and f
 	$(CARGO) bench --package functional --bench push -- --instructions
 
 # MISTAKES=1 also checks that the tests notice each of a list of mistakes.
-terraform: ## validates and tests the Terraform module with Google's provider, and applies it on fakes
-	$(CARGO) build --workspace --all-features --bins --examples
+terraform: programs ## validates and tests the Terraform module with Google's provider, and applies it on fakes
 	functional/terraform/check
 
 # Needs root on Debian, but no container engine. On two cores, allow an hour or more for the first run.
@@ -146,7 +132,7 @@ image: ## builds the images, runs them, checks them, and prints their size and s
 
 # PUSHONCE_STORM_MESSAGES sets the number of messages, and PUSHONCE_STORM_ON the stores. PUSHONCE_STORM_SEED repeats the
 # kills and stops of an earlier run. PUSHONCE_ROUNDS sets how often each step of a submission is killed.
-storm: ## kills four processes behind the Pub/Sub emulator while 10,000 messages come, and then submissions, on each store
+storm: programs ## kills four processes behind the Pub/Sub emulator while 10,000 messages come, and then submissions, on each store
 	PUSHONCE_STORM_MESSAGES=$${PUSHONCE_STORM_MESSAGES:-10000} \
 	PUSHONCE_STORM_ON="$${PUSHONCE_STORM_ON:-datastore-emulator firestore-emulator redis postgres s3 transaction firestore-commit}" \
 	functional/with-servers timeout 3600 $(TESTS) --test services -- --nocapture storm::
@@ -158,6 +144,7 @@ fuzz: ## fuzzes each target with libFuzzer, 10 minutes each
 
 # PUSHONCE_SOAK_SECONDS sets the time. SQLite's file is in /dev/shm if possible, because a disk would limit the load.
 soak: ## loads SQLite and Redis for 30 minutes, checks that memory and open files stay flat, and plots them
+	$(CARGO) build --release --workspace --all-features --bin orders
 	export PUSHONCE_SOAK_SECONDS=$${PUSHONCE_SOAK_SECONDS:-1800} TMPDIR=$$([[ -w /dev/shm ]] && echo /dev/shm || echo /tmp); \
 	$(TESTS) --release --test services -- --nocapture --test-threads=1 soak::
 	functional/plot/run functional/plot/soak.py target/soak functional/tests/services/soak/soak.png
@@ -186,8 +173,7 @@ packages: ## builds the wheel and the npm package for this platform into target/
 	cd packages/python && "$$tools/bin/maturin" build --release --out ../../target/packages
 	packages/node/pack.py target/packages
 
-# Needs the browser of `make test`.
-pictures: ## draws docs/console.png. `make compare` and `make soak` draw the others
+pictures: programs ## draws docs/console.png. `make compare` and `make soak` draw the others
 	PUSHONCE_PICTURES=$(CURDIR)/docs functional/with-servers $(TESTS) --test services -- --exact \
 	  command::console::demo::the_demo_has_failures_that_can_be_replayed
 

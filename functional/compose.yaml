@@ -1,4 +1,4 @@
-# `make test` where neither Rust, Java nor the Google Cloud CLI is installed, only Docker:
+# `make test` and `make test-extended` where neither Rust, Java nor the Google Cloud CLI is installed, only Docker:
 #
 #   docker compose -f functional/compose.yaml run --rm tests
 #   docker compose -f functional/compose.yaml down --volumes
@@ -130,7 +130,7 @@ services:
       s3: { condition: service_healthy }
     working_dir: /pushonce
     command: >-
-      bash -c 'for server in redis postgres mariadb s3; do functional/servers/$$server install || exit; done; make test'
+      bash -c 'for server in redis postgres mariadb s3; do functional/servers/$$server install || exit; done; make test test-extended'
     environment:
       DATASTORE_EMULATOR_HOST: 127.0.0.1:8081
       PUSHONCE_TEST_FIRESTORE: 127.0.0.1:8082

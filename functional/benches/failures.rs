@@ -91,7 +91,7 @@ async fn main() {
         let variables = site.variables();
         run_orders(&site.store()).await;
         copy_success(&variables[0].1).await;
-        let mut command = plain(&programs::cli());
+        let mut command = plain(&programs::program("pushonce"));
         command.arg("console").envs(variables);
         let console = Process::start("the console", command);
         console.await_log(Duration::from_secs(60), "http://").await;

@@ -13,7 +13,7 @@
 //!   counts the effects of its handler, [`client`] sends requests, [`programs`] finds built programs.
 //! - Small tools: [`aging`] expires a lease, [`local_server`] serves a router, [`temp_dir`] holds files, [`wait`] polls.
 //! - Benchmarks: [`load`], [`subject`], [`bare`] (drivers without pushonce), [`by_hand`] (a handwritten service).
-//! - Every test on a server ends with [`report::test`], so that `make test` counts it.
+//! - Every test on a server ends with [`report::test`], so that its suite counts it.
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
 
 pub mod aging;
@@ -72,7 +72,7 @@ pub fn root() -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The size of a repetition: `short` in `make test`, and `long` in `make test-long`.
+/// The size of a repetition: `long` in `make test-long`, and otherwise `short`.
 pub fn by_suite<T>(short: T, long: T) -> T {
     if std::env::var_os("PUSHONCE_TEST_LONG").is_some_and(|set| !set.is_empty()) { long } else { short }
 }

@@ -8,10 +8,10 @@ use tokio::net::TcpSocket;
 
 use crate::client;
 
-/// Above 10,080, the last port that browsers block. The ports end at 20,000, where those of the scripts in
+/// Above the ports that `pushonce run` gives to services. The ports end at 20,000, where those of the scripts in
 /// `functional/servers` begin.
-const FIRST: u16 = 10_100;
-const BLOCKS: u16 = 99;
+const FIRST: u16 = 13_000;
+const BLOCKS: u16 = 70;
 const BLOCK_SIZE: u16 = 100;
 
 /// A port that stays free until its server starts, and while it restarts. No other test gets it, even in another

@@ -1,4 +1,4 @@
-//! Reports which laws and tests passed on which server, for the summary of `make test`.
+//! Reports which laws and tests passed on which server, for the summary of a suite.
 
 use std::env;
 use std::fs::OpenOptions;
@@ -21,7 +21,7 @@ pub fn test(server: &str, name: &str) {
 }
 
 fn append(server: &str, kind: &str, name: &str) {
-    // Without `make test` there is no summary.
+    // Outside a suite there is no summary.
     let Some(report) = env::var_os("PUSHONCE_TEST_REPORT") else { return };
     let path = Path::new(&report).join("ran");
     // One write per line in append mode, because many processes write to this file.

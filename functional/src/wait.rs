@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use pushonce_testing::support::deadline::Deadline;
-
 /// Ends a wait that hangs. It is far above the slowest machine's need, and below the test runner's timeout, so that the
 /// test can still say what it was waiting for.
 pub const DEADLINE: Duration = Duration::from_mins(3);
@@ -29,9 +27,4 @@ pub async fn poll<T>(
 #[must_use]
 pub async fn until(limit: Duration, pause: Duration, mut condition: impl AsyncFnMut() -> bool) -> bool {
     poll(limit, pause, async || condition().await.then_some(())).await.is_some()
-}
-
-/// Runs the body of a test, and fails if it hangs.
-pub fn bounded<T>(test: impl Future<Output = T>) -> impl Future<Output = T> {
-    Deadline::after(Duration::from_secs(crate::by_suite(400, 3600)), "the test has ended").wait(test)
 }

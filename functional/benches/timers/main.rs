@@ -141,7 +141,7 @@ async fn main() {
     if std::env::args().any(|argument| argument == "--instance") {
         return serve().await;
     }
-    let cli = functional::programs::cli();
+    let cli = functional::programs::program("pushonce");
     println!(
         "| store | sleeping keys | late, median | late, p99 | last of a burst | records read per wake | read while idle | idle memory |\n\
          |---|---|---|---|---|---|---|---|"

@@ -1,5 +1,5 @@
 //! Compares pushonce with other ways to handle a push, after crashes and other faults of real processes on PostgreSQL.
-//! `make test` runs a short form, `make recover` the long one.
+//! `make test-extended` runs a short form, `make recover` the long one.
 
 use functional::by_hand;
 use functional::{client, process, proxy, report, supplier};

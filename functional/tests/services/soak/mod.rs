@@ -1,6 +1,6 @@
 //! Checks that memory and open files of the service stay flat under a steady load, on SQLite and on Redis.
 //!
-//! `make soak` runs it for half an hour; `make test` only for a few seconds, to check that it works.
+//! `make soak` runs it for half an hour; `make test-extended` only for a few seconds, to check that it works.
 //! `PUSHONCE_SOAK_SECONDS` sets the time and `PUSHONCE_SOAK_RATE` the pushes a second for each service. The samples
 //! are written to `target/soak`.
 

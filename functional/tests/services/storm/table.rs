@@ -1,4 +1,4 @@
-//! Prints the figures of all storms as a table, and saves it for the summary of `make test`.
+//! Prints the figures of all storms as a table, and saves it for the summary of its suite.
 
 use std::fmt;
 use std::fs::OpenOptions;

@@ -20,7 +20,7 @@ macro_rules! on_databases {
         $(
             #[tokio::test]
             async fn $test() {
-                functional::wait::bounded(super::$test::<sqlx::$db>()).await;
+                super::$test::<sqlx::$db>().await;
                 functional::report::test(stringify!($server), stringify!($test));
             }
         )+

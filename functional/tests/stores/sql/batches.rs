@@ -24,7 +24,7 @@ macro_rules! on_both_pools {
                 for open in [with_own_pool as Open<_>, TestDb::store] {
                     let db = $db;
                     db.store().create_table().await.unwrap();
-                    functional::wait::bounded(super::$name(&db, open)).await;
+                    super::$name(&db, open).await;
                 }
             })*
         }

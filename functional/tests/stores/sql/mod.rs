@@ -35,7 +35,7 @@ macro_rules! on {
         $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
             let db = crate::sql::server::TestDb::<$database>::ready().await;
-            functional::wait::bounded(super::$name(db)).await;
+            super::$name(db).await;
             let name = concat!(module_path!(), "::", stringify!($name)).replacen("sql::", "", 1);
             crate::sql::report::test(<$database as crate::sql::server::Server>::SHORT, &name);
         })*
