@@ -23,8 +23,8 @@ const RUNS: [(&str, &str, Handler, &str); 5] = [
 impl Script {
     pub(crate) async fn add_deploys(&mut self, db: &TestDb<Sqlite>) {
         for revision in ["shop-1", "shop-2"] {
-            let mut command = rerun("deploys::run_revision");
-            command.arg("--ignored").env("K_REVISION", revision);
+            let mut command = rerun("record");
+            command.env("K_REVISION", revision);
             command.env("PUSHONCE_TEST_DATABASE", &db.url).env("PUSHONCE_TEST_TABLE", &db.table);
             assert!(command.status().await.unwrap().success(), "{revision}");
         }
@@ -34,9 +34,8 @@ impl Script {
     }
 }
 
-#[tokio::test]
-#[ignore = "`add_deploys` runs it"]
-async fn run_revision() {
+/// The work of a process that `add_deploys` has started.
+pub(crate) async fn run_revision() {
     let variable = |name| env::var(name).unwrap();
     let db = TestDb::<Sqlite>::of(&variable("PUSHONCE_TEST_DATABASE"), &variable("PUSHONCE_TEST_TABLE"));
     let shop = Shop::start(db.store()).await;

@@ -34,6 +34,9 @@ fn write_lines(path: PathBuf, lines: &[impl Serialize]) {
 
 #[tokio::test]
 async fn record() {
+    if std::env::var_os("K_REVISION").is_some() {
+        return deploys::run_revision().await;
+    }
     let folder = PathBuf::from(std::env::var_os("PUSHONCE_TEST_RECORDING").unwrap());
     for (file, schema) in [
         ("postgres.sql", schema::<Postgres>(TABLE)),
