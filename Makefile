@@ -38,11 +38,10 @@ quick: ## runs the tests that need no server, within a minute once they are buil
 	$(TESTS) --lib --test it
 
 test: ## installs what is missing, and tests every feature once, with real databases and Google's emulators
-	@echo "== On two slow cores, the first build takes about BUILD minutes, and the tests about BASIC."
+	@echo "== On two slow cores, the first build takes about a quarter of an hour, and the tests under nine minutes."
 	@$(SCRATCH) functional/suite basic
 
 test-extended: ## runs the rest of CI's tests: the other stores, the fault matrix, storms, the browser and the frameworks
-	@echo "== On two slow cores, this takes about EXTENDED minutes after \`make test\`."
 	@$(SCRATCH) functional/suite extended
 
 functional: programs ## runs the Rust tests whose names contain TEST, with all servers: make functional TEST=name
