@@ -38,7 +38,7 @@ quick: ## runs the tests that need no server, within a minute once they are buil
 	$(TESTS) --lib --test it
 
 test: ## installs what is missing, and tests every feature once, with real databases and Google's emulators
-	@echo "== On two slow cores, the first build takes about a quarter of an hour, and the tests under nine minutes."
+	@echo "== On two slow cores, the first build takes about a quarter of an hour, and the tests about eight minutes."
 	@$(SCRATCH) functional/suite basic
 
 test-extended: ## runs the rest of CI's tests: the other stores, the fault matrix, storms, the browser and the frameworks
