@@ -222,6 +222,8 @@ struct Connection {
     kept: AtomicBool,
     /// Whether a request or an answer was held.
     late: AtomicBool,
+    /// The stream whose request is held.
+    held: watch::Sender<Option<u32>>,
     awaiting: Mutex<Option<Arc<()>>>,
 }
 
@@ -289,8 +291,10 @@ async fn requests(
                 Some(Fault::CutBefore) => return Ok(()),
                 Some(Fault::CutAfter) => connection.doomed.store(piece.stream, Ordering::SeqCst),
                 Some(Fault::Hold) => {
+                    connection.held.send_replace(Some(piece.stream));
                     wire.go_on.notified().await;
                     connection.late.store(true, Ordering::SeqCst);
+                    connection.held.send_replace(None);
                 }
                 Some(Fault::HoldAnswer) => {
                     connection.kept.store(true, Ordering::SeqCst);
@@ -316,6 +320,11 @@ async fn answers(
 ) -> io::Result<()> {
     loop {
         let piece = Piece::read(&mut from, wire.speech).await?;
+        if wire.speech == Speech::Streams {
+            // A gRPC server has the headers of a held request, and resets its stream at their deadline. That is in real
+            // time, so it must not reach a client whose clock is slowed.
+            let _ = connection.held.subscribe().wait_for(|held| *held != Some(piece.stream)).await;
+        }
         connection.asked.store(false, Ordering::SeqCst);
         if let Some((marker, count)) = &mut *wire.counted.lock().unwrap_or_else(PoisonError::into_inner) {
             *count += piece.bytes.windows(marker.len()).filter(|some| *some == marker.as_bytes()).count();

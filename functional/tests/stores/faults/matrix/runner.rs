@@ -102,20 +102,21 @@ impl StoreUnderTest {
                 cells.push(Arc::downgrade(&cell));
             }
         }
-        let awaits_server = || cells.iter().filter_map(Weak::upgrade).any(|cell| cell.awaits_server());
-        slowly_while(awaits_server, made.cells()).await
+        at_the_pace_of_the_server(&cells, made.cells()).await
     }
 
     /// Runs all cells at once, and injects a fault into their server.
     async fn column(&mut self, fault: Fault, test: &str) -> Cells {
         let (column, mut links, mut made) = (Column::of(fault), Vec::new(), RunningCells::default());
+        let mut cells = Vec::new();
         for row in Row::ALL {
             let link = self.link().await;
             let cell = cell(&self.site, (row, fault), Some(column.member(row)), &link);
             made.make(&cell, steps::make(cell.clone()));
+            cells.push(Arc::downgrade(&cell));
             links.push(link);
         }
-        column.prepared().await;
+        at_the_pace_of_the_server(&cells, column.prepared()).await;
         let mut lock = None;
         // Emulators lose their data in a restart, so only the connections break.
         let forgets = self.name.ends_with("-emulator") || self.name == "firestore-native";
@@ -135,14 +136,15 @@ impl StoreUnderTest {
         })
         .await;
         column.strike();
-        column.answered().await;
+        // No server responds now, so the clock stands only while this process gets no CPU.
+        slowly_while(|| false, column.answered()).await;
         match (fault, &mut self.server) {
             (Fault::Restarted, Some(server)) if !forgets => slowly(server.restart()).await,
             (Fault::Stalled, Some(server)) => server.go_on(),
             _ => links.iter().filter_map(Link::wire).for_each(|proxy| proxy.come_back()),
         }
         drop(lock);
-        made.cells().await
+        at_the_pace_of_the_server(&cells, made.cells()).await
     }
 
     async fn link(&self) -> Link {
@@ -151,6 +153,12 @@ impl StoreUnderTest {
             _ => Link::Wire(Arc::new(self.site.proxy().await), self.traffic),
         }
     }
+}
+
+/// Slows the clock while the server owes one of these cells a response.
+async fn at_the_pace_of_the_server<T>(cells: &[Weak<Cell>], work: impl Future<Output = T>) -> T {
+    let awaits_server = || cells.iter().filter_map(Weak::upgrade).any(|cell| cell.awaits_server());
+    slowly_while(awaits_server, work).await
 }
 
 impl Link {
