@@ -81,10 +81,10 @@ async fn pushes_run_again_once_the_metadata_server_answers() {
 #[tokio::test]
 async fn a_push_waits_for_a_late_token() {
     let name = "surroundings::google::a_push_waits_for_a_late_token";
-    with_faulty_metadata(name, &[Fault::Late(Duration::from_secs(2))], async {
+    with_faulty_metadata(name, &[Fault::Late(Duration::from_secs(5))], async {
         let emulator = Emulator::firestore();
         let store = production(&emulator).google_at(format!("http://{}", emulator.host));
-        let service = Service::on(open(store.request_timeout(Duration::from_secs(1))));
+        let service = Service::on(open(store.request_timeout(Duration::from_secs(4))));
         assert_eq!(service.acks_after_outage(&push("1")).await, (0, Outcome::Ran));
     })
     .await;

@@ -12,27 +12,37 @@ use sqlx::Transaction;
 
 /// Makes one test per function and server. Each function gets a database with an empty table.
 ///
-/// `each` means all three databases, and `networked` means PostgreSQL and MariaDB.
+/// `each` means all three databases, and `networked` means PostgreSQL and MariaDB. `clocked` means those two on one
+/// thread, which [`crate::clock`] needs.
 macro_rules! on {
     (
         $(each [$($each:ident)*])?
         $(networked [$($networked:ident)*])?
+        $(clocked [$($clocked:ident)*])?
         $(postgres [$($postgres:ident)*])?
         $(sqlite [$($sqlite:ident)*])?
         $(mariadb [$($mariadb:ident)*])?
     ) => {
         mod postgres {
             on!(@tests sqlx::Postgres, $($($each)*)? $($($networked)*)? $($($postgres)*)?);
+            on!(@clocked sqlx::Postgres, $($($clocked)*)?);
         }
         mod sqlite {
             on!(@tests sqlx::Sqlite, $($($each)*)? $($($sqlite)*)?);
         }
         mod mariadb {
             on!(@tests sqlx::MySql, $($($each)*)? $($($networked)*)? $($($mariadb)*)?);
+            on!(@clocked sqlx::MySql, $($($clocked)*)?);
         }
     };
     (@tests $database:ty, $($name:ident)*) => {
-        $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        on!(@with tokio::test(flavor = "multi_thread", worker_threads = 2), $database, $($name)*);
+    };
+    (@clocked $database:ty, $($name:ident)*) => {
+        on!(@with tokio::test, $database, $($name)*);
+    };
+    (@with $runtime:meta, $database:ty, $($name:ident)*) => {
+        $(#[$runtime]
         async fn $name() {
             let db = crate::sql::server::TestDb::<$database>::ready().await;
             super::$name(db).await;
