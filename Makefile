@@ -48,8 +48,9 @@ functional: programs ## runs the Rust tests whose names contain TEST, with all s
 	functional/tool cargo-nextest
 	functional/with-servers $(CARGO) nextest run --workspace --all-features $(TEST)
 
+# functional/suite adds the tests with BUILD_FLAGS, so that one build keeps every core busy.
 programs: ## builds the programs that tests start
-	$(CARGO) build --workspace --all-features --bins --examples
+	$(CARGO) build --workspace --all-features --bins $(addprefix --example=,demo one_transaction pull_worker submit) $(BUILD_FLAGS)
 
 lint: ## checks format, lock files, clippy, rustdoc, scripts, workflows and manifests; a warning is a failure
 	$(CARGO) fmt --all --check

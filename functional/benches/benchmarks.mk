@@ -42,6 +42,7 @@ bench-scale: ## runs each feature through each interface at two sizes, fails if 
 
 # Takes a quarter of an hour. The CLIs are development builds, as for the next target.
 bench-incident: programs ## runs `failures`, `reset`, `cancel` and `erase` beside the last release's, and fails below a target
+	$(CARGO) build --workspace --all-features --example scale
 	$(SCRATCH) $(SCALE) target/debug/pushonce target/debug/examples/scale --baseline $$(functional/compat/build-release f92d44f)/target/debug/pushonce
 
 # Both CLIs are development builds, because that is how the release is built for the tests of compatibility.
