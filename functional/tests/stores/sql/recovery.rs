@@ -11,7 +11,7 @@ use pushonce::key::IntoKey as _;
 use pushonce::store::{self, Filter, Page};
 use pushonce_testing::support::deadline::Deadline;
 use sqlx::Postgres;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock::{skip, slowly};
 use crate::cutting_proxy::{Cut, Proxy};
@@ -55,8 +55,12 @@ async fn silently_dropped_connections_fail_no_call<DB: Server>(db: TestDb<DB>) {
         deadline.check();
         list_at_once(&store, 10).await;
     }
-    skip(PAUSE).await;
+    // A login continues after its call has ended. This lets most of them finish.
+    sleep(PAUSE).await;
     forwarder.silence_open();
+    // The pool trusts a connection that has just logged in, so it must read the last responses before the pause.
+    slowly(sleep(Duration::from_millis(10))).await;
+    skip(PAUSE).await;
     let _ = written(slowly(store.swap(&key(), None, &record(1))).await.unwrap());
     list_at_once(&store, 10).await;
     forwarder.resume();
