@@ -21,6 +21,9 @@ pub(crate) const ACK_DEADLINE: Duration = Duration::from_secs(5);
 const IN_TIME: Duration = Duration::from_secs(4);
 /// The time until such a second push.
 const AGAIN: Duration = Duration::from_secs(7);
+/// The gate then gives up, as Cloud Run does. The emulator would wait on, and two pushes to a stopped instance would
+/// block their whole subscription.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The path for pushes of the emulator. The test itself pushes to `BY_HAND`.
 const PUSHES: &str = "/pushes";
 const BY_HAND: &str = "/by-hand";
@@ -93,9 +96,11 @@ async fn pass(State(shared): State<Arc<Mutex<Counted>>>, request: Request) -> Re
     let port = open.0.lock().unwrap().next();
     parts.uri = http::Uri::from_static("/");
     let Some(port) = port else { return StatusCode::SERVICE_UNAVAILABLE.into_response() };
-    let answer = client::send(client::local(port), Request::from_parts(parts, body.clone())).await;
-    let response =
-        answer.map_or_else(|_| StatusCode::BAD_GATEWAY.into_response(), |answer| answer.map(Body::from));
+    let answer = client::send(client::local(port), Request::from_parts(parts, body.clone()));
+    let response = match tokio::time::timeout(REQUEST_TIMEOUT, answer).await {
+        Ok(Ok(answer)) => answer.map(Body::from),
+        Ok(Err(_)) | Err(_) => StatusCode::BAD_GATEWAY.into_response(),
+    };
 
     let outcome = response.headers().get("pushonce-outcome").and_then(|name| name.to_str().ok());
     let outcome = outcome.map_or_else(|| response.status().as_str().to_owned(), str::to_owned);
