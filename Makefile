@@ -34,14 +34,15 @@ demo: ## shows what happens to duplicates, failures and crashes
 local: programs ## runs the example `orders` and the console on Google's Pub/Sub and Datastore emulators, until Ctrl-C
 	functional/with-servers --only=datastore-emulator,pubsub-emulator functional/local
 
-quick: ## runs the tests that need no server, within a minute once they are built
+quick: ## runs the tests that need no server
 	$(TESTS) --lib --test it
 
 test: ## installs what is missing, and tests every feature once, with real databases and Google's emulators
-	@echo "== On two slow cores, the first build takes about a quarter of an hour, and the tests about eight minutes."
+	@echo "== On two slow cores, the first build takes about 13 minutes, and the tests about 5."
 	@$(SCRATCH) functional/suite basic
 
 test-extended: ## runs the rest of CI's tests: the other stores, the fault matrix, storms, the browser and the frameworks
+	@echo "== On two slow cores, the tests take about 16 minutes once they are built."
 	@$(SCRATCH) functional/suite extended
 
 functional: programs ## runs the Rust tests whose names contain TEST, with all servers: make functional TEST=name
