@@ -35,10 +35,13 @@ const POINTS: [&str; 9] = [
     "before-send",
     "after-send",
     "after-publish",
-    "before-ack",
     "in-ship",
+    "before-ack",
     "after-ship",
 ];
+/// The points from here on follow the completion of a key, one in each service. A redelivery never reaches them, so
+/// their orders wait until no other kill can come first.
+const FIRST_AFTER_COMPLETION: usize = 7;
 
 #[derive(Debug, Clone)]
 struct Kills(PathBuf);
@@ -141,7 +144,6 @@ async fn each_order_is_saved_and_shipped_once() {
         services.push(supervise(Store::new(db.store()), role, settings));
     }
     pubsub.pull_from("copies", "events").await;
-    pubsub.publish_all("orders", POINTS.map(|order| Message::new(format!("{order:?}"))).into()).await;
 
     let pool = db.pool(1);
     let count = async |query: String| {
@@ -149,13 +151,21 @@ async fn each_order_is_saved_and_shipped_once() {
     };
     let table = &db.table;
     let done = format!("SELECT COUNT(*) FROM {table} WHERE document LIKE '%\"finished\"%'");
-    let is_finished =
-        async || count(done.clone()).await >= 18 && kills.path().read_dir().unwrap().count() >= POINTS.len();
-    let has_finished = tokio::select! {
-        finished = wait::until(DEADLINE, POLL, is_finished) => finished,
-        (never, ..) = futures_util::future::select_all(services.into_iter().map(Box::pin)) => match never {},
+    let ship_all = async {
+        for orders in [0..FIRST_AFTER_COMPLETION, FIRST_AFTER_COMPLETION..POINTS.len()] {
+            let published = orders.end;
+            let messages = POINTS[orders].iter().map(|order| Message::new(format!("{order:?}")));
+            pubsub.publish_all("orders", messages.collect()).await;
+            let is_shipped = async || count(done.clone()).await >= 2 * i64::try_from(published).unwrap();
+            assert!(wait::until(DEADLINE, POLL, is_shipped).await, "not every order is shipped");
+            let has_killed = async || kills.path().read_dir().unwrap().count() >= published;
+            assert!(wait::until(DEADLINE, POLL, has_killed).await, "an order has not killed its service");
+        }
     };
-    assert!(has_finished, "not every order is shipped");
+    tokio::select! {
+        () = ship_all => {}
+        (never, ..) = futures_util::future::select_all(services.into_iter().map(Box::pin)) => match never {},
+    }
     assert_eq!(count(format!("SELECT COUNT(*) FROM {table}_rows")).await, 18);
     assert_eq!(count(format!("SELECT COUNT(DISTINCT (role, name)) FROM {table}_rows")).await, 18);
     // A copy may not have been delivered yet, so its id must show that it is a duplicate.
